@@ -18,7 +18,7 @@ pub struct Scenario {
     #[arg(long, value_name = "COUNT", default_value_t = 250_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub messages: u64,
     /// Number of interfaces. Messages go to them in turn.
-    #[arg(long, value_name = "COUNT", default_value_t = 25_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    #[arg(long, value_name = "COUNT", default_value_t = 25_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub interfaces: u32,
     /// Number of workers for each stage.
     #[arg(long, value_name = "COUNT", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=1_000))]
