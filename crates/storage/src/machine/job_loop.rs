@@ -266,8 +266,7 @@ impl<O: Observer> MachineLoop<O> {
         };
         if self.unsaved >= most {
             let began = Instant::now();
-            self.save()?;
-            self.saved_at = 100;
+            self.save_full_table()?;
             self.took(Step::Save, began);
         }
         let batch = ApplyBatch {
@@ -355,8 +354,7 @@ impl<O: Observer> MachineLoop<O> {
     fn save_when_idle(&mut self) -> Result<(), StoreError> {
         let began = Instant::now();
         if !self.save_ahead()? {
-            self.save()?;
-            self.saved_at = 100;
+            self.save_full_table()?;
         }
         self.took(Step::Save, began);
         Ok(())
@@ -383,6 +381,13 @@ impl<O: Observer> MachineLoop<O> {
         self.unsaved_commands = 0;
         self.saved_at = self.options.first_saved_at;
         self.store.save(&mut self.state)
+    }
+
+    /// The same because enough has gathered. Only the first table after a start or a snapshot ends early.
+    fn save_full_table(&mut self) -> Result<(), StoreError> {
+        self.save()?;
+        self.saved_at = 100;
+        Ok(())
     }
 
     fn flush(&mut self) -> Result<(), StoreError> {
