@@ -18,6 +18,9 @@ use std::fmt;
 const BUCKET: usize = 12;
 /// Places of a bucket that are taken on average when its table is full.
 const BUCKET_FILL: usize = 8;
+/// Ids up to which a table that is full gets twice the room; beyond them it gets a quarter more. To build it anew every
+/// message in it is read from memory. Interfaces remember 1,000 ids by default, which then leave little room empty.
+const DOUBLED_UP_TO: usize = 1_024;
 /// Ids in a table, on average, from which on another one is added.
 const TABLE: usize = 4_096;
 
@@ -58,7 +61,7 @@ impl IdIndex {
     /// An empty one that can take so many messages without being built anew.
     pub(crate) fn with_capacity(messages: usize) -> Self {
         let tables = messages.div_ceil(TABLE);
-        let table = || Table::with_capacity(messages / tables);
+        let table = || Table::with_capacity(with_room(messages / tables));
         Self {
             tables: std::iter::repeat_with(table).take(tables).collect(),
             len: 0,
@@ -96,8 +99,10 @@ impl IdIndex {
         let at = self.table_of(hash);
         let table = &self.tables[at];
         if table.len >= table.buckets.len() * BUCKET_FILL {
+            let doubled = (2 * table.len).min(DOUBLED_UP_TO);
+            let capacity = doubled.max(table.len + table.len / 4 + 1);
             let there = self.take(at, &id_of);
-            self.put(at, &there);
+            self.put_with_capacity(at, &there, capacity);
         }
         self.len += usize::from(self.tables[at].insert(hash, id, place));
     }
@@ -114,8 +119,16 @@ impl IdIndex {
 
     /// Fills a table that is empty.
     fn put(&mut self, at: usize, there: &[(MessageId, u32)]) {
-        self.tables[at] = Table::of(there);
-        self.len += self.tables[at].len;
+        self.put_with_capacity(at, there, with_room(there.len()));
+    }
+
+    fn put_with_capacity(&mut self, at: usize, there: &[(MessageId, u32)], capacity: usize) {
+        let mut table = Table::with_capacity(capacity);
+        for (id, place) in there {
+            table.insert(hash(*id), *id, *place);
+        }
+        self.len += table.len;
+        self.tables[at] = table;
     }
 
     /// Removes a message.
@@ -183,32 +196,38 @@ fn split_from(new: usize) -> Option<usize> {
     Some(new - (1 << new.checked_ilog2()?))
 }
 
+/// So many messages, and some more.
+const fn with_room(messages: usize) -> usize {
+    messages + messages / 8 + 1
+}
+
 impl Table {
-    /// An empty table for so many messages, and some more.
+    /// An empty table for so many messages.
     fn with_capacity(messages: usize) -> Self {
-        let room = messages + messages / 8 + 1;
         Self {
-            buckets: vec![Bucket::default(); room.div_ceil(BUCKET_FILL)],
+            buckets: vec![Bucket::default(); messages.div_ceil(BUCKET_FILL)],
             ..Self::default()
         }
-    }
-
-    fn of(there: &[(MessageId, u32)]) -> Self {
-        let mut table = Self::with_capacity(there.len());
-        for (id, place) in there {
-            table.insert(hash(*id), *id, *place);
-        }
-        table
     }
 
     /// Takes everything out of it.
     fn take(&mut self, id_of: &impl Fn(u32) -> Option<MessageId>) -> Vec<(MessageId, u32)> {
         let old = std::mem::take(self);
-        let buckets = old.buckets.iter();
-        let places = buckets.flat_map(|bucket| bucket.places.iter().zip(&bucket.tags));
-        let there = places.filter(|(_, tag)| **tag != 0);
-        let there = there.filter_map(|(place, _)| Some((id_of(*place)?, *place)));
-        there.chain(old.elsewhere).collect()
+        let all = old
+            .buckets
+            .iter()
+            .flat_map(|bucket| bucket.places.iter().zip(&bucket.tags));
+        let mut places = Vec::with_capacity(old.len);
+        places.extend(all.filter(|(_, tag)| **tag != 0).map(|(place, _)| *place));
+        // In a loop of its own, in which the processor waits for many messages at once.
+        let mut there = Vec::with_capacity(old.len + old.elsewhere.len());
+        there.extend(
+            places
+                .iter()
+                .filter_map(|place| Some((id_of(*place)?, *place))),
+        );
+        there.extend(old.elsewhere);
+        there
     }
 
     fn bucket_of(&self, hash: u64) -> usize {
@@ -377,6 +396,19 @@ mod tests {
             assert!(!is_there(&index, *id, place));
         }
         assert_eq!((index.len(), all(&index)), (0, 0));
+    }
+
+    #[test]
+    fn a_thousand_messages_are_read_about_once_each_while_their_table_grows() {
+        let (mut index, read) = (IdIndex::default(), std::cell::Cell::new(0));
+        for place in 0..1_000 {
+            index.insert(id(place), place, |place| {
+                read.set(read.get() + 1);
+                Some(id(place))
+            });
+        }
+        assert!(read.get() <= DOUBLED_UP_TO, "{read:?}");
+        assert_eq!(size_of_val(&*index.tables[0].buckets), 8_192);
     }
 
     #[test]

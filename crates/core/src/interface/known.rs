@@ -349,6 +349,7 @@ impl Messages<'_> {
         Sequence(self.last.0.saturating_sub(back.into()))
     }
 
+    #[inline]
     fn id(&self, place: u32) -> Option<MessageId> {
         let sequence = self.sequence(place);
         let back = usize::try_from(self.last.0 - sequence.0).ok()?;
