@@ -4,8 +4,9 @@ use crate::command::Command;
 use crate::ids::{InterfaceId, Sequence};
 use crate::interface::Interface;
 use foldhash::fast::FixedState;
-use std::cell::Cell;
+use hashbrown::HashTable;
 use std::fmt;
+use std::hash::BuildHasher;
 use std::hint::black_box;
 use std::sync::Arc;
 
@@ -13,38 +14,16 @@ use std::sync::Arc;
 const MANY: usize = 1_000;
 /// Interfaces added before another one whose configurations are compared with its own.
 const NEAR: usize = 8;
-/// Number of places that are at hand.
-const RECENT: usize = 1 << 10;
-
-/// Where each interface is. Its order has no effect, because nothing goes through it.
-#[allow(
-    clippy::disallowed_types,
-    reason = "it is only asked for single interfaces"
-)]
-type Places = std::collections::HashMap<InterfaceId, usize, FixedState>;
 
 /// The interfaces, by id.
 ///
-/// An interface is large, so the map holds only its place in a list: with thousands of them, a look-up touches little
-/// memory. Even so the map doesn't fit into the nearest caches, and whoever applies commands, or follows their effects,
-/// asks for the same interfaces again and again: the places found last are at hand.
-#[derive(Clone)]
+/// An interface is large, so the hash table holds only its place in a list, and not even its id: the table of 25,000
+/// takes 160 KiB, and stays in the processor's caches.
+#[derive(Clone, Default)]
 pub(crate) struct Interfaces {
-    places: Places,
+    /// Its order has no effect, because nothing goes through it.
+    places: HashTable<u32>,
     all: Vec<Interface>,
-    /// The places found last, by the lowest bits of the interfaces' ids, each with some other bits. Another interface
-    /// may be there by now.
-    recent: Vec<Cell<(u32, u32)>>,
-}
-
-impl Default for Interfaces {
-    fn default() -> Self {
-        Self {
-            places: Places::default(),
-            all: Vec::new(),
-            recent: vec![Cell::default(); RECENT],
-        }
-    }
 }
 
 impl Interfaces {
@@ -61,24 +40,26 @@ impl Interfaces {
         self.all.get_mut(place)
     }
 
+    #[inline]
     fn place(&self, id: &InterfaceId) -> Option<usize> {
-        let (_, bits) = id.0.as_u64_pair();
-        let recent = &self.recent[bits as usize % RECENT];
-        let (place, others) = recent.get();
-        let (place, is_it) = (place as usize, others == (bits >> 32) as u32);
-        if is_it && self.all.get(place).is_some_and(|there| there.id == *id) {
-            return Some(place);
-        }
-        let place = *self.places.get(id)?;
-        recent.set((place as u32, (bits >> 32) as u32));
-        Some(place)
+        let is_it = |place: &u32| self.all[*place as usize].id == *id;
+        Some(*self.places.find(hash(id), is_it)? as usize)
+    }
+
+    /// Nearly always the interface with this id, without waiting for its memory to make sure.
+    #[inline]
+    fn guess(&self, id: &InterfaceId) -> Option<&Interface> {
+        self.all
+            .get(*self.places.find(hash(id), |_| true)? as usize)
     }
 
     /// Adds an interface, which must be new.
     pub(crate) fn insert(&mut self, interface: Interface) {
         let id = interface.id;
-        self.places.insert(id, self.all.len());
+        let place = u32::try_from(self.all.len()).expect("no memory holds four billion interfaces");
         self.all.push(interface);
+        let hash_at = |place: &u32| hash(&self.all[*place as usize].id);
+        self.places.insert_unique(hash(&id), place, hash_at);
         self.share_config(&id);
     }
 
@@ -98,10 +79,13 @@ impl Interfaces {
     }
 
     pub(crate) fn remove(&mut self, id: &InterfaceId) -> Option<Interface> {
-        let place = self.places.remove(id)?;
-        let removed = self.all.swap_remove(place);
-        if let Some(moved) = self.all.get(place) {
-            self.places.insert(moved.id, place);
+        let is_it = |place: &u32| self.all[*place as usize].id == *id;
+        let (place, _) = self.places.find_entry(hash(id), is_it).ok()?.remove();
+        let removed = self.all.swap_remove(place as usize);
+        if let Some(moved) = self.all.get(place as usize) {
+            let was_last = |place: &u32| *place as usize == self.all.len();
+            let before = self.places.find_mut(hash(&moved.id), was_last);
+            *before.expect("every interface has a place") = place;
         }
         Some(removed)
     }
@@ -111,16 +95,20 @@ impl Interfaces {
         if self.len() < MANY {
             return;
         }
-        let there = messages.filter_map(|(id, sequence)| Some((self.get(&id)?, sequence)));
-        let there: Vec<_> = there.collect();
+        let mut there = Vec::with_capacity(messages.size_hint().1.unwrap_or_default());
+        there.extend(messages.filter_map(|(id, sequence)| Some((self.guess(&id)?, sequence))));
         read(there.iter().copied());
     }
 
     /// Reads a little of everything that these commands begin with, which one is about to apply.
     pub(crate) fn read_ahead_for(&self, commands: &[Command]) {
-        let there = commands.iter();
-        let there = there.filter_map(|command| Some((self.get(&command.interface())?, command)));
-        let there: Vec<_> = there.collect();
+        let mut there = Vec::with_capacity(commands.len());
+        for command in commands {
+            there.extend(
+                self.guess(&command.interface())
+                    .map(|interface| (interface, command)),
+            );
+        }
         if self.len() >= MANY {
             read(there.iter().map(|(there, _)| (*there, Sequence::ZERO)));
         }
@@ -141,6 +129,11 @@ impl Interfaces {
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Interface> {
         self.all.iter_mut()
     }
+}
+
+#[inline]
+fn hash(id: &InterfaceId) -> u64 {
+    FixedState::default().hash_one(id.0.as_u128())
 }
 
 /// Reads a little of each interface: first of all of them themselves, then of what they lead to. So the processor waits
