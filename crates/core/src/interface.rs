@@ -11,6 +11,7 @@ mod orders;
 mod past;
 mod rare;
 mod slot;
+mod slot_row;
 mod stage;
 mod wait;
 
@@ -20,6 +21,7 @@ pub use destination::{Destination, DestinationDetails, Holder, Refused, Try, Try
 pub use details::{Details, GivenUp};
 pub use held_keys::HeldKey;
 pub use orders::{Order, OrderItem, OrderRow};
+pub use past::Setbacks;
 pub use rare::Rare;
 pub use slot::{FailCause, Slot, Status};
 pub use stage::{Outage, StageState, Stopwatch};
@@ -42,21 +44,21 @@ use crate::ids::{
 };
 use crate::remembered::Remembered;
 use crate::session::Session;
-pub(crate) use dirty::Dirty;
+pub(crate) use dirty::{Dirty, Saved};
 use rare::RareParts;
 use serde::{Deserialize, Serialize};
 use std::mem::offset_of;
 use std::sync::Arc;
 
 /// Unfinished messages, in blocks of 4 KiB.
-pub(crate) type Slots = BlockQueue<Slot, 32>;
+pub(crate) type Slots = BlockQueue<Slot, 39>;
 
 const _: () = assert!(
-    size_of::<Slot>() == 128,
-    "one takes two cache lines, and 32 take 4 KiB"
+    size_of::<Slot>() == 104,
+    "there are millions of them, and 39 take 4 KiB"
 );
 const _: () = assert!(
-    offset_of!(Interface, incarnation) <= 160 && offset_of!(Interface, ids) <= 264,
+    offset_of!(Interface, incarnation) <= 160 && offset_of!(Interface, ids) <= 272,
     "what is looked at most takes few cache lines"
 );
 
@@ -144,7 +146,7 @@ impl Interface {
     /// Reads something of each cache line that everyone looks at; the value has no meaning.
     pub(crate) fn read_ahead(&self) -> u64 {
         let lengths = self.destinations.len() ^ self.slots.len();
-        lengths as u64 ^ self.watermark.0
+        lengths as u64 ^ self.watermark.0 ^ self.id.0.as_u64_pair().0
     }
 
     /// The same for what it leads to: this message, or the newest one and a destination where none is named.
@@ -428,7 +430,7 @@ impl Interface {
     }
 }
 
-/// Reads both ends of a slot, which is longer than a cache line.
+/// Reads several parts of a slot, which is longer than a cache line.
 fn read_slot(slot: &Slot) -> u64 {
-    slot.accepted_at.0 ^ u64::from(slot.stage.0)
+    u64::from(slot.attempts) ^ slot.accepted_at.0 ^ u64::from(slot.stage.0)
 }

@@ -57,7 +57,7 @@ pub use ids::{
 pub use interface::{
     Contents, DeadLetter, Destination, DestinationDetails, Details, FailCause, GivenUp, HeldKey,
     Holder, Interface, Order, OrderItem, OrderRow, Outage, Producer, Quarantine, Rare, Refused,
-    Slot, StageState, Status, Stopwatch, Try, TryKind, Wait,
+    Setbacks, Slot, StageState, Status, Stopwatch, Try, TryKind, Wait,
 };
 pub use load::LoadError;
 pub use mutation::{

@@ -128,8 +128,7 @@ impl Loader {
                 interface.index_parked(key, &row);
                 interface.rare.dead_letters.insert(key, row);
             }
-            (Key::Slot(id, sequence), Row::Slot(mut slot)) => {
-                slot.is_stored = true;
+            (Key::Slot(id, sequence), Row::Slot(slot)) => {
                 let interface = self.get(id)?;
                 let expected = interface.slowest_checkpoint().0 + 1 + interface.slots.len() as u64;
                 if sequence.0 != expected && interface.quarantine.is_none() {

@@ -4,7 +4,7 @@
 //! read from the store. What is in memory anyway is written only when the store is about to be flushed: a message that
 //! is done by then has cost no row, however often it changed.
 
-use crate::interface::{Dirty, Interface, Slot, destination_number};
+use crate::interface::{Dirty, Interface, Saved, Slot, destination_number};
 use crate::mutation::{ConfigRow, CountersRow, Key, Mutation, Row, SessionRow};
 use crate::session::Session;
 use crate::state::State;
@@ -40,7 +40,7 @@ impl State {
         mutations.push(Mutation::Put(Key::Clock, Row::Clock(self.clock)));
         for id in std::mem::take(&mut self.dirty) {
             if let Some(interface) = self.interfaces.get_mut(&id) {
-                take_changes(interface, &mut mutations);
+                take_changes(interface, usize::MAX, &mut mutations);
             }
             if mutations.len() >= SAVED_AT_ONCE {
                 take(&mut mutations)?;
@@ -67,7 +67,8 @@ impl State {
                 break;
             };
             let interface = self.interfaces.get_mut(&id);
-            let has_more = interface.is_some_and(|there| take_some_changes(there, &mut mutations));
+            let has_more =
+                interface.is_some_and(|there| take_changes(there, AHEAD_AT_ONCE, &mut mutations));
             match has_more {
                 true => self.dirty.push_front(id),
                 false => *left -= 1,
@@ -95,33 +96,20 @@ impl State {
     }
 }
 
-/// Takes the changes of one interface, but only some of its messages where many have changed. Returns true if there
-/// are more.
-fn take_some_changes(interface: &mut Interface, mutations: &mut Vec<Mutation>) -> bool {
-    let slots = &mut interface.dirty.slots;
-    let later = slots.len().saturating_sub(AHEAD_AT_ONCE);
-    if later == 0 {
-        take_changes(interface, mutations);
-        return false;
-    }
-    let some = slots.split_off(later);
-    let later = std::mem::replace(slots, some);
-    take_changes(interface, mutations);
-    interface.dirty.slots = later;
-    interface.dirty.listed = true;
-    true
-}
-
-/// Takes all changes of one interface.
-fn take_changes(interface: &mut Interface, mutations: &mut Vec<Mutation>) {
-    let dirty = std::mem::take(&mut interface.dirty);
+/// Takes the changes of one interface, but of its messages only `slots_max`. Returns true if there are more.
+fn take_changes(
+    interface: &mut Interface,
+    slots_max: usize,
+    mutations: &mut Vec<Mutation>,
+) -> bool {
+    let dirty = interface.take_dirty(slots_max);
     put_changes(interface, &dirty, mutations);
     for sequence in dirty.slots {
         if let Some(slot) = interface.slot_mut(sequence) {
-            slot.dirty = false;
-            slot.is_stored = true;
+            slot.saved = Saved::AsItIs;
         }
     }
+    interface.dirty.listed
 }
 
 /// Adds the changed rows of one interface.
@@ -170,8 +158,7 @@ fn put_changes(interface: &Interface, dirty: &Dirty, mutations: &mut Vec<Mutatio
         if let Some(slot) = interface.slot(*sequence) {
             // As it will be loaded again, whatever this replica has stored so far.
             let slot = Slot {
-                dirty: false,
-                is_stored: true,
+                saved: Saved::AsItIs,
                 ..slot.clone()
             };
             let key = Key::Slot(interface.id, *sequence);

@@ -188,6 +188,28 @@ fn what_many_messages_changed_is_taken_ahead_in_parts_and_is_the_same_in_the_end
     assert!(ahead.canonical() == at_once.canonical());
 }
 
+#[test]
+fn messages_may_come_and_change_between_the_parts_that_are_taken_ahead() {
+    let mut state = waiting(2_000);
+    let mut other = state.clone();
+    let (mut ahead, mut at_once) = (Store::default(), Store::default());
+    for part in 0..4 {
+        ahead.write(state.take_ahead(&mut 1));
+        // More than a part takes, of those that have a row by now and of those that have none.
+        let changed = (part * 700 + 1..=(part + 1) * 700).map(|sequence| {
+            let reason = String::new();
+            report(sequence, Outcome::Retry { reason, jitter: 0 })
+        });
+        let new = (1..=300).map(|n| ingest(2_000 + part * 300 + n));
+        let commands: Vec<_> = new.chain(changed).collect();
+        apply(&mut state, commands.clone());
+        apply(&mut other, commands);
+    }
+    ahead.take(&mut state);
+    at_once.take(&mut other);
+    assert!(ahead.canonical() == at_once.canonical());
+}
+
 /// An interface that remembers many messages remembers few beyond them: all that a session has not heard of is forgotten
 /// by the command that says it has.
 #[test]

@@ -232,7 +232,7 @@ impl InterfaceContext<'_> {
             self.broken(UNFINISHED);
             return Ok(());
         };
-        slot.rejected.insert(number);
+        slot.set_back(|by| by.rejected.insert(number));
         let key = DeadLetterKey {
             sequence,
             destination: Some(number),

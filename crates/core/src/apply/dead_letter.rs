@@ -261,7 +261,7 @@ impl InterfaceContext<'_> {
             outages: self
                 .interface
                 .outages(slot.stage)
-                .saturating_sub(slot.outages_before),
+                .saturating_sub(slot.outages_before()),
             details: slot.details.clone(),
             parked: failure.cause == FailCause::HeldKey,
         };

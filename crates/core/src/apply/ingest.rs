@@ -2,8 +2,8 @@
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Ingest, RefuseIngest};
-use crate::ids::{BodyId, ClusterTime, DestinationSet, MessageId, Sequence, StageNumber, Turn};
-use crate::interface::{Details, Past, Producer, Sent, Slot, Status, header_bytes};
+use crate::ids::{BodyId, DestinationSet, MessageId, Sequence, StageNumber, Turn};
+use crate::interface::{Details, Past, Producer, Saved, Sent, Slot, Status, header_bytes};
 use crate::invariants::KNOWN;
 use crate::limits::PRODUCERS_MAX;
 use crate::mutation::{Key, PayloadRow, Row};
@@ -217,11 +217,9 @@ impl InterfaceContext<'_> {
             message_id: command.message_id,
             digest: command.digest,
             accepted_at: self.clock.wall_time,
-            not_before: ClusterTime(0),
             body: BodyId::of(sequence),
             past: Past::default(),
             turn: Turn(1),
-            turn_entered: Turn(1),
             payload_bytes: u32::try_from(payload_bytes)
                 .expect("a payload is within its limit when proposed"),
             header_rows: u64::from(count > 0),
@@ -231,20 +229,15 @@ impl InterfaceContext<'_> {
                 .expect("headers are within their limit when proposed"),
             stage: StageNumber(0),
             status: Status::Pending,
-            attempts: 0,
-            losses: 0,
             destinations: DestinationSet::ALL,
-            rejected: DestinationSet::NONE,
             session: command.session.map(|(session, _)| session),
-            outages_before: 0,
             details: command.key.map(|key| {
                 Box::new(Details {
                     key: Some(key),
                     ..Details::default()
                 })
             }),
-            dirty: false,
-            is_stored: false,
+            saved: Saved::Never,
         };
         match is_new {
             true => self.append_new(slot),
@@ -269,7 +262,8 @@ impl InterfaceContext<'_> {
         let interface = &mut *self.interface;
         let sequence = self.rules.next_sequence(interface.last_sequence);
         let pending = usize::from(slot.stage.0) < interface.config.stages.len();
-        slot.outages_before = interface.outages_over(slot.stage);
+        slot.past
+            .set_outages_before(interface.outages_over(slot.stage));
         slot.status = if pending {
             Status::Pending
         } else {
@@ -291,7 +285,8 @@ impl InterfaceContext<'_> {
         interface.slots.push_back(slot);
         interface.last_sequence = sequence;
         interface.index_id(message_id, sequence);
-        interface.touch_slot(sequence);
+        interface.dirty.appended += 1;
+        interface.dirty.touched = sequence;
         if origin != sequence && !self.is_of_0_1_0 {
             self.keep_known(origin);
             self.index(sequence, terms);

@@ -5,7 +5,7 @@ use super::report::Assigned;
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Decision, ResolveKey};
 use crate::ids::{DeadLetterKey, DestinationNumber, MessageId, MessageKey, Sequence};
-use crate::interface::{FailCause, HeldKey, Slot, Status};
+use crate::interface::{FailCause, HeldKey, Saved, Slot, Status};
 use crate::invariants::{COUNTED, UNFINISHED};
 use crate::mutation::{EventKind, Key, Row};
 use crate::reply::{Refusal, Reply};
@@ -267,11 +267,10 @@ impl InterfaceContext<'_> {
             return self.broken(UNFINISHED);
         };
         let mut slot = old.clone();
-        old.past.set_redrive_of(None);
+        old.past.change(|past| past.redrive_of = None);
         slot.message_id = message_id;
         slot.session = None;
-        slot.dirty = false;
-        slot.is_stored = false;
+        slot.saved = Saved::Never;
         if let Some(letter) = slot.redrive_of().copied() {
             self.mark_redriven(letter, next);
         }

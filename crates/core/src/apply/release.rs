@@ -3,7 +3,7 @@
 use super::InterfaceContext;
 use crate::effect::Effect;
 use crate::ids::{BodyId, DestinationNumber, Sequence};
-use crate::interface::{GivenUp, Slot, Status, destination_number};
+use crate::interface::{GivenUp, Saved, Slot, Status, destination_number};
 use crate::invariants::UNFINISHED;
 use crate::mutation::{Key, Record, Row};
 use crate::watch::{WatchEvent, WatchKind};
@@ -172,7 +172,7 @@ impl InterfaceContext<'_> {
             true => self.release_body(slot.origin(), slot.header_rows),
             false => self.delete_unused_body(sequence, slot.header_rows),
         }
-        if slot.is_stored {
+        if slot.saved != Saved::Never {
             self.delete(Key::Slot(id, sequence));
         }
         let record = Record {

@@ -3,10 +3,8 @@
 use super::dead_letter::made_text;
 use super::{CommandContext, InterfaceContext};
 use crate::command::{RedriveDeadLetters, Resend, ResendMessage};
-use crate::ids::{
-    ClusterTime, DeadLetterKey, DestinationNumber, DestinationSet, MessageId, StageNumber, Turn,
-};
-use crate::interface::{Details, Past, Slot, Status};
+use crate::ids::{DeadLetterKey, DestinationNumber, MessageId, StageNumber, Turn};
+use crate::interface::{Details, Past, Saved, Slot, Status};
 use crate::mutation::EventKind;
 use crate::reply::{Refusal, Reply};
 
@@ -89,26 +87,19 @@ impl InterfaceContext<'_> {
             message_id,
             digest: message.digest,
             accepted_at: message.accepted_at,
-            not_before: ClusterTime(0),
             body: message.body,
             past: Past::default(),
             turn: Turn(1),
-            turn_entered: Turn(1),
             payload_bytes: message.payload_bytes,
             header_rows: message.header_rows,
             header_bytes: 0,
             header_count: 0,
             stage: StageNumber(u8::try_from(stages).expect("an interface has at most 32 stages")),
             status: Status::Ready,
-            attempts: 0,
-            losses: 0,
             destinations: [destination].into_iter().collect(),
-            rejected: DestinationSet::NONE,
             session: None,
-            outages_before: 0,
             details: Some(Box::new(details)),
-            dirty: false,
-            is_stored: false,
+            saved: Saved::Never,
         });
     }
 }

@@ -114,7 +114,7 @@ impl InterfaceContext<'_> {
         let outages = (!self.interface.stages.is_empty())
             .then(|| self.interface.outages_over(assigned.stage.next()));
         let terms = self.terms_set(key.as_ref(), &headers);
-        let completes = |slot: &Slot| rules.completes(slot.turn_entered, assigned.turn);
+        let completes = |slot: &Slot| rules.completes(slot.past.turn_entered(), assigned.turn);
         let slot = self.pending_mut(assigned, completes)?;
         let mut numbers = destinations.iter();
         if let Some(unknown) = numbers.find(|number| usize::from(number.0) >= configured) {
@@ -148,7 +148,7 @@ impl InterfaceContext<'_> {
         slot.advance_stage(stages, now);
         let ready = slot.status == Status::Ready;
         if let Some(outages) = outages {
-            slot.outages_before = outages;
+            slot.past.set_outages_before(outages);
         }
         if let Some(key) = key {
             self.interface.set_key(sequence, key);
@@ -188,9 +188,11 @@ impl InterfaceContext<'_> {
             return Ok(());
         };
         slot.turn = slot.turn.next();
-        slot.attempts += 1;
-        let attempts = u32::from(slot.attempts);
-        slot.not_before = now.after_ms(stage.backoff_after(attempts, jitter));
+        let attempts = u32::from(slot.attempts) + 1;
+        slot.set_back(|by| {
+            by.attempts += 1;
+            by.not_before = now.after_ms(stage.backoff_after(attempts, jitter));
+        });
         self.event(
             sequence,
             EventKind::Retried,
@@ -216,7 +218,7 @@ impl InterfaceContext<'_> {
             return Ok(());
         };
         slot.turn = slot.turn.next();
-        slot.losses += 1;
+        slot.set_back(|by| by.losses += 1);
         let losses = u32::from(slot.losses);
         let kind = match timed_out {
             true => {
@@ -255,7 +257,7 @@ impl InterfaceContext<'_> {
         let sequence = assigned.sequence;
         let slot = self.current_mut(assigned)?;
         slot.turn = slot.turn.next();
-        slot.attempts += 1;
+        slot.set_back(|by| by.attempts += 1);
         let stage = slot.stage;
         self.event(
             sequence,

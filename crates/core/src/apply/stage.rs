@@ -93,7 +93,7 @@ impl InterfaceContext<'_> {
             });
         }
         slot.turn = slot.turn.next();
-        slot.not_before = now.after_ms(after_ms);
+        slot.set_back(|by| by.not_before = now.after_ms(after_ms));
         let details = slot.details_mut();
         let is_first = details.deferrals == 0;
         details.deferrals = details.deferrals.saturating_add(1);

@@ -1,44 +1,83 @@
 //! What a message has behind it.
 
-use crate::ids::DeadLetterKey;
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use crate::ids::{ClusterTime, DeadLetterKey, DestinationSet, Turn};
 use smallvec::SmallVec;
+use std::fmt;
 
 /// Stages whose times fit into the short form.
 const SHORT: usize = 3;
 
 const _: () = assert!(size_of::<Past>() == 16, "millions of messages have one");
 
-/// The dead letter that a message redrives, and the times at which its stages were completed. Most messages redrive
-/// none and pass few stages, and need no memory beside this.
-#[derive(Clone, Debug)]
+/// What happened to a message so far. Most pass few stages, each at the first try, and need no memory beside this.
+#[derive(Clone)]
 pub(crate) enum Past {
-    Short { stages: u8, times: [u32; SHORT] },
+    /// It redrives nothing, has no setbacks, and each of its stages took one turn.
+    Short {
+        stages: u8,
+        outages_before: u16,
+        times: [u32; SHORT],
+    },
     Long(Box<Long>),
 }
 
-#[derive(Clone, Debug)]
+/// The form that holds any [`Past`].
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Long {
-    redrive_of: Option<DeadLetterKey>,
-    stage_times: SmallVec<[u32; 8]>,
+    pub(crate) redrive_of: Option<DeadLetterKey>,
+    pub(crate) stage_times: SmallVec<[u32; 8]>,
+    pub(crate) turn_entered: Turn,
+    pub(crate) outages_before: u32,
+    pub(crate) setbacks: Setbacks,
+}
+
+/// What went wrong with a message, or delays it. These are read as if they were fields of its [`Slot`](super::Slot).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Setbacks {
+    /// Earliest time at which it may be assigned.
+    pub not_before: ClusterTime,
+    /// Failed attempts of this stage that count.
+    pub attempts: u16,
+    /// Workers lost on this stage.
+    pub losses: u16,
+    /// The destinations that rejected it.
+    pub rejected: DestinationSet,
+}
+
+impl Setbacks {
+    const NONE: Self = Self {
+        not_before: ClusterTime(0),
+        attempts: 0,
+        losses: 0,
+        rejected: DestinationSet::NONE,
+    };
+}
+
+impl Long {
+    /// Notes that the message enters a stage in this turn: nothing that happened in one before counts any more.
+    pub(crate) const fn enter_stage(&mut self, turn: Turn) {
+        self.turn_entered = turn;
+        self.setbacks = Setbacks {
+            rejected: self.setbacks.rejected,
+            ..Setbacks::NONE
+        };
+    }
+
+    /// The same in the short form, if that can hold it.
+    fn short(&self) -> Option<Past> {
+        let (mut times, stages) = ([0; SHORT], self.stage_times.len());
+        times.get_mut(..stages)?.copy_from_slice(&self.stage_times);
+        let short = Past::Short {
+            stages: stages as u8,
+            outages_before: self.outages_before.try_into().ok()?,
+            times,
+        };
+        let is_plain = self.redrive_of.is_none() && self.setbacks == Setbacks::NONE;
+        (is_plain && self.turn_entered == short.turn_entered()).then_some(short)
+    }
 }
 
 impl Past {
-    pub(crate) fn new(redrive_of: Option<DeadLetterKey>, stage_times: &[u32]) -> Self {
-        if redrive_of.is_some() || stage_times.len() > SHORT {
-            return Self::Long(Box::new(Long {
-                redrive_of,
-                stage_times: stage_times.into(),
-            }));
-        }
-        let mut times = [0; SHORT];
-        times[..stage_times.len()].copy_from_slice(stage_times);
-        Self::Short {
-            stages: stage_times.len() as u8,
-            times,
-        }
-    }
-
     pub(crate) fn redrive_of(&self) -> Option<&DeadLetterKey> {
         match self {
             Self::Short { .. } => None,
@@ -48,40 +87,93 @@ impl Past {
 
     pub(crate) fn stage_times(&self) -> &[u32] {
         match self {
-            Self::Short { stages, times } => &times[..usize::from(*stages)],
+            Self::Short { stages, times, .. } => &times[..usize::from(*stages)],
             Self::Long(long) => &long.stage_times,
         }
     }
 
-    pub(crate) fn set_redrive_of(&mut self, redrive_of: Option<DeadLetterKey>) {
-        *self = Self::new(redrive_of, self.stage_times());
+    /// The turn in which the message entered its stage or was redriven: `complete` is accepted from here on.
+    pub(crate) fn turn_entered(&self) -> Turn {
+        match self {
+            Self::Short { stages, .. } => Turn((*stages).into()).next(),
+            Self::Long(long) => long.turn_entered,
+        }
     }
 
-    /// Adds the time of the stage that was completed last.
-    pub(crate) fn push_stage_time(&mut self, after_ms: u32) {
-        let mut stage_times: SmallVec<[u32; 8]> = self.stage_times().into();
-        stage_times.push(after_ms);
-        *self = Self::new(self.redrive_of().copied(), &stage_times);
+    pub(crate) fn outages_before(&self) -> u32 {
+        match self {
+            Self::Short { outages_before, .. } => (*outages_before).into(),
+            Self::Long(long) => long.outages_before,
+        }
+    }
+
+    #[inline]
+    pub(crate) fn setbacks(&self) -> &Setbacks {
+        match self {
+            Self::Short { .. } => &Setbacks::NONE,
+            Self::Long(long) => &long.setbacks,
+        }
+    }
+
+    pub(crate) fn to_long(&self) -> Long {
+        Long {
+            redrive_of: self.redrive_of().copied(),
+            stage_times: SmallVec::from_slice(self.stage_times()),
+            turn_entered: self.turn_entered(),
+            outages_before: self.outages_before(),
+            setbacks: *self.setbacks(),
+        }
+    }
+
+    /// Changes anything. The result has the short form where it can.
+    pub(crate) fn change(&mut self, change: impl FnOnce(&mut Long)) {
+        let mut long = self.to_long();
+        change(&mut long);
+        *self = long.into();
+    }
+
+    pub(crate) fn set_outages_before(&mut self, outages: u32) {
+        if outages != self.outages_before() {
+            self.change(|past| past.outages_before = outages);
+        }
+    }
+
+    /// Adds the time of the stage that was completed last. The message enters the next one in `turn`.
+    pub(crate) fn complete_stage(&mut self, after_ms: u32, turn: Turn) {
+        if turn == self.turn_entered().next()
+            && let Self::Short { stages, times, .. } = self
+            && let Some(time) = times.get_mut(usize::from(*stages))
+        {
+            *time = after_ms;
+            *stages += 1;
+            return;
+        }
+        self.change(|past| {
+            past.stage_times.push(after_ms);
+            past.enter_stage(turn);
+        });
     }
 }
 
 impl Default for Past {
     fn default() -> Self {
-        Self::new(None, &[])
+        Self::Short {
+            stages: 0,
+            outages_before: 0,
+            times: [0; SHORT],
+        }
     }
 }
 
-// Rows have the two as fields of their own, one after the other.
-impl Serialize for Past {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        (self.redrive_of(), self.stage_times()).serialize(to)
+impl From<Long> for Past {
+    fn from(long: Long) -> Self {
+        long.short().unwrap_or_else(|| Self::Long(Box::new(long)))
     }
 }
 
-impl<'de> Deserialize<'de> for Past {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let both: (Option<DeadLetterKey>, SmallVec<[u32; 8]>) = Deserialize::deserialize(from)?;
-        Ok(Self::new(both.0, &both.1))
+impl fmt::Debug for Past {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.to_long().fmt(f)
     }
 }
 
@@ -92,16 +184,44 @@ mod tests {
 
     #[test]
     fn it_keeps_what_it_is_given_in_either_form() {
-        let key = DeadLetterKey::of(Sequence(7));
+        let changes: [fn(&mut Long); 8] = [
+            |past| past.redrive_of = Some(DeadLetterKey::of(Sequence(7))),
+            |past| past.turn_entered = Turn(99),
+            |past| past.outages_before = u16::MAX.into(),
+            |past| past.outages_before = 1 << 16,
+            |past| past.setbacks.not_before = ClusterTime(1),
+            |past| past.setbacks.attempts = 1,
+            |past| past.setbacks.losses = 1,
+            |past| past.setbacks.rejected = DestinationSet::ALL,
+        ];
         let mut past = Past::default();
         for stages in 0..12 {
-            let times: Vec<u32> = (0..stages).collect();
-            assert_eq!((past.redrive_of(), past.stage_times()), (None, &times[..]));
-            past.set_redrive_of(Some(key));
-            assert_eq!(past.redrive_of(), Some(&key));
-            assert_eq!(past.stage_times(), times);
-            past.set_redrive_of(None);
-            past.push_stage_time(stages);
+            assert_eq!(past.stage_times(), Vec::from_iter(0..stages));
+            assert_eq!(past.turn_entered(), Turn(stages + 1));
+            for change in changes {
+                let (mut changed, mut expected) = (past.clone(), past.to_long());
+                changed.change(change);
+                change(&mut expected);
+                assert_eq!(changed.to_long(), expected);
+            }
+            past.complete_stage(stages, Turn(stages + 2));
         }
+    }
+
+    #[test]
+    fn outages_of_earlier_times_take_no_room() {
+        let mut past = Past::default();
+        for turn in 2..=4 {
+            past.set_outages_before(1_000 * turn);
+            past.complete_stage(5, Turn(turn));
+            assert!(matches!(past, Past::Short { .. }));
+        }
+    }
+
+    #[test]
+    fn a_stage_may_take_several_turns_without_a_setback() {
+        let mut past = Past::default();
+        past.complete_stage(5, Turn(3));
+        assert_eq!(past.turn_entered(), Turn(3));
     }
 }

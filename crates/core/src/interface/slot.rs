@@ -1,15 +1,18 @@
 //! An unfinished message.
 
-use super::{DeadLetter, Details, GivenUp, Past};
+use super::slot_row::SlotRow;
+use super::{DeadLetter, Details, GivenUp, Past, Saved, Setbacks};
 use crate::command::Header;
 use crate::ids::{
-    BodyId, ClusterTime, DeadLetterKey, DestinationNumber, DestinationSet, Digest, MessageId,
-    MessageKey, ProducerSession, Sequence, StageNumber, Turn, WallTime,
+    BodyId, DeadLetterKey, DestinationNumber, DestinationSet, Digest, MessageId, MessageKey,
+    ProducerSession, Sequence, StageNumber, Turn, WallTime,
 };
 use serde::{Deserialize, Serialize};
+use std::ops::Deref;
 
 /// A message that is not yet done for every destination.
 #[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(from = "SlotRow", into = "SlotRow")]
 pub struct Slot {
     /// The producer's id for it.
     pub message_id: MessageId,
@@ -17,16 +20,12 @@ pub struct Slot {
     pub digest: Digest,
     /// Time of its ingest, for people.
     pub accepted_at: WallTime,
-    /// Earliest time at which it may be assigned.
-    pub not_before: ClusterTime,
     /// Its payload and headers: its own, or those of the message that it was made from.
     pub body: BodyId,
-    /// The dead letter it redrives, and when each stage was completed.
+    /// What happened to it so far.
     pub(crate) past: Past,
     /// The current turn.
     pub turn: Turn,
-    /// The turn in which it entered its stage or was redriven: `complete` is accepted from here on.
-    pub turn_entered: Turn,
     /// Length of its payload in bytes.
     pub payload_bytes: u32,
     /// Bit set of its header rows: bit 0 for the ingested ones, bit n for those set by stage n - 1.
@@ -39,26 +38,23 @@ pub struct Slot {
     pub stage: StageNumber,
     /// Its progress or outcome.
     pub status: Status,
-    /// Failed attempts of this stage that count.
-    pub attempts: u16,
-    /// Workers lost on this stage.
-    pub losses: u16,
     /// The destinations that it is meant for.
     pub destinations: DestinationSet,
-    /// The destinations that rejected it.
-    pub rejected: DestinationSet,
     /// The session of the producer that sent it, if it named one.
     pub session: Option<ProducerSession>,
-    /// Outages of its stage that were over when it came there.
-    pub outages_before: u32,
     /// What only some messages have.
     pub details: Option<Box<Details>>,
-    /// True if the slot is in the interface's list of changed ones.
-    #[serde(skip)]
-    pub(crate) dirty: bool,
-    /// True once the store has a row of it.
-    #[serde(skip)]
-    pub(crate) is_stored: bool,
+    /// What the store has of it.
+    pub(crate) saved: Saved,
+}
+
+impl Deref for Slot {
+    type Target = Setbacks;
+
+    #[inline]
+    fn deref(&self) -> &Setbacks {
+        self.past.setbacks()
+    }
 }
 
 /// Progress or outcome of a message.
@@ -112,34 +108,32 @@ impl Slot {
         letter: DeadLetter,
         message_id: MessageId,
     ) -> Self {
+        let mut past = Past::default();
+        past.change(|past| {
+            past.redrive_of = Some(key);
+            past.stage_times.extend_from_slice(&letter.stage_times);
+        });
         Self {
             message_id,
             digest: letter.digest,
             accepted_at: letter.accepted_at,
-            not_before: ClusterTime(0),
             body: letter.body,
-            past: Past::new(Some(key), &letter.stage_times),
+            past,
             turn: Turn(1),
-            turn_entered: Turn(1),
             payload_bytes: letter.payload_bytes,
             header_rows: letter.header_rows,
             header_bytes: letter.header_bytes,
             header_count: letter.header_count,
             stage: letter.stage,
             status: Status::Pending,
-            attempts: 0,
-            losses: 0,
             destinations: letter.destinations,
-            rejected: DestinationSet::NONE,
             session: None,
-            outages_before: 0,
             details: letter.details.map(|mut details| {
                 details.begin_again();
                 details.cancelled_for = DestinationSet::NONE;
                 details
             }),
-            dirty: false,
-            is_stored: false,
+            saved: Saved::Never,
         }
     }
 
@@ -159,6 +153,12 @@ impl Slot {
     #[must_use]
     pub fn stage_times(&self) -> &[u32] {
         self.past.stage_times()
+    }
+
+    /// Outages of its stage that were over when it came there.
+    #[must_use]
+    pub fn outages_before(&self) -> u32 {
+        self.past.outages_before()
     }
 
     /// What it shares with other messages of one patient or order.
@@ -195,16 +195,22 @@ impl Slot {
         self.details.get_or_insert_default()
     }
 
+    /// Notes what went wrong with it, or delays it.
+    pub(crate) fn set_back(&mut self, change: impl FnOnce(&mut Setbacks)) {
+        self.past.change(|past| change(&mut past.setbacks));
+    }
+
     /// Moves the message to its next stage; behind the last of `stages` it is READY.
     pub(crate) fn advance_stage(&mut self, stages: usize, now: WallTime) {
         let took = now.0.saturating_sub(self.accepted_at.0);
         let took = u32::try_from(took).unwrap_or(u32::MAX);
-        self.past.push_stage_time(took);
+        self.turn = self.turn.next();
+        self.past.complete_stage(took, self.turn);
         self.stage = self.stage.next();
         if let Some(details) = &mut self.details {
             details.defer_state = Box::default();
+            details.begin_again();
         }
-        self.enter_stage();
         if usize::from(self.stage.0) == stages {
             self.status = Status::Ready;
         }
@@ -213,20 +219,14 @@ impl Slot {
     /// Puts a failed message back to work at its stage, as the redrive of its own dead letter.
     pub(crate) fn restart(&mut self, key: DeadLetterKey) {
         self.status = Status::Pending;
-        self.enter_stage();
-        self.past.set_redrive_of(Some(key));
-    }
-
-    /// Nothing that happened in a stage before counts any more.
-    fn enter_stage(&mut self) {
-        self.attempts = 0;
-        self.losses = 0;
+        self.turn = self.turn.next();
+        self.past.change(|past| {
+            past.enter_stage(self.turn);
+            past.redrive_of = Some(key);
+        });
         if let Some(details) = &mut self.details {
             details.begin_again();
         }
-        self.not_before = ClusterTime(0);
-        self.turn = self.turn.next();
-        self.turn_entered = self.turn;
     }
 }
 

@@ -279,7 +279,7 @@ fn slots(interface: &Interface, modelled: &InterfaceModel) {
         contents(slot.contents(), message, &at(""));
         details(slot.details.as_deref(), message, &at(""));
         assert_eq!(
-            slot.outages_before,
+            slot.outages_before(),
             message.outages_before,
             "{}",
             at("outages")

@@ -209,7 +209,7 @@ pub(super) fn unfinished(
         timeouts: details.map_or(0, |details| details.timeouts.into()),
         deferrals: details.map_or(0, |details| details.deferrals),
         deadline_in_ms: deadline_ms.map_or(0, |end_ms| end_ms.saturating_sub(stage_time_ms)),
-        outages: outages.saturating_sub(slot.outages_before),
+        outages: outages.saturating_sub(slot.outages_before()),
         ..v1::Message::default()
     };
     message.set_status(status_of(status_for_all(interface, slot)));

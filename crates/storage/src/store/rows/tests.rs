@@ -870,7 +870,7 @@ fn a_slot_that_0_1_0_wrote_is_read() {
     assert_eq!((slot.stage, slot.turn), (StageNumber(1), Turn(4)));
     assert_eq!((slot.attempts, slot.losses), (1, 1));
     assert_eq!(slot.session, Some(SESSION));
-    assert_eq!((slot.outages_before, slot.details), (0, None));
+    assert_eq!((slot.outages_before(), slot.details), (0, None));
 }
 
 #[test]
