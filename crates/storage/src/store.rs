@@ -11,7 +11,9 @@ mod load;
 pub(crate) mod memory;
 pub(crate) mod meta;
 pub(crate) mod rocks;
+mod row_table;
 pub(crate) mod rows;
+mod sorted_map;
 pub(crate) mod warm;
 mod write_buffer;
 

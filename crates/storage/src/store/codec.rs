@@ -1,6 +1,6 @@
 //! Translates between `core`'s rows and the pairs of bytes that an engine stores.
 
-use super::engine::Batch;
+use super::engine::{Batch, READ_AHEAD};
 use super::{keys, rows};
 use ordo_core::{Key, Mutation, Row};
 
@@ -16,7 +16,10 @@ pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<(Key, Row), String> {
 /// Adds the changes of an apply batch to a write batch, in their order.
 pub(crate) fn put_mutations(mutations: &[Mutation], batch: &mut dyn Batch) {
     let (mut key_bytes, mut row_bytes) = (Vec::with_capacity(64), Vec::with_capacity(512));
-    for mutation in mutations {
+    for (at, mutation) in mutations.iter().enumerate() {
+        if at.is_multiple_of(READ_AHEAD) {
+            batch.read_ahead(&mutations[at..mutations.len().min(at + READ_AHEAD)]);
+        }
         match mutation {
             Mutation::Put(key, row) => {
                 keys::encode(key, &mut key_bytes);

@@ -3,8 +3,12 @@
 //! RocksDB implements it ([`super::rocks`]); simulations use another map, which has crashes of its own.
 
 use crate::error::StoreError;
+use ordo_core::Mutation;
 use std::path::Path;
 use std::sync::Arc;
+
+/// Rows for which memory is read ahead at once: they are in no processor's caches, and it waits for many in the time of one.
+pub(crate) const READ_AHEAD: usize = 64;
 
 /// An ordered map on a disk.
 pub(crate) trait Engine: Send + Sync + 'static {
@@ -58,6 +62,8 @@ pub(crate) type AfterRead = Box<dyn FnOnce() + Send>;
 
 /// Changes that are written atomically.
 pub(crate) trait Batch {
+    /// Reads a little of the memory that these changes will touch, which come next.
+    fn read_ahead(&self, _mutations: &[Mutation]) {}
     /// Writes a value.
     fn put(&mut self, key: &[u8], value: &[u8]);
     /// Writes a value under a key that has none.

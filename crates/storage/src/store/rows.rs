@@ -188,7 +188,8 @@ fn decode_config(bytes: &[u8]) -> Result<ConfigRow, RowError> {
 pub(crate) fn encode_fields<T: Serialize>(fields: &T, out: &mut Vec<u8>) {
     out.clear();
     out.push(VERSION);
-    postcard::to_io(fields, &mut *out).expect("a row is plain data and memory takes all of it");
+    *out = postcard::to_extend(fields, std::mem::take(out))
+        .expect("a row is plain data and memory takes all of it");
 }
 
 /// The same, for a kind that grew.

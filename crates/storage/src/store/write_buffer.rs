@@ -7,25 +7,20 @@
 
 use super::engine::{AfterRead, Batch, Cursor, Engine, ReadJob};
 use super::keys;
+use super::row_table::{Found, RowTable};
 use crate::driver::Driver;
 use crate::error::StoreError;
 use crate::lock::lock;
-use foldhash::{HashMap, HashMapExt};
-use std::collections::BTreeMap;
 use std::ops::{Bound, DerefMut};
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard};
 use std::thread::{self, JoinHandle};
 
-/// Cost of a buffered row beside its key and value, in bytes.
-const ROW_BYTES: usize = 64;
 /// Number of full tables that wait to be written at which ingest is refused. Writes go on, and take memory.
 const TABLES_BEHIND: usize = 3;
 /// Number of full tables at which whoever ends the next one waits until one of them is written. Ingest is refused long
 /// before on a leader; a follower whose disk is slow would take ever more memory otherwise.
 const TABLES_MAX: usize = 6;
-/// Changed rows of an interface that are in a list; with more of them all are in a tree.
-const FEW: usize = 8;
 
 /// An engine whose rows are changed in memory first.
 pub(crate) struct WriteBuffer {
@@ -173,7 +168,7 @@ impl WriteBuffer {
         let last = tables.last().expect("there is always a table");
         let mut table = last.write().unwrap_or_else(PoisonError::into_inner);
         fill(&mut *table);
-        Ok(table.bytes * 100 / self.table_bytes_max)
+        Ok(table.bytes() * 100 / self.table_bytes_max)
     }
 
     /// The value of `key`.
@@ -253,414 +248,8 @@ impl WriteBuffer {
     /// Bytes of changes that the engine does not have yet, for metrics.
     pub(crate) fn buffered_bytes(&self) -> u64 {
         let tables = self.shared.tables();
-        tables.iter().map(|table| read(table).bytes as u64).sum()
+        tables.iter().map(|table| read(table).bytes() as u64).sum()
     }
-}
-
-/// A change of a row.
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum Change {
-    /// The value of a row that the engine does not have. If it is deleted, nothing is left of it.
-    New(Vec<u8>),
-    /// The value of a row that the engine may have, too.
-    Put(Vec<u8>),
-    /// The engine may have a row that is deleted.
-    Delete,
-}
-
-impl Change {
-    fn value(&self) -> Option<&[u8]> {
-        match self {
-            Self::New(value) | Self::Put(value) => Some(value),
-            Self::Delete => None,
-        }
-    }
-
-    /// Its part of a table's size, under a key of so many bytes.
-    fn bytes(&self, key_bytes: usize) -> usize {
-        key_bytes + ROW_BYTES + self.value().map_or(0, <[u8]>::len)
-    }
-}
-
-/// What a table says about a key.
-enum Found<'a> {
-    Value(&'a [u8]),
-    Deleted,
-    Nothing,
-}
-
-/// An interface's id, as a number.
-type Interface = u128;
-
-/// A key without its interface, as a number that sorts like the bytes do: the kind, what follows the interface's id, and
-/// how long that is.
-type KeyInInterface = u128;
-
-/// Most bytes after the interface's id in the key of a row.
-const INNER_BYTES: usize = size_of::<KeyInInterface>() - 2;
-
-/// The changed rows of one interface, by key.
-///
-/// Any tree has room for eleven rows, which takes 640 bytes, and most of many thousand interfaces have one or two. So
-/// the first ones are in a list, in any order.
-enum Rows {
-    Few(Vec<(KeyInInterface, Change)>),
-    Many(BTreeMap<KeyInInterface, Change>),
-}
-
-impl Default for Rows {
-    fn default() -> Self {
-        Self::Few(Vec::new())
-    }
-}
-
-impl Rows {
-    fn get(&self, key: KeyInInterface) -> Option<&Change> {
-        match self {
-            Self::Few(few) => few.iter().find(|row| row.0 == key).map(|row| &row.1),
-            Self::Many(many) => many.get(&key),
-        }
-    }
-
-    fn sorted(&self) -> Vec<(&KeyInInterface, &Change)> {
-        match self {
-            Self::Few(few) => {
-                let mut rows: Vec<_> = few.iter().map(|row| (&row.0, &row.1)).collect();
-                rows.sort_unstable_by_key(|(key, _)| **key);
-                rows
-            }
-            Self::Many(many) => many.iter().collect(),
-        }
-    }
-
-    /// Changes a row: `change` gets what was there.
-    fn change(
-        &mut self,
-        key: KeyInInterface,
-        change: impl FnOnce(Option<Change>) -> Option<Change>,
-    ) {
-        let few = match self {
-            Self::Few(few) => few,
-            Self::Many(many) => return changed(many, key, change),
-        };
-        let at = few.iter().position(|row| row.0 == key);
-        let before = at.map(|at| few.swap_remove(at).1);
-        let Some(after) = change(before) else {
-            return;
-        };
-        if few.len() == FEW {
-            let mut many: BTreeMap<_, _> = std::mem::take(few).into_iter().collect();
-            many.insert(key, after);
-            *self = Self::Many(many);
-            return;
-        }
-        if few.len() == few.capacity() {
-            // The list itself would make room for four at first.
-            few.reserve_exact(few.len().max(1));
-        }
-        few.push((key, after));
-    }
-
-    /// Removes the rows from one key up to another, and returns their size.
-    fn clear(&mut self, from: KeyInInterface, to: KeyInInterface) -> usize {
-        let few = match self {
-            Self::Few(few) => few,
-            Self::Many(many) => return cleared(many, from, to, |inner| inner_bytes(*inner)),
-        };
-        let mut bytes = 0;
-        few.retain(|(key, change)| {
-            let goes = (from..to).contains(key);
-            if goes {
-                bytes += change.bytes(inner_bytes(*key));
-            }
-            !goes
-        });
-        bytes
-    }
-}
-
-/// The changes since the last table began.
-#[derive(Default)]
-struct RowTable {
-    /// Rows of interfaces that nobody reads in order. An interface has few of them, so a change touches little memory.
-    interfaces: HashMap<Interface, Rows>,
-    /// All other rows, by their whole key.
-    others: BTreeMap<Vec<u8>, Change>,
-    /// Ranges of the engine's rows that are deleted, by their first key, with the end: disjoint, and older than the
-    /// changes.
-    deleted: BTreeMap<Vec<u8>, Vec<u8>>,
-    bytes: usize,
-}
-
-/// Splits a key of an interface's row that nobody reads in order, or a bound of such keys: that may be longer than they
-/// are, and still sorts behind those that it begins with.
-fn split(key: &[u8]) -> Option<(Interface, KeyInInterface)> {
-    let (kind, rest) = key.split_first()?;
-    if !(keys::CONFIG..keys::EVENT).contains(kind) || keys::WITH_NAMES.contains(kind) {
-        return None;
-    }
-    let (interface, rest) = rest.split_first_chunk()?;
-    let mut inner = [0; size_of::<KeyInInterface>()];
-    inner[0] = *kind;
-    let kept = rest.len().min(INNER_BYTES);
-    inner[1..=kept].copy_from_slice(&rest[..kept]);
-    inner[1 + INNER_BYTES] = rest.len().try_into().unwrap_or(u8::MAX);
-    Some((
-        Interface::from_be_bytes(*interface),
-        KeyInInterface::from_be_bytes(inner),
-    ))
-}
-
-/// Number of bytes of a key without its interface.
-const fn inner_bytes(inner: KeyInInterface) -> usize {
-    1 + inner.to_be_bytes()[1 + INNER_BYTES] as usize
-}
-
-/// Puts a key together again.
-fn join(interface: Interface, inner: KeyInInterface, key: &mut Vec<u8>) {
-    let bytes = inner.to_be_bytes();
-    key.clear();
-    key.push(bytes[0]);
-    key.extend_from_slice(&interface.to_be_bytes());
-    key.extend_from_slice(&bytes[1..inner_bytes(inner)]);
-}
-
-impl RowTable {
-    fn is_empty(&self) -> bool {
-        self.bytes == 0
-    }
-
-    fn find(&self, key: &[u8]) -> Found<'_> {
-        let change = match split(key) {
-            Some((interface, inner)) => self
-                .interfaces
-                .get(&interface)
-                .and_then(|rows| rows.get(inner)),
-            None => self.others.get(key),
-        };
-        match change.map(Change::value) {
-            Some(Some(value)) => Found::Value(value),
-            Some(None) => Found::Deleted,
-            None if self.deletes(key) => Found::Deleted,
-            None => Found::Nothing,
-        }
-    }
-
-    /// True if the engine's row of this key is deleted with a range.
-    fn deletes(&self, key: &[u8]) -> bool {
-        let upto = (Bound::Unbounded, Bound::Included(key));
-        let before = self.deleted.range::<[u8], _>(upto).next_back();
-        before.is_some_and(|(_, end)| key < end.as_slice())
-    }
-
-    /// The first change at or after a key, or after it.
-    fn next(&self, from: Bound<&[u8]>) -> Option<(&[u8], Option<&[u8]>)> {
-        let (key, change) = self
-            .others
-            .range::<[u8], _>((from, Bound::Unbounded))
-            .next()?;
-        Some((key, change.value()))
-    }
-
-    /// Adds everything to a batch, in key order.
-    fn write_to(&self, batch: &mut dyn Batch) {
-        for (first, end) in &self.deleted {
-            batch.delete_range(first, end);
-        }
-        self.each(&mut |key, change| match change.value() {
-            Some(value) => batch.put(key, value),
-            None => batch.delete(key),
-        });
-    }
-
-    /// The same table with all of its rows in key order.
-    fn in_order(&self) -> Self {
-        let mut others = BTreeMap::new();
-        self.each(&mut |key, change| drop(others.insert(key.to_vec(), change.clone())));
-        Self {
-            interfaces: HashMap::new(),
-            others,
-            deleted: self.deleted.clone(),
-            bytes: self.bytes,
-        }
-    }
-
-    /// Calls `take` with every change, in key order.
-    fn each(&self, take: &mut dyn FnMut(&[u8], &Change)) {
-        let mut others = self.others.iter().peekable();
-        let mut interfaces: Vec<_> = self
-            .interfaces
-            .iter()
-            .map(|(interface, rows)| (interface, rows.sorted().into_iter().peekable()))
-            .collect();
-        interfaces.sort_unstable_by_key(|(interface, _)| **interface);
-        let mut whole = Vec::with_capacity(48);
-        for kind in keys::OF_INTERFACES {
-            while let Some((key, change)) = others.next_if(|(key, _)| key[0] < *kind) {
-                take(key, change);
-            }
-            for (interface, rows) in &mut interfaces {
-                let of_kind = |(inner, _): &(&KeyInInterface, _)| inner.to_be_bytes()[0] == *kind;
-                while let Some((inner, change)) = rows.next_if(of_kind) {
-                    join(**interface, *inner, &mut whole);
-                    take(&whole, change);
-                }
-            }
-        }
-        for (key, change) in others {
-            take(key, change);
-        }
-    }
-
-    /// Changes a row: `change` gets what was there.
-    fn change(&mut self, key: &[u8], change: impl FnOnce(Option<Change>) -> Option<Change>) {
-        match split(key) {
-            Some((interface, inner)) => {
-                let change = counted(&mut self.bytes, inner_bytes(inner), change);
-                self.interfaces
-                    .entry(interface)
-                    .or_default()
-                    .change(inner, change);
-            }
-            None => {
-                let change = counted(&mut self.bytes, key.len(), change);
-                changed(&mut self.others, key.to_vec(), change);
-            }
-        }
-    }
-
-    /// Deletes the rows of this table in a range of keys.
-    fn clear(&mut self, first: &[u8], end: &[u8]) {
-        match split(first) {
-            Some((interface, from)) => {
-                let Some(rows) = self.interfaces.get_mut(&interface) else {
-                    return;
-                };
-                let to = match split(end).filter(|(last, _)| *last == interface) {
-                    Some((_, to)) if end[0] == first[0] => to,
-                    // The range ends with the interface's rows of this kind.
-                    _ => KeyInInterface::from(first[0] + 1) << (KeyInInterface::BITS - 8),
-                };
-                self.bytes -= rows.clear(from, to);
-            }
-            None => {
-                let (first, end) = (first.to_vec(), end.to_vec());
-                self.bytes -= cleared(&mut self.others, first, end, Vec::len);
-            }
-        }
-    }
-}
-
-/// The same change of a row, which also keeps the size of its table.
-fn counted(
-    bytes: &mut usize,
-    key_bytes: usize,
-    change: impl FnOnce(Option<Change>) -> Option<Change>,
-) -> impl FnOnce(Option<Change>) -> Option<Change> {
-    move |before| {
-        *bytes -= before.as_ref().map_or(0, |row| row.bytes(key_bytes));
-        let after = change(before);
-        *bytes += after.as_ref().map_or(0, |row| row.bytes(key_bytes));
-        after
-    }
-}
-
-/// Changes a row of a map: `change` gets what was there.
-fn changed<K: Ord>(
-    rows: &mut BTreeMap<K, Change>,
-    key: K,
-    change: impl FnOnce(Option<Change>) -> Option<Change>,
-) {
-    use std::collections::btree_map::Entry::{Occupied, Vacant};
-    match rows.entry(key) {
-        Occupied(mut there) => {
-            let before = std::mem::replace(there.get_mut(), Change::Delete);
-            match change(Some(before)) {
-                Some(after) => *there.get_mut() = after,
-                None => drop(there.remove()),
-            }
-        }
-        Vacant(free) => {
-            if let Some(after) = change(None) {
-                free.insert(after);
-            }
-        }
-    }
-}
-
-/// Removes the rows from `first` up to `end` from a map, and returns their size.
-fn cleared<K: Ord + Clone>(
-    rows: &mut BTreeMap<K, Change>,
-    first: K,
-    end: K,
-    key_bytes: impl Fn(&K) -> usize,
-) -> usize {
-    let gone: Vec<K> = rows.range(first..end).map(|(key, _)| key.clone()).collect();
-    let size = |key: K| {
-        let change = rows.remove(&key);
-        change.map_or(0, |change| change.bytes(key_bytes(&key)))
-    };
-    gone.into_iter().map(size).sum()
-}
-
-impl Batch for RowTable {
-    fn put(&mut self, key: &[u8], value: &[u8]) {
-        self.change(key, |before| {
-            Some(match before {
-                Some(Change::New(mut there)) => {
-                    refill(&mut there, value);
-                    Change::New(there)
-                }
-                Some(Change::Put(mut there)) => {
-                    refill(&mut there, value);
-                    Change::Put(there)
-                }
-                Some(Change::Delete) | None => Change::Put(value.to_vec()),
-            })
-        });
-    }
-
-    fn insert(&mut self, key: &[u8], value: &[u8]) {
-        self.change(key, |before| {
-            Some(match before {
-                None => Change::New(value.to_vec()),
-                Some(_) => Change::Put(value.to_vec()),
-            })
-        });
-    }
-
-    fn delete(&mut self, key: &[u8]) {
-        self.change(key, |before| match before {
-            Some(Change::New(_)) => None,
-            _ => Some(Change::Delete),
-        });
-    }
-
-    fn delete_range(&mut self, first: &[u8], end: &[u8]) {
-        self.clear(first, end);
-        // Joined with the ranges that it touches.
-        let (mut first, mut end) = (first.to_vec(), end.to_vec());
-        while let Some((before, there)) = self.deleted.range(..=end.clone()).next_back()
-            && *there >= first
-        {
-            let before = before.clone();
-            let there = self.deleted.remove(&before).expect("it was just found");
-            self.bytes -= before.len() + there.len() + ROW_BYTES;
-            first = first.min(before);
-            end = end.max(there);
-        }
-        self.bytes += first.len() + end.len() + ROW_BYTES;
-        self.deleted.insert(first, end);
-    }
-}
-
-fn refill(there: &mut Vec<u8>, value: &[u8]) {
-    if there.capacity() > 2 * value.len() {
-        *there = value.to_vec();
-        return;
-    }
-    there.clear();
-    there.extend_from_slice(value);
 }
 
 /// A cursor over tables and the engine below them, whose own cursor is behind the pointer `C`.
@@ -723,7 +312,7 @@ impl<C: DerefMut<Target: Cursor>> Cursor for MergedCursor<C> {
     fn seek(&mut self, key: &[u8]) {
         for (table, next) in &mut self.tables {
             let table = read(table);
-            let in_order = table.interfaces.is_empty() || key.first() >= Some(&keys::EVENT);
+            let in_order = table.is_in_order() || key.first() >= Some(&keys::EVENT);
             assert!(in_order, "rows of this kind are found by their keys only");
             *next = owned(table.next(Bound::Included(key)));
         }
@@ -751,9 +340,9 @@ impl<C: DerefMut<Target: Cursor>> Cursor for MergedCursor<C> {
 #[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;
-    use crate::store::keys::tests::every_kind;
     use crate::store::memory::MemoryState;
     use proptest::prelude::*;
+    use std::collections::BTreeMap;
     use std::sync::mpsc;
 
     /// Keys of two interfaces, of rows that are found by key and of rows that are read in order, and of none.
@@ -763,6 +352,8 @@ mod tests {
             Just(keys::PRODUCER),
             Just(keys::SLOT),
             Just(keys::PAYLOAD),
+            Just(keys::HEADERS),
+            Just(keys::RECORD),
             Just(keys::EVENT),
             Just(keys::WATCH),
             Just(keys::CLOCK),
@@ -867,55 +458,7 @@ mod tests {
             prop_assert_eq!(answered.recv().unwrap(), all.clone());
             buffer.flush().unwrap();
             prop_assert_eq!(rows(&mut *buffer.engine().cursor(), &[0]), all);
-            prop_assert_eq!(read(&buffer.shared.tables()[0]).bytes, 0);
+            prop_assert_eq!(read(&buffer.shared.tables()[0]).bytes(), 0);
         }
-
-        /// Whatever kinds there will be: a key that is too long for a number would lose its end.
-        #[test]
-        fn a_key_of_any_kind_comes_back_whole(key in every_kind()) {
-            let (mut table, mut bytes) = (RowTable::default(), Vec::new());
-            keys::encode(&key, &mut bytes);
-            table.put(&bytes, b"value");
-            let mut there = Vec::new();
-            table.each(&mut |key, _| there.push(key.to_vec()));
-            prop_assert_eq!(there, [bytes]);
-        }
-    }
-
-    #[test]
-    fn an_interface_has_room_for_its_few_rows_and_order_among_many() {
-        let mut table = RowTable::default();
-        let key = |at: u8| [&[keys::RECORD][..], &[7; 16], &[0; 7], &[at]].concat();
-        table.put(&key(0), b"record");
-        let room = table.interfaces.values().map(|rows| match rows {
-            Rows::Few(few) => few.capacity(),
-            Rows::Many(_) => usize::MAX,
-        });
-        assert_eq!(room.collect::<Vec<_>>(), [1]);
-        for last in 1..3 * FEW as u8 {
-            table.put(&key(last), b"record");
-            // What was there already is in its place all the same.
-            table.put(&key(last / 2), b"another record");
-            let mut there = Vec::new();
-            table.each(&mut |key, _| there.push(key[24]));
-            assert_eq!(there, (0..=last).collect::<Vec<_>>());
-        }
-        table.clear(&key(0), &key(u8::MAX));
-        assert!(table.is_empty());
-    }
-
-    #[test]
-    fn a_row_that_comes_and_goes_leaves_nothing() {
-        let mut table = RowTable::default();
-        let key = [&[keys::SLOT][..], &[7; 24]].concat();
-        table.insert(&key, b"accepted");
-        table.put(&key, b"completed");
-        table.delete(&key);
-        assert!(table.is_empty());
-        table.each(&mut |key, _| panic!("{key:?} is left"));
-        // The engine may have this one.
-        table.put(&key, b"completed");
-        table.delete(&key);
-        assert!(matches!(table.find(&key), Found::Deleted));
     }
 }
