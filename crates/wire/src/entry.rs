@@ -59,9 +59,11 @@ const COMMAND_BYTES: usize = 64;
 /// Encodes an entry.
 #[must_use]
 pub fn encode(entry: &Entry) -> Bytes {
-    let mut encoded = Encoded(Vec::with_capacity(
-        COMMAND_BYTES * (1 + entry.commands.len()),
-    ));
+    let bytes = entry.commands.iter().map(|command| match command {
+        Command::Ingest(ingest) => 2 * COMMAND_BYTES + ingest.payload.len(),
+        _ => COMMAND_BYTES,
+    });
+    let mut encoded = Encoded(Vec::with_capacity(COMMAND_BYTES + bytes.sum::<usize>()));
     encoded.0.push(ENTRY_VERSION);
     // Encoded parts of a message, one after the other, are the whole one.
     encoded.fields_of(&proto::Entry {

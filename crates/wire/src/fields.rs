@@ -62,16 +62,22 @@ impl<'a> Fields<'a> {
     /// Bytes, as a slice of the frame that they are in.
     #[inline]
     pub(crate) fn slice(&mut self, tag: u8, frame: &Bytes) -> Bytes {
-        frame.slice_ref(self.bytes(tag).unwrap_or_default())
+        self.bytes(tag)
+            .map_or_else(Bytes::new, |bytes| frame.slice_ref(bytes))
     }
 
     /// The messages that come next in a repeated field, up to one that `read` does not read to its end.
+    #[inline]
     pub(crate) fn messages<M>(
         &mut self,
         tag: u8,
         read: impl Fn(&mut Fields<'a>) -> Option<M>,
     ) -> Vec<M> {
-        let mut messages = Vec::with_capacity(Fields(self.0).count(tag));
+        let count = Fields(self.0).count(tag);
+        if count == 0 {
+            return Vec::new();
+        }
+        let mut messages = Vec::with_capacity(count);
         messages.extend(iter::from_fn(|| self.message(tag, &read)));
         messages
     }
@@ -112,16 +118,21 @@ fn delimited<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(bytes)
 }
 
-/// Nearly all are a single byte, which takes no call.
-#[inline]
+/// Nearly all are one or two bytes, which take no call.
+#[inline(always)]
 pub(crate) fn varint(rest: &mut &[u8]) -> Option<u64> {
-    match *rest {
-        [byte @ ..0x80, after @ ..] => {
-            *rest = after;
-            Some((*byte).into())
-        }
-        _ => decode_varint(rest).ok(),
-    }
+    let (value, after) = match *rest {
+        [byte @ ..0x80, after @ ..] => ((*byte).into(), after),
+        [low, high @ ..0x80, after @ ..] => (u64::from(low & 0x7f) | u64::from(*high) << 7, after),
+        long => long_varint(long)?,
+    };
+    *rest = after;
+    Some(value)
+}
+
+#[inline(never)]
+fn long_varint(mut bytes: &[u8]) -> Option<(u64, &[u8])> {
+    Some((decode_varint(&mut bytes).ok()?, bytes))
 }
 
 /// The first byte of a field's key. All tags here are below 32: from 16 on a 1 follows.

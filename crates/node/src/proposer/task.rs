@@ -402,7 +402,11 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             }
             bytes += proposal.bytes;
             listeners.push((proposal.commands.len(), proposal.listener));
-            commands.append(&mut proposal.commands);
+            match commands.is_empty() {
+                // A large frame is an entry of its own, and is not copied.
+                true => commands = proposal.commands,
+                false => commands.append(&mut proposal.commands),
+            }
         }
         if !listeners.is_empty() {
             self.submit(commands, listeners, bytes).await;

@@ -147,6 +147,9 @@ impl Acceptor {
         frame: v1::IngestRequest,
     ) -> Result<(Frame, Option<Pending>, usize), Failure> {
         let mut accepted = Accepted::default();
+        let messages: usize = frame.batches.iter().map(|batch| batch.messages.len()).sum();
+        accepted.plan.reserve_exact(messages);
+        accepted.commands.reserve_exact(messages);
         for batch in frame.batches {
             self.accept_batch(batch, &mut accepted).await?;
         }
