@@ -1,5 +1,7 @@
 //! Millions of messages wait on thousands of interfaces, for workers that do not come. What that costs the nodes, and for how
 //! long everybody else stands still when the leader changes or dies, and when all nodes start again.
+//!
+//! `ORDO_LARGE_INTERFACES` and `ORDO_LARGE_MESSAGES` choose other sizes.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -11,8 +13,8 @@ use std::future::ready;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-const INTERFACES: usize = 25_000;
-const MESSAGES: usize = 3_000_000;
+/// Time for which memory is watched at rest. The allocator takes 10 s to give back what was freed.
+const AT_REST: Duration = Duration::from_secs(30);
 /// An interface on which one message after the other is sent and delivered all the time.
 const BUSY: &str = "busy";
 
@@ -49,19 +51,32 @@ async fn tell(what: &str, delivered: &Mutex<Delivered>) {
     println!("{what}: {:.2} s", longest.as_secs_f64());
 }
 
-fn resident_mib(nodes: &Nodes) -> Vec<u64> {
+/// Prints the nodes' memory now, and when nothing has been added for a while.
+async fn tell_memory(nodes: &Nodes) {
     let mib = |node: &Node| usage(node.pid().unwrap()).memory_bytes >> 20;
-    nodes.nodes.iter().map(mib).collect()
+    let all = || nodes.nodes.iter().map(mib).collect::<Vec<_>>();
+    let now = all();
+    tokio::time::sleep(AT_REST).await;
+    println!(
+        "memory of the nodes: {now:?} MiB, {AT_REST:?} later {:?} MiB",
+        all()
+    );
+}
+
+fn size(variable: &str, default: usize) -> usize {
+    std::env::var(variable).map_or(default, |size| size.parse().unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes and gigabytes; what it prints stands in docs/performance.md"]
 async fn millions_of_waiting_messages() {
+    let interfaces = size("ORDO_LARGE_INTERFACES", 25_000);
+    let messages = size("ORDO_LARGE_MESSAGES", 3_000_000);
     let limits = "[limits]\nmemory_bytes = 4000000000\n";
     let mut nodes = Nodes::running(3, limits).await.unwrap();
     let cluster = nodes.cluster().unwrap();
     let admin = cluster.admin();
-    let names: Vec<_> = (0..INTERFACES).map(|n| format!("waiting/{n}")).collect();
+    let names: Vec<_> = (0..interfaces).map(|n| format!("waiting/{n}")).collect();
     admin.create_interface(BUSY, staged(&[])).await.unwrap();
     stream::iter(&names)
         .map(|name| admin.create_interface(name, staged(&["check"])))
@@ -72,14 +87,14 @@ async fn millions_of_waiting_messages() {
 
     let producer = cluster.producer().start().unwrap();
     let payload = Bytes::from(vec![b'x'; 256]);
-    for name in names.iter().cycle().take(MESSAGES) {
+    for name in names.iter().cycle().take(messages) {
         let receipt = producer.enqueue(name, Message::new(payload.clone()));
         drop(receipt.await.unwrap());
     }
     producer.flush().await;
-    let last = admin.get_interface(&names[INTERFACES - 1]).await.unwrap();
-    assert_eq!(last.last_sequence, (MESSAGES / INTERFACES) as u64);
-    println!("memory of the nodes: {:?} MiB", resident_mib(&nodes));
+    let last = admin.get_interface(&names[interfaces - 1]).await.unwrap();
+    assert_eq!(last.last_sequence, (messages / interfaces) as u64);
+    tell_memory(&nodes).await;
 
     let delivered = Arc::default();
     let delivering = tokio::spawn(deliver(cluster.clone(), Arc::clone(&delivered)));
@@ -99,6 +114,6 @@ async fn millions_of_waiting_messages() {
         node.start().unwrap();
     }
     tell("all nodes are killed, and start again", &delivered).await;
-    println!("memory of the nodes: {:?} MiB", resident_mib(&nodes));
+    tell_memory(&nodes).await;
     delivering.abort();
 }
