@@ -77,6 +77,7 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let scenario = args.scenario;
+    scenario.check()?;
     let mut signals = Signals::new()?;
     let workload = Arc::new(Workload::new(
         rand::rng().random_range(1..=u32::MAX),

@@ -6,7 +6,10 @@ use clap::ValueEnum;
 
 use super::workload::NUMBER_BYTES;
 use crate::args;
+use crate::exit::UsageError;
 
+/// Most interfaces whose messages are delivered: a leader limits the subscriptions of its consumers.
+const SUBSCRIBED_MAX: u32 = 100_000;
 /// The stage that chosen messages fail in, where there is more than one.
 const FAILING_STAGE: u32 = 2;
 /// Bytes of a payload that an interface takes by default.
@@ -17,7 +20,7 @@ pub struct Scenario {
     /// Number of messages.
     #[arg(long, value_name = "COUNT", default_value_t = 250_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     pub messages: u64,
-    /// Number of interfaces. Messages go to them in turn.
+    /// Number of interfaces; more than 100,000 need --mode ingest. Messages go to them in turn.
     #[arg(long, value_name = "COUNT", default_value_t = 25_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub interfaces: u32,
     /// Number of workers for each stage.
@@ -109,6 +112,17 @@ pub enum Mode {
 }
 
 impl Scenario {
+    /// Refuses what no cluster would do, before one is started.
+    pub fn check(&self) -> Result<(), UsageError> {
+        match self.mode == Mode::E2e && self.interfaces > SUBSCRIBED_MAX {
+            true => Err(UsageError(format!(
+                "--interfaces is {}; more than {SUBSCRIBED_MAX} need --mode ingest",
+                self.interfaces
+            ))),
+            false => Ok(()),
+        }
+    }
+
     /// Number of the stage in which chosen messages fail.
     pub fn failing_stage(&self) -> u32 {
         FAILING_STAGE.min(self.stages)
@@ -152,6 +166,14 @@ mod tests {
         assert_eq!((interfaces, payload, stages * workers), (25_000, 256, 6));
         assert_eq!((scenario.fail_permille, scenario.tries), (10, 3));
         assert_eq!(scenario.failing_stage(), 2);
+    }
+
+    #[test]
+    fn more_interfaces_take_messages_than_can_be_subscribed_to() {
+        let is_allowed = |line: &[&str]| scenario(line).unwrap().check().is_ok();
+        assert!(is_allowed(&["--interfaces", "100000"]));
+        assert!(!is_allowed(&["--interfaces", "100001"]));
+        assert!(is_allowed(&["--interfaces", "1000000", "--mode", "ingest"]));
     }
 
     #[test]
