@@ -61,7 +61,7 @@ impl IdIndex {
     /// An empty one that can take so many messages without being built anew.
     pub(crate) fn with_capacity(messages: usize) -> Self {
         let tables = messages.div_ceil(TABLE);
-        let table = || Table::with_capacity(with_room(messages / tables));
+        let table = || Table::with_capacity(capacity_for(messages / tables));
         Self {
             tables: std::iter::repeat_with(table).take(tables).collect(),
             len: 0,
@@ -119,7 +119,7 @@ impl IdIndex {
 
     /// Fills a table that is empty.
     fn put(&mut self, at: usize, there: &[(MessageId, u32)]) {
-        self.put_with_capacity(at, there, with_room(there.len()));
+        self.put_with_capacity(at, there, capacity_for(there.len()));
     }
 
     fn put_with_capacity(&mut self, at: usize, there: &[(MessageId, u32)], capacity: usize) {
@@ -196,8 +196,8 @@ fn split_from(new: usize) -> Option<usize> {
     Some(new - (1 << new.checked_ilog2()?))
 }
 
-/// So many messages, and some more.
-const fn with_room(messages: usize) -> usize {
+/// Capacity of a table for so many messages, and some more.
+const fn capacity_for(messages: usize) -> usize {
     messages + messages / 8 + 1
 }
 
