@@ -6,6 +6,7 @@
 //! against one budget of the node), and estimates a message's decoded size before it is passed on.
 
 mod decoded_size;
+mod partial;
 
 use crate::limits::{CALL_BYTES_MAX, PEER_MESSAGE_BYTES_MAX, PROGRESS_BYTES};
 use crate::net::{Activity, Remote};
@@ -16,6 +17,7 @@ use http_body::{Frame, SizeHint};
 use ordo_wire::limits::{ANSWERS_BYTES_MAX, FRAME_BYTES_MAX};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
+use partial::Partial;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -233,7 +235,7 @@ struct Incoming {
     limiter: RequestLimiter,
     rule: Rule,
     /// The beginning of a message; its bytes count against the server's budget.
-    partial: BytesMut,
+    partial: Partial,
     /// Deadline by which the message must grow, and by how many bytes.
     grows: Option<(Pin<Box<Sleep>>, usize)>,
 }
@@ -244,49 +246,45 @@ impl Incoming {
             body,
             limiter,
             rule,
-            partial: BytesMut::new(),
+            partial: Partial::default(),
             grows: None,
         }
     }
 
     /// Takes a chunk and returns the messages that are complete now.
     fn take(&mut self, mut data: Bytes) -> Result<Bytes, Failure> {
-        if self.partial.is_empty() {
-            // Nearly always whole messages arrive, and are not copied.
-            let (whole, excess) = self.whole(&data)?;
-            let rest = data.split_off(whole);
-            self.keep(&rest)?;
-            return Ok(if excess { without_excess(data) } else { data });
+        // Nearly always whole messages arrive, and are not copied.
+        if !self.partial.is_empty() {
+            self.keep(&data)?;
+            let held = self.partial.len();
+            match self.partial.prefix() {
+                Some(prefix) if held >= PREFIX_BYTES + self.length(prefix)? => {}
+                _ => return Ok(Bytes::new()),
+            }
+            data = self.partial.take();
+            self.limiter.0.bytes.fetch_sub(held, Ordering::Relaxed);
+            self.grows = None;
         }
-        self.keep(&data)?;
-        let (whole, excess) = self.whole(&self.partial)?;
-        if whole == 0 {
-            return Ok(Bytes::new());
+        let (whole, excess) = self.whole(&data)?;
+        self.keep(&data.split_off(whole))?;
+        Ok(if excess { without_excess(data) } else { data })
+    }
+
+    /// Length of the message behind this prefix, if that is within the limit.
+    fn length(&self, [_, length @ ..]: [u8; PREFIX_BYTES]) -> Result<usize, Failure> {
+        let (length, limit) = (u32::from_be_bytes(length) as usize, self.rule.bytes_max);
+        if length > limit {
+            let text = format!("a frame has {length} bytes; at most {limit} are allowed");
+            return Err(Failure::new(Reason::TooLarge, text));
         }
-        self.grows = None;
-        let messages = self.partial.split_to(whole).freeze();
-        self.limiter.0.bytes.fetch_sub(whole, Ordering::Relaxed);
-        // Copied rather than a view of the whole buffer, which would be kept alive for a few bytes.
-        self.partial = BytesMut::from(&self.partial[..]);
-        self.watch(0);
-        Ok(if excess {
-            without_excess(messages)
-        } else {
-            messages
-        })
+        Ok(length)
     }
 
     /// Length of the whole messages that `data` begins with, and true where one has excess headers.
     fn whole(&self, data: &[u8]) -> Result<(usize, bool), Failure> {
         let (mut whole, mut excess) = (0, false);
         while let Some((prefix, rest)) = data[whole..].split_first_chunk::<PREFIX_BYTES>() {
-            let [compressed, length @ ..] = *prefix;
-            let length = u32::from_be_bytes(length) as usize;
-            let limit = self.rule.bytes_max;
-            if length > limit {
-                let text = format!("a frame has {length} bytes; at most {limit} are allowed");
-                return Err(Failure::new(Reason::TooLarge, text));
-            }
+            let (compressed, length) = (prefix[0], self.length(*prefix)?);
             let Some(message) = rest.get(..length) else {
                 break;
             };
@@ -315,17 +313,13 @@ impl Incoming {
                 format!("{used} of {bytes_max} bytes are taken by frames that have not ended");
             return Err(Failure::new(Reason::NodeFull, text).retry_after(RETRY_AFTER));
         }
-        self.partial.extend_from_slice(data);
+        self.partial.push(data);
         self.watch(data.len());
         Ok(())
     }
 
     /// Notes that the message grew by `bytes`, and moves its deadline.
     fn watch(&mut self, bytes: usize) {
-        if self.partial.is_empty() {
-            self.grows = None;
-            return;
-        }
         let (deadline, missing) = self
             .grows
             .get_or_insert_with(|| (Box::pin(sleep(PROGRESS_WITHIN)), PROGRESS_BYTES));

@@ -60,8 +60,8 @@ fn held(limiter: &RequestLimiter) -> usize {
 #[tokio::test]
 async fn messages_go_on_whole_however_they_were_cut() {
     let limiter = RequestLimiter::new(10, 1 << 20, public);
-    let sent: Vec<u8> = [frame(10), frame(3_000), frame(0), frame(500)].concat();
-    for cut in [1, 2, 5, 7, 100, 1_000, sent.len()] {
+    let sent: Vec<u8> = [frame(10), frame(100_000), frame(0), frame(500)].concat();
+    for cut in [1, 2, 5, 7, 100, 1_000, 40_000, sent.len()] {
         let (send, mut body) = body(&limiter);
         for part in sent.chunks(cut) {
             send.send(Bytes::copy_from_slice(part)).unwrap();
@@ -104,12 +104,17 @@ async fn beginnings_of_messages_have_one_budget_and_those_that_hold_most_are_ref
 #[tokio::test]
 async fn a_message_over_the_limit_is_refused_before_it_has_come() {
     let limiter = RequestLimiter::new(10, 1 << 20, public);
-    let (send, mut body) = body(&limiter);
     let length = u32::try_from(FRAME_BYTES_MAX + 1).unwrap();
     let mut prefix = vec![0];
     prefix.extend_from_slice(&length.to_be_bytes());
-    send.send(prefix.into()).unwrap();
-    assert_eq!(next(&mut body).await, Err(Reason::TooLarge));
+    for cut in [2, prefix.len()] {
+        let (send, mut body) = body(&limiter);
+        for part in prefix.chunks(cut) {
+            send.send(Bytes::copy_from_slice(part)).unwrap();
+        }
+        assert_eq!(next(&mut body).await, Err(Reason::TooLarge));
+    }
+    assert_eq!(held(&limiter), 0);
 }
 
 #[tokio::test(start_paused = true)]
