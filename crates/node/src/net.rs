@@ -5,7 +5,7 @@ use futures_util::{Stream, StreamExt};
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
@@ -13,6 +13,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep, timeout};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
@@ -27,6 +28,9 @@ const IDLE_WHEN_FULL: Duration = Duration::from_secs(10);
 const WRITTEN_WITHIN: Duration = Duration::from_secs(30);
 /// Pause after `accept` failed. Descriptors are freed as connections end, not by asking again at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Bytes read from a connection in a row after which other tasks run. HTTP/2 would read its whole window at once, which
+/// takes milliseconds.
+const READ_IN_A_ROW_BYTES: usize = 64 * 1024;
 
 /// A byte stream in both directions.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
@@ -194,6 +198,7 @@ impl ConnectionAcceptor {
                         io,
                         remote: Remote::new(remote),
                         hello: self.hello_bytes,
+                        read_in_a_row: 0,
                         look: Box::pin(sleep(HELLO_WITHIN)),
                         unwritten_since: None,
                         full: Arc::clone(&self.full),
@@ -241,6 +246,8 @@ pub struct Connection {
     remote: Remote,
     /// Bytes that must still arrive before the client counts as speaking.
     hello: usize,
+    /// Bytes read since a read last had to wait.
+    read_in_a_row: usize,
     /// Time of the next look at the connection.
     look: Pin<Box<Sleep>>,
     /// Time since which the client has read nothing of what is written.
@@ -377,12 +384,19 @@ impl AsyncRead for Connection {
             let what = "the node closed the connection";
             return Poll::Ready(Err(io::Error::new(io::ErrorKind::ConnectionAborted, what)));
         }
+        if self.read_in_a_row >= READ_IN_A_ROW_BYTES {
+            self.read_in_a_row = 0;
+            // Unlike a task that wakes itself, one that yields goes on only after the other sockets were looked at.
+            ready!(pin!(yield_now()).poll(cx));
+        }
         let before = buffer.filled().len();
         let read = Pin::new(&mut self.io).poll_read(cx, buffer);
         if read.is_pending() {
+            self.read_in_a_row = 0;
             return self.overdue(cx).map(Err);
         }
         let bytes = buffer.filled().len() - before;
+        self.read_in_a_row += bytes;
         self.hello = self.hello.saturating_sub(bytes);
         read
     }

@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-use super::{Connection, ConnectionTracker, Io, Listening};
+use super::{Connection, ConnectionTracker, Io, Listening, READ_IN_A_ROW_BYTES};
 use futures_util::{Stream, StreamExt};
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -136,4 +136,21 @@ async fn all_connections_can_be_closed() {
         "it waits for the connection, not for the limit"
     );
     assert_eq!(serving.await.unwrap(), ErrorKind::ConnectionAborted);
+}
+
+#[tokio::test(start_paused = true)]
+async fn others_run_while_a_connection_has_much_to_read() {
+    let (dial, mut accepted, _open) = acceptor(1, 1);
+    let (mut client, server) = duplex(2 * READ_IN_A_ROW_BYTES);
+    dial.send(server).unwrap();
+    let mut connection = accepted.next().await.unwrap().unwrap();
+    let mut half = vec![7; READ_IN_A_ROW_BYTES];
+    client.write_all(&half.repeat(2)).await.unwrap();
+
+    let (other, begun) = (tokio::spawn(async {}), Instant::now());
+    connection.read_exact(&mut half).await.unwrap();
+    assert!(!other.is_finished());
+    connection.read_exact(&mut half).await.unwrap();
+    assert!(other.is_finished());
+    assert_eq!(begun.elapsed(), Duration::ZERO, "no timer had to wake it");
 }
