@@ -185,6 +185,8 @@ pub(super) fn router(context: Arc<Context>, log: Log) -> Router {
 }
 
 async fn show_metrics(State(pages): State<Arc<Pages>>) -> impl IntoResponse {
+    // A client may have sent hundreds of requests at once: others go on between two pages.
+    tokio::task::yield_now().await;
     let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
     ([(CONTENT_TYPE, kind)], pages.metrics().await)
 }
