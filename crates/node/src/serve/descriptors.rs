@@ -6,6 +6,8 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 const FILES: u64 = 1_024;
 /// Below a limit at which files alone may need all descriptors, connections get this fraction of them.
 const SHARE_MIN: u64 = 4;
+/// Most descriptors for which room is made in advance: they take 512 KiB of the kernel's memory.
+const RESERVED_MAX: u16 = u16::MAX;
 
 /// Number of client connections that the process can have, `wanted` at most. Raises the process's limit of descriptors
 /// as far as it can, and logs a warning when that is not enough. `others` are connections on the other ports.
@@ -23,6 +25,7 @@ pub(super) fn connections(wanted: u32, others: u32) -> u32 {
             Err(error) => tracing::warn!(%error, "the limit of file descriptors can't be raised"),
         }
     }
+    reserve(limit.current.map_or(needed, |limit| limit.min(needed)));
     let fits = fits(limit.current, u64::from(others));
     if fits >= u64::from(wanted) {
         return wanted;
@@ -36,6 +39,17 @@ pub(super) fn connections(wanted: u32, others: u32) -> u32 {
     u32::try_from(fits).unwrap_or(wanted)
 }
 
+/// Has the process's table of descriptors grow to `count` now. Linux doubles it whenever it is full, and the thread
+/// that accepts a connection then waits for some ten milliseconds (`synchronize_rcu` in `expand_fdtable`): again and
+/// again while all clients come to a new leader.
+fn reserve(count: u64) {
+    let last = u16::try_from(count.saturating_sub(1)).unwrap_or(RESERVED_MAX);
+    // The copy is closed at once; the table never shrinks.
+    if let Err(error) = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), last.into()) {
+        tracing::debug!(%error, "the table of file descriptors grows only when it is full");
+    }
+}
+
 /// Number of client connections that fit within a limit of descriptors.
 fn fits(limit: Option<u64>, others: u64) -> u64 {
     let Some(limit) = limit else { return u64::MAX };
@@ -47,7 +61,16 @@ fn fits(limit: Option<u64>, others: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::fits;
+    use super::{connections, fits};
+
+    #[test]
+    fn the_table_of_descriptors_has_room_before_clients_come() {
+        let allowed = u64::from(connections(10_000, 0));
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        let size = status.lines().find_map(|line| line.strip_prefix("FDSize:"));
+        let size: u64 = size.unwrap().trim().parse().unwrap();
+        assert!(size > allowed, "{size} for {allowed}");
+    }
 
     #[test]
     fn files_keep_their_descriptors_and_clients_a_few() {
