@@ -64,7 +64,15 @@ fn give_back() {
     let background_threads = |mut run: bool| {
         let (name, new) = (c"background_thread", (&raw mut run).cast());
         // SAFETY: the name is a C string, and this setting is a `bool`, whose old value is not asked for.
-        unsafe { mallctl(name.as_ptr(), null_mut(), null_mut(), new, size_of::<bool>()) };
+        unsafe {
+            mallctl(
+                name.as_ptr(),
+                null_mut(),
+                null_mut(),
+                new,
+                size_of::<bool>(),
+            )
+        };
     };
     background_threads(false);
     // Of all arenas, which is what 4096 stands for (`MALLCTL_ARENAS_ALL`).
