@@ -220,9 +220,11 @@ impl Found {
         for number in numbers {
             headers.push(open_segment(disk, *number)?);
         }
+        // One for all segments: to get new memory for each takes longer than to read it.
+        let mut data = Vec::new();
         for (at, (segment, header)) in headers.iter().enumerate() {
             let end = headers.get(at + 1).map(|(_, next)| next.previous_end);
-            found.read_segment(segment, header, end, at == 0, step)?;
+            found.read_segment(segment, header, end, at == 0, step, &mut data)?;
         }
         if found.meta_generation > meta.meta.generation {
             let what = format!(
@@ -234,7 +236,7 @@ impl Found {
         Ok(found)
     }
 
-    /// Reads one segment, up to `end` if a later one says where it ended.
+    /// Reads one segment into `data`, and takes its batches, up to `end` if a later one says where it ended.
     fn read_segment(
         &mut self,
         segment: &Arc<Segment>,
@@ -242,6 +244,7 @@ impl Found {
         end: Option<u64>,
         first: bool,
         step: u64,
+        data: &mut Vec<u8>,
     ) -> Result<(), LogError> {
         let name = &segment.name;
         if first {
@@ -266,11 +269,11 @@ impl Found {
                 "it names an impossible end",
             ));
         }
-        let mut data =
-            vec![0u8; usize::try_from(segment.length).expect("a segment fits the address space")];
+        let length = usize::try_from(segment.length).expect("a segment fits the address space");
+        data.resize(length, 0);
         segment
             .file
-            .read_at(&mut data, 0)
+            .read_at(data, 0)
             .map_err(LogError::io("read", name))?;
         let limit = limit as usize;
         let mut at = BLOCK as usize;
@@ -286,7 +289,7 @@ impl Found {
                         segment: segment.number,
                         offset: at as u64,
                     };
-                    if end.is_some() || self.is_marked(&data, here) {
+                    if end.is_some() || self.is_marked(data, here) {
                         return Err(LogError::damage(name, here.offset, what));
                     }
                     break;
