@@ -18,7 +18,7 @@ const PAYLOAD_BYTES_MAX: u64 = 1 << 20;
 #[derive(Clone, Debug, clap::Args)]
 pub struct Scenario {
     /// Number of messages.
-    #[arg(long, value_name = "COUNT", default_value_t = 250_000, value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
+    #[arg(long, value_name = "COUNT", default_value_t = 250_000, value_parser = clap::value_parser!(u64).range(1..=300_000_000))]
     pub messages: u64,
     /// Number of interfaces; more than 100,000 need --mode ingest. Messages go to them in turn.
     #[arg(long, value_name = "COUNT", default_value_t = 25_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
