@@ -105,6 +105,8 @@ pub struct StorageMetrics {
     pub log_written_bytes: Counter,
     /// Bytes written to the state's tables, without what their merging writes again.
     pub state_written_bytes: Counter,
+    /// Bytes that their merging has written.
+    pub state_compaction_bytes: Counter,
     /// The state's tables.
     pub state_bytes: Gauge,
     /// State that waits in memory to be flushed.
@@ -387,6 +389,11 @@ impl StorageMetrics {
             "state_written_bytes",
             "Bytes that were written to the state's tables, without what their merging writes again",
             self.state_written_bytes.clone(),
+        );
+        r.register(
+            "state_compaction_bytes",
+            "Bytes that the merging of the state's tables has written",
+            self.state_compaction_bytes.clone(),
         );
         r.register(
             "state_bytes",

@@ -104,6 +104,8 @@ pub struct StoreStats {
     pub buffered_bytes: u64,
     /// Bytes written to table files since the store was opened, without what their merging writes again.
     pub written_bytes: u64,
+    /// Bytes that their merging, RocksDB's compaction, has written since.
+    pub compaction_bytes: u64,
     /// Bytes of recent bodies in memory.
     pub cache_bytes: u64,
     /// The last applied index that survives a crash; 0 before the first.
@@ -469,11 +471,16 @@ impl StateStore {
     #[must_use]
     pub fn stats(&self) -> StoreStats {
         let buffer = self.engine();
-        let Sizes { tables, written } = buffer.engine().sizes();
+        let Sizes {
+            tables,
+            written,
+            compacted,
+        } = buffer.engine().sizes();
         StoreStats {
             table_bytes: tables,
             buffered_bytes: buffer.buffered_bytes(),
             written_bytes: written,
+            compaction_bytes: compacted,
             cache_bytes: lock(&self.inner.cache).bytes() as u64,
             flushed_index: self.flushed_index(),
         }

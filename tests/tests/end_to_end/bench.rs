@@ -65,6 +65,7 @@ async fn every_delivery_is_checked_and_everything_is_measured() {
         ("cpu_us_per_msg", 4),
         ("rss_mib", 3),
         ("disk_bytes_per_msg", 3),
+        ("compaction_bytes_per_msg", 3),
     ] {
         let found = report[field].as_object().unwrap();
         assert_eq!(found.len(), processes, "{field}: {report}");

@@ -28,6 +28,8 @@ pub struct Counts {
     pub log_syncs: Option<u64>,
     /// Bytes that each node wrote to its log and, first, to its state's tables.
     pub written_bytes: Vec<Option<u64>>,
+    /// Bytes that each node wrote when it merged these tables.
+    pub compaction_bytes: Vec<Option<u64>>,
 }
 
 impl Counters {
@@ -61,6 +63,10 @@ impl Counters {
             commands: sum("ordo_commands_total"),
             log_syncs: sum("ordo_log_syncs_total"),
             written_bytes: pages.iter().map(|page| written_bytes(page)).collect(),
+            compaction_bytes: pages
+                .iter()
+                .map(|page| value(page, "ordo_state_compaction_bytes_total"))
+                .collect(),
         })
     }
 
@@ -85,16 +91,16 @@ impl Counts {
             now.zip(before)
                 .map(|(now, before)| now.saturating_sub(before))
         };
+        let of_each = |now: &[Option<u64>], before: &[Option<u64>]| {
+            let nodes = now.iter().zip(before);
+            nodes.map(|(now, before)| since(*now, *before)).collect()
+        };
         Self {
             entries: since(self.entries, before.entries),
             commands: since(self.commands, before.commands),
             log_syncs: since(self.log_syncs, before.log_syncs),
-            written_bytes: self
-                .written_bytes
-                .iter()
-                .zip(&before.written_bytes)
-                .map(|(now, before)| since(*now, *before))
-                .collect(),
+            written_bytes: of_each(&self.written_bytes, &before.written_bytes),
+            compaction_bytes: of_each(&self.compaction_bytes, &before.compaction_bytes),
         }
     }
 }
@@ -129,18 +135,21 @@ mod tests {
             commands: Some(7),
             log_syncs: None,
             written_bytes: vec![Some(100), None],
+            compaction_bytes: vec![None, Some(10)],
         };
         let now = Counts {
             entries: Some(8),
             commands: Some(17),
             log_syncs: Some(3),
             written_bytes: vec![Some(150), Some(1)],
+            compaction_bytes: vec![Some(2), Some(40)],
         };
         let expected = Counts {
             entries: Some(3),
             commands: Some(10),
             log_syncs: None,
             written_bytes: vec![Some(50), None],
+            compaction_bytes: vec![None, Some(30)],
         };
         assert_eq!(now.since(&before), expected);
     }

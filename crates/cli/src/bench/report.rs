@@ -35,6 +35,8 @@ pub struct Report {
     pub rss_mib: BTreeMap<String, f64>,
     /// What each node wrote to its disk: the log, and the state before its tables are merged.
     pub disk_bytes_per_msg: BTreeMap<String, f64>,
+    /// What each node wrote when it merged these tables.
+    pub compaction_bytes_per_msg: BTreeMap<String, f64>,
     /// Log entries proposed.
     pub entries_per_msg: Option<f64>,
     /// Synced writes of the log, of all nodes together.
@@ -72,7 +74,12 @@ impl Report {
             let values = nodes.filter_map(|node| Some((node.name.clone(), rounded(value(node)?))));
             values.collect::<BTreeMap<_, _>>()
         };
-        let written = usage.nodes().zip(&counts.written_bytes);
+        let bytes_of_nodes = |bytes: &[Option<u64>]| {
+            let nodes = usage.nodes().zip(bytes);
+            let values =
+                nodes.filter_map(|(node, bytes)| Some((node.name.clone(), per_msg(*bytes)?)));
+            values.collect()
+        };
         let of_each = |cpu: Duration| rounded(cpu.as_secs_f64() * 1e6 / messages);
         let processes = usage.processes.iter();
         let commands = counts.commands.zip(counts.entries);
@@ -101,9 +108,8 @@ impl Report {
                 .map(|process| (process.name.clone(), of_each(process.cpu)))
                 .collect(),
             rss_mib: nodes(|node| Some(node.rss_bytes as f64 / f64::from(1 << 20))),
-            disk_bytes_per_msg: written
-                .filter_map(|(node, bytes)| Some((node.name.clone(), per_msg(*bytes)?)))
-                .collect(),
+            disk_bytes_per_msg: bytes_of_nodes(&counts.written_bytes),
+            compaction_bytes_per_msg: bytes_of_nodes(&counts.compaction_bytes),
             entries_per_msg: per_msg(counts.entries),
             fsyncs_per_msg: per_msg(counts.log_syncs),
             commands_per_entry: commands
@@ -213,6 +219,10 @@ impl Card for Report {
             ),
             ("of each", each(&self.cpu_us_per_msg, "µs a message")),
             ("disk", each(&self.disk_bytes_per_msg, "bytes a message")),
+            (
+                "compaction",
+                each(&self.compaction_bytes_per_msg, "bytes a message"),
+            ),
             ("memory", each(&self.rss_mib, "MiB")),
             ("entries", figure(self.entries_per_msg, "a message")),
             ("commands", figure(self.commands_per_entry, "an entry")),
@@ -286,6 +296,7 @@ mod tests {
                     commands: Some(5_000),
                     log_syncs: None,
                     written_bytes: vec![Some(500_000)],
+                    compaction_bytes: vec![Some(200_000)],
                 },
             },
             problems: Vec::new(),
@@ -304,6 +315,7 @@ mod tests {
             "cpu_us_per_msg": { "node1": 30.0, "bench": 20.0 },
             "rss_mib": { "node1": 3.0 },
             "disk_bytes_per_msg": { "node1": 500.0 },
+            "compaction_bytes_per_msg": { "node1": 200.0 },
             "entries_per_msg": 0.05,
             "fsyncs_per_msg": null,
             "commands_per_entry": 100.0,

@@ -259,6 +259,7 @@ mod tests {
                 cpu_us_per_msg: BTreeMap::new(),
                 rss_mib: BTreeMap::new(),
                 disk_bytes_per_msg: BTreeMap::new(),
+                compaction_bytes_per_msg: BTreeMap::new(),
                 entries_per_msg: None,
                 fsyncs_per_msg: None,
                 commands_per_entry: None,

@@ -161,6 +161,7 @@ fn look_at_storage(gauges: &StorageMetrics, store: &StateStore, log: &Log) {
     count(&gauges.log_syncs, log.syncs());
     count(&gauges.log_written_bytes, log.written_bytes());
     count(&gauges.state_written_bytes, stats.written_bytes);
+    count(&gauges.state_compaction_bytes, stats.compaction_bytes);
     gauges.state_bytes.set(gauge_of(stats.table_bytes));
     gauges
         .state_memory_bytes

@@ -95,4 +95,6 @@ pub struct Sizes {
     pub tables: u64,
     /// What was written since the map was opened, before it is merged and written again.
     pub written: u64,
+    /// What merges have written since.
+    pub compacted: u64,
 }

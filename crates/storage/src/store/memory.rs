@@ -303,7 +303,10 @@ impl Engine for MemoryEngine {
             .iter()
             .map(|(key, value)| (key.len() + value.len()) as u64)
             .sum();
-        Sizes { tables, written: 0 }
+        Sizes {
+            tables,
+            ..Sizes::default()
+        }
     }
 }
 

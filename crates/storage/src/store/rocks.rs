@@ -8,6 +8,7 @@ use super::engine::{Batch, Cursor, Engine, ReadJob, Sizes};
 use super::folder::{remove_file, rename};
 use crate::error::StoreError;
 use crate::lock::lock;
+use rocksdb::statistics::{StatsLevel, Ticker};
 use rocksdb::{
     BlockBasedOptions, CStrLike, Cache, DB, DBCompressionType, DBRawIterator, ErrorKind,
     IngestExternalFileOptions, LogLevel, Options, ReadOptions, SstFileWriter,
@@ -48,6 +49,7 @@ pub(crate) struct RocksEngine {
     options: Options,
     folder: Folder,
     written: Arc<AtomicU64>,
+    counting: Options,
     _open: Open,
 }
 
@@ -105,20 +107,26 @@ pub(crate) struct RocksShared {
     cache: Cache,
     /// Bytes written to all of them, before they are merged and written again.
     written: Arc<AtomicU64>,
+    /// Options with RocksDB's own counters, which all copies of them share.
+    counting: Options,
     _open: Open,
 }
 
 impl RocksShared {
     pub(crate) fn new() -> Self {
+        let mut counting = Options::default();
+        counting.enable_statistics();
+        counting.set_statistics_level(StatsLevel::ExceptHistogramOrTimers);
         Self {
             cache: Cache::new_lru_cache(BLOCK_CACHE_BYTES),
             written: Arc::default(),
+            counting,
             _open: Open::new(),
         }
     }
 
     fn options(&self) -> Options {
-        let mut options = Options::default();
+        let mut options = self.counting.clone();
         options.set_paranoid_checks(true);
         options.set_level_zero_file_num_compaction_trigger(LEVEL_ZERO_FILES);
         options.set_max_background_jobs(BACKGROUND_JOBS);
@@ -188,6 +196,7 @@ impl RocksEngine {
                 retired: AtomicBool::new(false),
             },
             written: Arc::clone(&shared.written),
+            counting: shared.counting.clone(),
             _open: Open::new(),
         }
     }
@@ -323,6 +332,7 @@ impl Engine for RocksEngine {
         Sizes {
             tables: self.number(properties::TOTAL_SST_FILES_SIZE),
             written: self.written.load(Ordering::Relaxed),
+            compacted: self.counting.get_ticker_count(Ticker::CompactWriteBytes),
         }
     }
 }
@@ -507,6 +517,26 @@ mod tests {
         making.join().unwrap();
         let copy = RocksEngine::open_to_read(&shared, &folder.path().join("copy")).unwrap();
         assert_eq!(copy.get(b"key").unwrap().as_deref(), Some(&b"value"[..]));
+    }
+
+    #[test]
+    fn what_merges_write_is_counted_apart() {
+        let _alone = lock(&ALONE);
+        let folder = tempfile::tempdir().unwrap();
+        let shared = RocksShared::new();
+        let engine = unmerged(&shared, &folder.path().join("state"), LEVEL_ZERO_BEHIND);
+        let before = engine.sizes();
+        assert_eq!(before.compacted, 0);
+        merging_threads(1);
+        let merged = WaitForCompactOptions::default();
+        engine.db.wait_for_compact(&merged).unwrap();
+        let after = engine.sizes();
+        assert_eq!(after.written, before.written);
+        // All files have the same row.
+        assert!(
+            (1..after.written / 2).contains(&after.compacted),
+            "{after:?}"
+        );
     }
 
     #[test]
