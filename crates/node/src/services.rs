@@ -12,10 +12,11 @@ mod work;
 
 use crate::admission::InterfaceView;
 use crate::context::Context;
+use crate::leader::{Event, LeaderView};
 use crate::limits::FRAME_BYTES;
 use crate::proposer::{LeadershipStatus, ProposeError, RunId, headers_bytes};
 use openraft::async_runtime::WatchReceiver;
-use ordo_core::{Header, Interface, InterfaceId, State};
+use ordo_core::{Header, Interface, InterfaceId, PayloadRow, Sequence, State, Status};
 use ordo_storage::BodyLocation;
 use ordo_wire::limits::{ANSWERS_BYTES_MAX, FRAME_BYTES_MAX};
 use ordo_wire::servers::delivery_service_server::DeliveryServiceServer;
@@ -82,6 +83,33 @@ async fn read_ahead(context: &Context, bodies: &[BodyLocation]) {
             .body_read_seconds
             .observe(took.as_secs_f64());
     }
+}
+
+/// Lets `read` see the body of a message that a stream is about to send; `None` if it is gone.
+///
+/// A body goes when its message is finished, which may have happened since the stream was told of it. Only the machine
+/// thread can tell that from damage, by which the message would be assigned in vain, or waited for, without end.
+fn with_body<T>(
+    context: &Context,
+    sequence: Sequence,
+    place: BodyLocation,
+    read: impl FnOnce(&PayloadRow, Vec<Header>) -> T,
+) -> Result<Option<T>, Failure> {
+    let store = &context.store;
+    let found = store.with_body(place.interface, place.body, place.header_rows, read);
+    let found = found.map_err(|error| Failure::new(Reason::Unspecified, error.to_string()))?;
+    if found.is_none() {
+        let store = store.clone();
+        let look = move |view: LeaderView<'_>| {
+            let interface = view.state.interface(place.interface);
+            let slot = interface.and_then(|interface| interface.slot(sequence));
+            if slot.is_some_and(|slot| matches!(slot.status, Status::Pending | Status::Ready)) {
+                store.require_body(place);
+            }
+        };
+        context.machine.send(Event::Ask(Box::new(look)));
+    }
+    Ok(found)
 }
 
 /// Size of a body in a frame, in bytes.

@@ -40,6 +40,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use tokio::sync::Semaphore;
+use warm::BodyLocation;
 use write_buffer::WriteBuffer;
 
 /// Most streams for which bodies are read ahead at the same time. The log uses the same disk.
@@ -302,6 +303,18 @@ impl StateStore {
             }
         }
         Ok(Some(read(&payload, merge_headers(headers))))
+    }
+
+    /// Reads a body that a message in the state needs. Where it is missing that is damage, which is
+    /// [reported](Self::on_failure). For the machine thread: on others the message may be finished meanwhile.
+    pub fn require_body(&self, place: BodyLocation) {
+        let (interface, body) = (place.interface, place.body);
+        // An error is reported where it is met.
+        if let Ok(None) = self.with_body(interface, body, place.header_rows, |_, _| ()) {
+            let origin = body.origin();
+            let what = format!("the body of message {origin} of interface {interface} is missing");
+            self.fail(&self.inner.backend.damage(what));
+        }
     }
 
     /// The payload of an order's item; `None` once the order is finished or gone.

@@ -4,7 +4,9 @@ mod answer;
 
 use super::outstanding::Outstanding;
 use super::stream::{ResponseStream, Responses, Stream, end, others_turn, received, spawn};
-use super::{EVENTS_AHEAD, FRAME_ITEMS, ITEM_BYTES, RESULTS, body_bytes, bytes_of, failed};
+use super::{
+    EVENTS_AHEAD, FRAME_ITEMS, ITEM_BYTES, RESULTS, body_bytes, bytes_of, failed, with_body,
+};
 use crate::admission::SubscriptionPermits;
 use crate::context::Context;
 use crate::leader::{
@@ -19,7 +21,7 @@ use ordo_wire::encoded::Encoded;
 use ordo_wire::request::subscription_of;
 use ordo_wire::servers::delivery_service_server::DeliveryService;
 use ordo_wire::status::Failure;
-use ordo_wire::v1::{self, Reason, subscription_state};
+use ordo_wire::v1::{self, subscription_state};
 use prost::Message as _;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -446,8 +448,12 @@ fn write_delivery(
         encode(to, delivery, &payload.payload, &headers);
         body_bytes(&payload.payload, &headers)
     };
-    let written = context.store.with_body(interface, body, header_rows, read);
-    written.map_err(|error| Failure::new(Reason::Unspecified, error.to_string()))
+    let place = BodyLocation {
+        interface,
+        body,
+        header_rows,
+    };
+    with_body(context, delivery.sequence, place, read)
 }
 
 /// Adds a `Delivery` to `Deliveries`.

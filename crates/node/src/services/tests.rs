@@ -4,6 +4,7 @@
 
 mod admin;
 mod all_the_way;
+mod damage;
 mod delivery;
 mod head;
 mod ingest;
@@ -17,7 +18,7 @@ use crate::config::{Config, PeerConfig};
 use crate::context::Context;
 use crate::net::Listening;
 use crate::proposer::LeadershipStatus;
-use crate::serve::{Seams, ServeHandle, start};
+use crate::serve::{Seams, ServeHandle, SimulatedStorage, start};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::admin_service_client::AdminServiceClient;
 use ordo_wire::v1::delivery_service_client::DeliveryServiceClient;
@@ -72,6 +73,14 @@ async fn bare_node() -> Node {
 }
 
 async fn start_in(folder: TempDir, check_invariants: bool) -> Node {
+    start_on(folder, check_invariants, None).await
+}
+
+async fn start_on(
+    folder: TempDir,
+    check_invariants: bool,
+    storage: Option<SimulatedStorage>,
+) -> Node {
     let (peer, public) = (
         TcpListener::bind("127.0.0.1:0").await.unwrap(),
         TcpListener::bind("127.0.0.1:0").await.unwrap(),
@@ -87,6 +96,7 @@ async fn start_in(folder: TempDir, check_invariants: bool) -> Node {
         peer: listening(peer),
         public: listening(public),
         check_invariants,
+        storage,
         ..Seams::default()
     };
     let handle = start(config, seams).await.unwrap();
@@ -241,7 +251,12 @@ impl Node {
     async fn restart(self) -> Self {
         self.handle.shutdown().await.unwrap();
         let node = start_in(self.folder, true).await;
-        let mut leadership = node.context().proposer.leadership();
+        node.leads().await;
+        node
+    }
+
+    async fn leads(&self) {
+        let mut leadership = self.context().proposer.leadership();
         let leads =
             leadership.wait_for(|status| matches!(status, LeadershipStatus::Leading { .. }));
         drop(
@@ -250,7 +265,6 @@ impl Node {
                 .unwrap()
                 .unwrap(),
         );
-        node
     }
 }
 

@@ -4,7 +4,7 @@ mod report;
 
 use super::outstanding::Outstanding;
 use super::stream::{ResponseStream, Responses, Stream, end, others_turn, received, spawn};
-use super::{FRAME_ITEMS, HOLDS_PER_EVENT, ITEM_BYTES, RESULTS, body_bytes, failed};
+use super::{FRAME_ITEMS, HOLDS_PER_EVENT, ITEM_BYTES, RESULTS, body_bytes, failed, with_body};
 use crate::context::Context;
 use crate::leader::{Assignment, Event, Freed, Hold, MessageRef, WorkPush, WorkerHello, WorkerId};
 use crate::limits::FRAME_BYTES;
@@ -245,13 +245,8 @@ impl Pump {
 
     /// Loads the bodies for the next frame into memory.
     async fn read_ahead(&self) {
-        let bodies = self.assignments.iter().take(FRAME_ITEMS);
-        let bodies = bodies.map(|assignment| BodyLocation {
-            interface: assignment.message.interface,
-            body: assignment.body,
-            header_rows: assignment.header_rows,
-        });
-        let bodies: Vec<_> = bodies.collect();
+        let next = self.assignments.iter().take(FRAME_ITEMS);
+        let bodies: Vec<_> = next.map(body_of).collect();
         super::read_ahead(&self.stream.context, &bodies).await;
     }
 
@@ -277,13 +272,7 @@ impl Pump {
                 }
                 enters
             };
-            let (body, header_rows) = (assignment.body, assignment.header_rows);
-            let written = context
-                .store
-                .with_body(message.interface, body, header_rows, write);
-            let written =
-                written.map_err(|error| Failure::new(Reason::Unspecified, error.to_string()))?;
-            match written {
+            match with_body(&context, message.sequence, body_of(&assignment), write)? {
                 Some(true) => assigned += 1,
                 // Finished by another worker in the meantime.
                 _ => gone.push(Freed {
@@ -302,6 +291,14 @@ impl Pump {
             });
         }
         Ok(frame)
+    }
+}
+
+const fn body_of(assignment: &Assignment) -> BodyLocation {
+    BodyLocation {
+        interface: assignment.message.interface,
+        body: assignment.body,
+        header_rows: assignment.header_rows,
     }
 }
 

@@ -1,0 +1,57 @@
+//! A state that has lost the payload of a message.
+
+use super::*;
+use ordo_core::Key;
+use ordo_storage::log::LogOptions;
+use ordo_storage::{Flawed, MemDisk, MemoryState};
+
+/// A node that has accepted a message for an interface "a" with these stages, and lost its payload over a restart.
+async fn node_without_payload(names: &[&str]) -> Node {
+    let disk = Arc::new(MemDisk::new());
+    let state = MemoryState::flawed(Flawed::Flushes, |key| matches!(key, Key::Payload(..)));
+    let storage = || SimulatedStorage {
+        disk: disk.clone(),
+        log: LogOptions::default(),
+        delay: Box::new(|| Duration::ZERO),
+        state: state.clone(),
+    };
+    let mut node = start_on(tempfile::tempdir().unwrap(), true, Some(storage())).await;
+    let init = node.admin.init_cluster(v1::InitClusterRequest {});
+    init.await.unwrap();
+    node.create("a", stages(names)).await;
+    let mut ingest = node.ingest().await;
+    ingest.send(batch("a", vec![message(1, b"one")])).await;
+    ingest.results(1).await;
+    node.handle.shutdown().await.unwrap();
+    // A node that has been in a cluster wants to find something there.
+    std::fs::create_dir_all(node.folder.path().join("log/simulated")).unwrap();
+    let node = start_on(node.folder, true, Some(storage())).await;
+    node.leads().await;
+    node
+}
+
+async fn assert_stops(mut node: Node) {
+    let failed = tokio::time::timeout(PATIENCE, node.handle.failed());
+    let error = failed.await.unwrap();
+    assert_eq!(error.exit_status(), 10);
+    let said = error.to_string();
+    assert!(
+        said.contains("is damaged: the body of message 1 of"),
+        "{said}"
+    );
+    node.handle.abandon().await;
+}
+
+#[tokio::test]
+async fn a_node_stops_where_the_payload_for_a_worker_is_missing() {
+    let node = node_without_payload(&["parse"]).await;
+    let _worker = node.work(&["parse"], 1).await;
+    assert_stops(node).await;
+}
+
+#[tokio::test]
+async fn a_node_stops_where_the_payload_for_a_consumer_is_missing() {
+    let node = node_without_payload(&[]).await;
+    let _consumer = node.deliver("a").await;
+    assert_stops(node).await;
+}
