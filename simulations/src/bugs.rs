@@ -102,6 +102,10 @@ bugs! {
     OlderStateFlushed,
     /// The flushed state still has messages that were finished, and lacks new ones.
     OlderSlotsFlushed,
+    /// The flushed state still has dead letters that were deleted.
+    DeletionsNotFlushed,
+    /// Readers miss the changes of the table that was flushed last.
+    FlushedTableNotRead,
     /// The log is purged for a snapshot that is not on the disk yet.
     SnapshotAfterPurge,
     /// A snapshot lacks what is known of finished messages.

@@ -113,7 +113,7 @@ fn one(args: &Args, seed: u64, bug: Option<Bug>) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     if !outcome.violations.is_empty() {
-        sweep::report(&outcome, args.interfaces);
+        sweep::report(&outcome, args.interfaces, bug);
         return Ok(ExitCode::FAILURE);
     }
     println!(

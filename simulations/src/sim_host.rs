@@ -114,6 +114,8 @@ fn empty_memory() -> MemoryState {
         (Bug::SlotsNotFlushed, Flawed::Flushes, slots),
         (Bug::OlderStateFlushed, Flawed::Updates, |_| true),
         (Bug::OlderSlotsFlushed, Flawed::Updates, all_slots),
+        (Bug::DeletionsNotFlushed, Flawed::Deletions, dead_letters),
+        (Bug::FlushedTableNotRead, Flawed::Reads, |_| true),
         (Bug::RecordsNotInSnapshot, Flawed::Snapshots, records),
         (
             Bug::DestinationsNotInSnapshot,

@@ -105,7 +105,7 @@ fn run_many(
 }
 
 /// Prints the violations, and the command that repeats the run.
-pub fn report(outcome: &RunOutcome, interfaces: Option<u32>) {
+pub fn report(outcome: &RunOutcome, interfaces: Option<u32>, bug: Option<Bug>) {
     println!("\nseed {} broke a promise:", outcome.seed);
     for violation in &outcome.violations {
         println!(
@@ -118,8 +118,9 @@ pub fn report(outcome: &RunOutcome, interfaces: Option<u32>) {
         println!("  {line}");
     }
     let interfaces = interfaces.map_or(String::new(), |count| format!(" --interfaces {count}"));
+    let bug = bug.map_or(String::new(), |bug| format!(" --bug {}", bug.name()));
     println!(
-        "\nagain: cargo run --release -p simulations -- --seed {}{interfaces} --trace",
+        "\nagain: cargo run --release -p simulations -- --seed {}{interfaces}{bug} --trace",
         outcome.seed
     );
 }
@@ -142,7 +143,7 @@ pub fn many(from: u64, count: u64, interfaces: Option<u32>, jobs: usize) -> Resu
     })?;
     println!();
     if let Some(outcome) = broken {
-        report(&outcome, interfaces);
+        report(&outcome, interfaces, None);
         bail!("seed {} broke a promise", outcome.seed);
     }
     summary(&total, started);

@@ -100,7 +100,7 @@ pub struct MemoryState {
     change: Option<Change>,
 }
 
-/// Selects the rows that a flaw leaves out.
+/// Selects the rows that a flaw affects.
 type Flaw = fn(&Key) -> bool;
 
 /// Changes a row before it goes into a snapshot.
@@ -113,6 +113,10 @@ pub enum Flawed {
     Flushes,
     /// Flushes, which leave such rows as they were at the last one.
     Updates,
+    /// Flushes, which leave such rows where they were deleted.
+    Deletions,
+    /// Reads, which find such rows as they were before the last flush.
+    Reads,
     /// Snapshots, which are sent to nodes that are far behind.
     Snapshots,
 }
@@ -130,7 +134,7 @@ impl MemoryState {
         *lock(&self.digest)
     }
 
-    /// Creates an empty store whose flushes or snapshots leave out the rows that `flaw` selects, to test that somebody
+    /// Creates an empty store in which an operation goes wrong for the rows that `flaw` selects, to test that somebody
     /// notices.
     #[must_use]
     pub fn flawed(what: Flawed, flaw: fn(&Key) -> bool) -> Self {
@@ -166,7 +170,7 @@ impl MemoryState {
         }
     }
 
-    fn leaves_out(&self, what: Flawed, key: &[u8]) -> bool {
+    fn affects(&self, what: Flawed, key: &[u8]) -> bool {
         let flaw = self.flaw.filter(|(flawed, _)| *flawed == what);
         flaw.is_some_and(|(_, flaw)| keys::decode(key).is_ok_and(|key| flaw(&key)))
     }
@@ -190,6 +194,7 @@ impl MemoryState {
         MemoryEngine {
             rows: RwLock::new(rows),
             buffered: Mutex::default(),
+            stale: Mutex::default(),
             flushed: self.clone(),
         }
     }
@@ -199,6 +204,7 @@ impl MemoryState {
         Ok(MemoryEngine {
             rows: RwLock::new(read_rows(folder)?),
             buffered: Mutex::default(),
+            stale: Mutex::default(),
             flushed: self.clone(),
         })
     }
@@ -208,6 +214,7 @@ impl MemoryState {
         Ok(MemoryEngine {
             rows: RwLock::new(read_rows(folder)?),
             buffered: Mutex::default(),
+            stale: Mutex::default(),
             flushed: Self::default(),
         })
     }
@@ -218,6 +225,8 @@ pub(crate) struct MemoryEngine {
     /// What the rows will be once the buffer in front of this engine is written. The digest is of these: if the buffer
     /// loses a change, it is another one after the next crash.
     buffered: Mutex<Option<MemoryRows>>,
+    /// The rows before the last flush, where reads are flawed.
+    stale: Mutex<Option<MemoryRows>>,
     flushed: MemoryState,
 }
 
@@ -229,21 +238,25 @@ impl MemoryEngine {
     fn flush(&self) {
         let mut flushed = self.rows().clone();
         let mut last = lock(&self.flushed.flushed);
-        let left_out = |key: &[u8]| self.flushed.leaves_out(Flawed::Flushes, key);
-        let left_as_it_was = |key: &[u8]| self.flushed.leaves_out(Flawed::Updates, key);
+        let left_out = |key: &[u8]| self.flushed.affects(Flawed::Flushes, key);
+        let left_as_it_was = |key: &[u8]| self.flushed.affects(Flawed::Updates, key);
         flushed
             .rows
             .retain(|key, _| !left_out(key) && !left_as_it_was(key));
-        let old = std::mem::take(&mut *last).rows;
-        flushed
-            .rows
-            .extend(old.into_iter().filter(|(key, _)| left_as_it_was(key)));
+        for (key, value) in std::mem::take(&mut *last).rows {
+            if left_as_it_was(&key) || self.flushed.affects(Flawed::Deletions, &key) {
+                flushed.rows.entry(key).or_insert(value);
+            }
+        }
         *last = flushed;
     }
 }
 
 impl Engine for MemoryEngine {
     fn write(&self, fill: &mut dyn FnMut(&mut dyn Batch)) -> Result<(), StoreError> {
+        if matches!(self.flushed.flaw, Some((Flawed::Reads, _))) {
+            *lock(&self.stale) = Some(self.rows().clone());
+        }
         fill(&mut *self.rows.write().unwrap_or_else(PoisonError::into_inner));
         self.flush();
         Ok(())
@@ -257,7 +270,10 @@ impl Engine for MemoryEngine {
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        Ok(self.rows().rows.get(key).cloned())
+        Ok(match &*lock(&self.stale) {
+            Some(stale) if self.flushed.affects(Flawed::Reads, key) => stale.rows.get(key).cloned(),
+            _ => self.rows().rows.get(key).cloned(),
+        })
     }
 
     fn cursor(&self) -> Box<dyn Cursor + '_> {
@@ -270,7 +286,7 @@ impl Engine for MemoryEngine {
     fn checkpoint(&self, folder: &Path) -> Result<(), StoreError> {
         fs::create_dir(folder).map_err(StoreError::io("create", folder))?;
         let mut bytes = Vec::new();
-        let left_out = |key: &[u8]| self.flushed.leaves_out(Flawed::Snapshots, key);
+        let left_out = |key: &[u8]| self.flushed.affects(Flawed::Snapshots, key);
         for (key, value) in self.rows().rows.iter().filter(|(key, _)| !left_out(key)) {
             let value = self.flushed.in_snapshot(key, value);
             for part in [key.as_slice(), &value] {
