@@ -2,16 +2,21 @@
 //! long everybody else stands still when the leader changes or dies, and when all nodes start again.
 //!
 //! `ORDO_LARGE_INTERFACES` and `ORDO_LARGE_MESSAGES` choose other sizes.
+//!
+//! Likewise for a start at which a long log has to be applied again.
 
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::{Cluster, Message};
+use ordo_tests::harm::copy_folder;
 use ordo_tests::hostile::usage;
 use ordo_tests::load::staged;
-use ordo_tests::{Node, Nodes, eventually};
+use ordo_tests::{Node, Nodes, eventually, get, ordo};
+use std::fs;
 use std::future::ready;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
+use tokio::process::Command;
 
 /// Time for which memory is watched at rest. The allocator takes 10 s to give back what was freed.
 const AT_REST: Duration = Duration::from_secs(30);
@@ -116,4 +121,70 @@ async fn millions_of_waiting_messages() {
     tell("all nodes are killed, and start again", &delivered).await;
     tell_memory(&nodes).await;
     delivering.abort();
+}
+
+async fn log_bytes(node: &Node) -> u64 {
+    let page = get(node.http, "/metrics").await.unwrap();
+    let mut lines = page.lines();
+    let bytes = lines.find_map(|line| line.strip_prefix("ordo_log_written_bytes_total "));
+    bytes.unwrap().parse().unwrap()
+}
+
+/// A node flushes after a quarter of this, unless its disk does not keep up. So the states are set back, as if no flush
+/// had come through.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes and gigabytes; what it prints stands in docs/performance.md"]
+async fn a_gibibyte_of_log_behind_the_last_flush() {
+    let uncut = "[raft]\nlog_bytes = 4000000000\nsnapshot_entries = 100000000\n";
+    let mut nodes = Nodes::running(3, uncut).await.unwrap();
+    let cluster = nodes.cluster().unwrap();
+    let old = nodes.folder().join("old");
+    nodes.nodes[0].kill().unwrap();
+    copy_folder(&nodes.nodes[0].data.join("state"), &old).unwrap();
+    nodes.nodes[0].start().unwrap();
+    nodes.wait_up(0).await;
+    let set_back = |node: &Node| {
+        fs::remove_dir_all(node.data.join("state")).unwrap();
+        copy_folder(&old, &node.data.join("state")).unwrap();
+    };
+    let bench = Command::new(ordo())
+        .args(["bench", "--existing", "--messages", "2500000"])
+        .args(["--cluster", &nodes.addresses()])
+        .kill_on_drop(true)
+        .output();
+    assert!(bench.await.unwrap().status.success());
+    let log_mib = log_bytes(&nodes.nodes[0]).await >> 20;
+    assert!(log_mib >= 1_024, "{log_mib} MiB");
+    println!("log: {log_mib} MiB");
+    cluster
+        .admin()
+        .create_interface(BUSY, staged(&[]))
+        .await
+        .unwrap();
+
+    let follower = nodes.follower().await;
+    let applied = nodes.status(follower).await.unwrap().applied_index;
+    nodes.nodes[follower].kill().unwrap();
+    set_back(&nodes.nodes[follower]);
+    let begun = Instant::now();
+    nodes.nodes[follower].start().unwrap();
+    eventually("the log to be applied", async || {
+        (nodes.status(follower).await?.applied_index >= applied).then_some(())
+    })
+    .await;
+    println!("one node starts: {:.2} s", begun.elapsed().as_secs_f64());
+
+    let delivered = Arc::default();
+    let delivering = tokio::spawn(deliver(cluster.clone(), Arc::clone(&delivered)));
+    tell("nothing happens", &delivered).await;
+    for node in &mut nodes.nodes {
+        node.kill().unwrap();
+        set_back(node);
+    }
+    for node in &mut nodes.nodes {
+        node.start().unwrap();
+    }
+    tell("all nodes are killed, and start again", &delivered).await;
+    delivering.abort();
+    nodes.agree().await;
 }
