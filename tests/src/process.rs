@@ -15,7 +15,7 @@ use tempfile::TempDir;
 /// Path of the `ordo` program, next to the test's own.
 ///
 /// # Panics
-/// When it has not been built: `cargo build --release --bin ordo`.
+/// When it has not been built: `tests/run build`.
 #[must_use]
 pub fn ordo() -> PathBuf {
     let test = std::env::current_exe().expect("a running program has a path");
@@ -28,7 +28,7 @@ pub fn ordo() -> PathBuf {
     let program = folder.join("ordo");
     assert!(
         program.exists(),
-        "{} is missing: cargo build --release --bin ordo",
+        "{} is missing: run `tests/run build`, or `cargo build --bin ordo` with the same profile",
         program.display()
     );
     program

@@ -122,7 +122,7 @@ async fn a_full_disk_stops_the_node_with_a_message_and_loses_nothing() {
         .arg(&folder)
         .status();
     if !mount.is_ok_and(|status| status.success()) {
-        return println!("skipped: mounting a small tmpfs needs root");
+        return ordo_tests::skip("mounting a small tmpfs needs root");
     }
     let _mounted = Mounted(folder.clone());
     for node in &mut nodes.nodes {

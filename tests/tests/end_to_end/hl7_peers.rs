@@ -22,9 +22,7 @@ const REFUSED: usize = 13;
 pub(super) fn python() -> Option<PathBuf> {
     let python = std::env::var_os("ORDO_TEST_PYTHON").map(PathBuf::from);
     if python.is_none() {
-        println!(
-            "skipped: ORDO_TEST_PYTHON names no Python that has the packages; tests/run sets it"
-        );
+        ordo_tests::skip("ORDO_TEST_PYTHON names no Python with the packages; tests/run sets it");
     }
     python
 }

@@ -156,7 +156,7 @@ async fn a_leader_whose_network_interface_goes_down_is_replaced() {
     let mut nodes = Nodes::configure(3, "").unwrap();
     let namespaces = match Namespaces::around(&mut nodes) {
         Ok(namespaces) => namespaces,
-        Err(error) => return println!("skipped: network namespaces need root and ip: {error:#}"),
+        Err(error) => return ordo_tests::skip(format!("namespaces need root and ip: {error:#}")),
     };
     for node in &mut nodes.nodes {
         node.start().unwrap();

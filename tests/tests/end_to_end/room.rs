@@ -25,7 +25,7 @@ async fn that_can_fill() -> Option<(Nodes, Mounted)> {
         .arg(&folder)
         .status();
     if !mount.is_ok_and(|status| status.success()) {
-        println!("skipped: mounting a small tmpfs needs root");
+        ordo_tests::skip("mounting a small tmpfs needs root");
         return None;
     }
     let mounted = Mounted(folder);

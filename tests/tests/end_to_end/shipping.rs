@@ -101,10 +101,7 @@ async fn an_admin_whose_browser_is_reloaded_goes_on_and_sees_what_becomes_of_the
     let is_there =
         |program: &&str| std::env::split_paths(&path).any(|folder| folder.join(program).exists());
     if !["chromium", "chromedriver"].iter().all(is_there) {
-        assert!(std::env::var_os("CI").is_none(), "there is no Chromium");
-        return println!(
-            "skipped: chromium and chromedriver are not there; tests/run installs them"
-        );
+        return ordo_tests::skip("chromium or chromedriver is missing; tests/run installs them");
     }
     let _alone = DEMONSTRATION.lock().await;
     let (temporary, address) = (tempfile::tempdir().unwrap(), free_addresses(1)[0]);
