@@ -2,16 +2,11 @@
 //! configuration in which every given key was read and every value is allowed.
 #![no_main]
 
-// The node's own module, by its path: its crate would bring in RocksDB and openraft.
-#[allow(dead_code, reason = "what `ordo serve` needs beside it")]
-#[path = "../../../crates/node/src/config/mod.rs"]
-mod config;
-
-use config::{Config, Overrides};
 use figment::providers::{Format, Toml};
 use figment::value::Dict;
 use libfuzzer_sys::fuzz_target;
 use ordo_gateway::config::GatewayConfig;
+use ordo_node::config::{Config, Overrides};
 use std::fs;
 use std::path::PathBuf;
 use std::sync::LazyLock;
