@@ -117,6 +117,8 @@ fn interface(rng: &mut StdRng, lease: Duration, rush: bool) -> InterfaceConfig {
         max_attempts: rng.random_range(1..=4),
         max_in_flight: rng.random_range(1..200),
         on_failure: policy(rng, 5),
+        halt_after_failures: None,
+        max_losses: None,
     });
     let destinations = destinations.collect();
     let hold_key = rng.random_range(0..3) == 0;

@@ -236,7 +236,7 @@ fn apply(state: &mut State, index: u64, commands: Vec<Command>) {
             n: index,
         },
         commands,
-        is_of_0_1_0: false,
+        level: ordo_core::FeatureLevel::BASE,
     };
     state.apply(&ordo_core::Production, index, entry, &mut Vec::new());
 }
@@ -324,7 +324,7 @@ fn with_messages(count: u64) -> State {
             n: 1,
         },
         commands: commands.collect(),
-        is_of_0_1_0: false,
+        level: ordo_core::FeatureLevel::BASE,
     };
     state.apply(&ordo_core::Production, 1, entry, &mut Vec::new());
     state

@@ -177,7 +177,7 @@ fn entries(size: Size) -> impl Iterator<Item = std::io::Result<(Entry, Option<Re
                 wall_time: WallTime(n),
                 position: RunPosition { term: 1, run: 1, n },
                 commands,
-                is_of_0_1_0: false,
+                level: ordo_core::FeatureLevel::BASE,
             };
             EntryPayload::Normal(ordo_wire::entry::encode(&entry).into())
         })

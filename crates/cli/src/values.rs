@@ -113,6 +113,7 @@ pub fn on_failure_text(policy: Option<&FailurePolicy>) -> String {
         FailureAction::Hold => format!("hold {}", hold()),
         FailureAction::HoldThenHalt => format!("hold {} then halt", hold()),
         FailureAction::Halt => "halt".to_owned(),
+        FailureAction::HoldKey => "hold key".to_owned(),
     }
 }
 

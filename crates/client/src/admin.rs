@@ -143,6 +143,7 @@ impl Admin {
             config_version,
             config: Some(config),
             release_held: false,
+            discard: false,
         })
         .await
     }
@@ -610,6 +611,7 @@ impl Admin {
                 limit: 0,
                 after: last.map(|held| held.interface.clone()).unwrap_or_default(),
                 after_key: last.map(|held| held.key.clone()).unwrap_or_default(),
+                after_destination: String::new(),
             };
             let page = self.list_held(request).await?;
             let more = page.more && !page.held.is_empty();

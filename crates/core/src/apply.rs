@@ -14,6 +14,7 @@ mod grant;
 mod ingest;
 mod interface;
 mod keys;
+mod level;
 mod orders;
 mod producer;
 mod quarantine;
@@ -72,6 +73,7 @@ impl CommandContext<'_> {
             Command::DiscardDeadLetters(command) => self.discard_dead_letters(command),
             Command::Operate(command) => return self.operate(command),
             Command::RecordAction(command) => return self.record_action(command),
+            Command::RaiseLevel(command) => return self.raise_level(command),
         };
         match self.check_after_command(id) {
             Ok(()) => reply.unwrap_or_else(Reply::Refused),

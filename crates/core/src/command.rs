@@ -5,6 +5,7 @@ use crate::ids::{
     BodyId, ClusterTime, ConsumerId, DeadLetterKey, DestinationNumber, Digest, Epoch, Incarnation,
     InterfaceId, MessageId, MessageKey, ProducerSession, Sequence, StageNumber, Turn, WallTime,
 };
+use crate::level::FeatureLevel;
 use crate::mutation::Record;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -22,9 +23,9 @@ pub struct Entry {
     pub position: RunPosition,
     /// The changes, in order.
     pub commands: Vec<Command>,
-    /// True if a leader of version 0.1.0 wrote it: it is applied as that version did, so that replicas which went on to
-    /// this version at different entries agree.
-    pub is_of_0_1_0: bool,
+    /// The feature level that a node must support to apply it. An entry of [`FeatureLevel::V1`] is applied at that level,
+    /// any other at the state's.
+    pub level: FeatureLevel,
 }
 
 /// Identifies a proposal: the n-th of a leader's run.
@@ -95,6 +96,7 @@ pub enum Command {
     DiscardDeadLetters(DiscardDeadLetters),
     Operate(Operate),
     RecordAction(RecordAction),
+    RaiseLevel(RaiseLevel),
 }
 
 impl Command {
@@ -135,7 +137,7 @@ impl Command {
             Self::ExpireOrder(command) => command.interface,
             Self::DiscardDeadLetters(command) => command.interface,
             Self::Operate(command) => command.command.interface(),
-            Self::RecordAction(_) => InterfaceId(Uuid::nil()),
+            Self::RecordAction(_) | Self::RaiseLevel(_) => InterfaceId(Uuid::nil()),
         }
     }
 }
@@ -766,4 +768,11 @@ pub struct RecordAction {
     pub action: String,
     /// To what.
     pub detail: String,
+}
+
+/// Raises the cluster's feature level. The leader proposes it only when every member supports that level.
+#[derive(Clone, Copy, Debug)]
+pub struct RaiseLevel {
+    /// The new level.
+    pub level: FeatureLevel,
 }

@@ -19,6 +19,7 @@ mod ids;
 mod interface;
 mod interfaces;
 pub mod invariants;
+mod level;
 pub mod limits;
 mod load;
 mod mutation;
@@ -38,7 +39,7 @@ pub use command::{
     AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, Cancel, Command, CreateInterface,
     Decision, DeleteInterface, DiscardDeadLetter, DiscardDeadLetters, Edit, Entry, ExpireDeadline,
     ExpireOrder, FinishOrder, ForgetFinished, Grant, GrantEnd, Header, Ingest, Loss, NewItem,
-    NoteDelivery, Operate, Outcome, ProbeStage, QuarantineInterface, RecordAction,
+    NoteDelivery, Operate, Outcome, ProbeStage, QuarantineInterface, RaiseLevel, RecordAction,
     RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, RepairInterface, Report, Resend,
     ResendMessage, Resolve, ResolveKey, ResumeDelivery, RunPosition, SetProducerSequence,
     SkipDelivery, UpdateInterface,
@@ -59,6 +60,7 @@ pub use interface::{
     Holder, Interface, Order, OrderItem, OrderRow, Outage, Producer, Quarantine, Rare, Refused,
     Setbacks, Slot, StageState, Status, Stopwatch, Try, TryKind, Wait,
 };
+pub use level::FeatureLevel;
 pub use load::LoadError;
 pub use mutation::{
     ClockRow, ConfigRow, CountersRow, EventKind, EventRow, Key, Mutation, PayloadRow, Record, Row,

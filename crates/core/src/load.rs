@@ -4,6 +4,7 @@ use crate::hours::Hours;
 use crate::ids::{InterfaceId, Sequence};
 use crate::interface::{Interface, Order};
 use crate::invariants;
+use crate::level::FeatureLevel;
 use crate::mutation::{ConfigRow, Key, Record, Row, SessionRow};
 use crate::session::{Session, Unheard};
 use crate::state::State;
@@ -61,6 +62,7 @@ impl Loader {
     fn row(&mut self, key: Key, row: Row) -> Result<(), LoadError> {
         match (key, row) {
             (Key::Clock, Row::Clock(clock)) => self.state.clock = clock,
+            (Key::Level, Row::Level(level)) => self.state.level = supported(level)?,
             (Key::Config(id), Row::Config(row)) => self.interface(id, row)?,
             (Key::Counters(id), Row::Counters(row)) => {
                 self.known_from.insert(id, row.known_from);
@@ -121,6 +123,7 @@ impl Loader {
                 self.get(id)?.rare.producers.insert(name, row);
             }
             (Key::DeadLetter(id, key), Row::DeadLetter(row)) => {
+                self.state.totals.dead_letters += 1;
                 let interface = self.get(id)?;
                 interface.rare.known.insert(row.message_id, key.sequence);
                 interface.rare.dead_letter_bytes += u64::from(row.payload_bytes);
@@ -221,6 +224,16 @@ impl Loader {
             .push_back((sequence, row));
         interface.rare.known.insert(row.message_id, sequence);
         Ok(())
+    }
+}
+
+fn supported(level: FeatureLevel) -> Result<FeatureLevel, LoadError> {
+    let latest = FeatureLevel::LATEST;
+    match level <= latest {
+        true => Ok(level),
+        false => Err(LoadError(format!(
+            "its feature level is {level}, and this version supports up to {latest}; upgrade this node"
+        ))),
     }
 }
 

@@ -12,6 +12,7 @@ use crate::interface::{
     DeadLetter, Destination, Details, HeldKey, OrderItem, OrderRow, Producer, Quarantine, Slot,
     StageState, Status, Stopwatch,
 };
+use crate::level::FeatureLevel;
 use crate::session::Unheard;
 use crate::terms::Term;
 use crate::variants::Variant;
@@ -25,6 +26,7 @@ use smallvec::SmallVec;
 #[allow(missing_docs, reason = "each variant is documented at its row")]
 pub enum Key {
     Clock,
+    Level,
     WatchHours,
     AuditChain,
     Config(InterfaceId),
@@ -68,6 +70,7 @@ impl Key {
     pub const fn interface(&self) -> Option<InterfaceId> {
         match self {
             Self::Clock
+            | Self::Level
             | Self::WatchHours
             | Self::AuditChain
             | Self::Watch(..)
@@ -103,6 +106,8 @@ impl Key {
 pub enum Row {
     /// Time and run of the whole state.
     Clock(ClockRow),
+    /// The cluster's feature level; absent until it is raised.
+    Level(FeatureLevel),
     /// An interface's name and configuration.
     Config(ConfigRow),
     /// Quarantine of an interface.

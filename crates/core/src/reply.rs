@@ -1,6 +1,7 @@
 //! Answers of the state machine.
 
 use crate::ids::{DeadLetterKey, Epoch, InterfaceId, MessageId, Sequence, Turn};
+use crate::level::FeatureLevel;
 use crate::limits::{HEADER_BYTES_MAX, HEADERS_MAX, ORDER_ITEMS_MAX};
 use serde::{Deserialize, Serialize};
 
@@ -244,4 +245,12 @@ pub enum Refusal {
         "the producer's last number is {current}, not {given}: another came first; nothing changed"
     )]
     StaleProducerSequence { given: u64, current: u64 },
+    #[error(
+        "{feature} needs feature level {needed}, and the cluster is at level {level}: upgrade all nodes, then run `ordo cluster level raise`"
+    )]
+    FeatureLevel {
+        feature: String,
+        needed: FeatureLevel,
+        level: FeatureLevel,
+    },
 }

@@ -7,6 +7,7 @@ use crate::hours::Hours;
 use crate::ids::{ClusterTime, InterfaceId, Sequence, WallTime};
 use crate::interface::Interface;
 use crate::interfaces::Interfaces;
+use crate::level::FeatureLevel;
 use crate::limits::DEDUP_MESSAGES_TOTAL_MAX;
 use crate::mutation::{ClockRow, Mutation};
 use crate::watch::WatchGroup;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug, Default)]
 pub struct State {
     pub(crate) clock: ClockRow,
+    pub(crate) level: FeatureLevel,
     pub(crate) interfaces: Interfaces,
     pub(crate) names: BTreeMap<Arc<str>, InterfaceId>,
     pub(crate) totals: Totals,
@@ -37,6 +39,8 @@ pub(crate) struct Totals {
     pub(crate) dedup_messages: u64,
     /// Finished messages that are remembered because their answers may not have been heard.
     pub(crate) unheard: u64,
+    /// Dead letters, parked messages included.
+    pub(crate) dead_letters: u64,
 }
 
 impl Totals {
@@ -50,6 +54,24 @@ impl Totals {
 }
 
 impl State {
+    /// The cluster's feature level.
+    #[must_use]
+    pub const fn level(&self) -> FeatureLevel {
+        self.level
+    }
+
+    /// Number of dead letters of all interfaces, parked messages included.
+    #[must_use]
+    pub const fn dead_letters(&self) -> u64 {
+        self.totals.dead_letters
+    }
+
+    /// Number of interfaces.
+    #[must_use]
+    pub fn interface_count(&self) -> usize {
+        self.interfaces.len()
+    }
+
     /// The current cluster time.
     #[must_use]
     pub const fn cluster_time(&self) -> ClusterTime {

@@ -20,7 +20,7 @@ fn apply(state: &mut State, commands: Vec<Command>) -> Vec<Reply> {
         wall_time: WallTime(0),
         position: RunPosition { term: 1, run: 1, n },
         commands,
-        is_of_0_1_0: false,
+        level: ordo_core::FeatureLevel::BASE,
     };
     state.apply(&Production, n, entry, &mut Vec::new())
 }

@@ -47,7 +47,7 @@ impl Bench {
                 n: self.index,
             },
             commands: vec![command],
-            is_of_0_1_0: false,
+            level: ordo_core::FeatureLevel::BASE,
         };
         let replies = self
             .state

@@ -42,7 +42,7 @@ fn entry(n: u64, command: Command) -> Entry {
         wall_time: WallTime(1_700_000_000_000 + n),
         position: RunPosition { term: 1, run: 1, n },
         commands: vec![command],
-        is_of_0_1_0: false,
+        level: ordo_core::FeatureLevel::BASE,
     }
 }
 

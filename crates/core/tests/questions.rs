@@ -409,7 +409,7 @@ fn what_operators_did_is_kept_for_ninety_days() {
 }
 
 /// The rows of one entry that delivers so many messages.
-fn delivered(messages: u64, is_of_0_1_0: bool) -> Store {
+fn delivered(messages: u64, level: ordo_core::FeatureLevel) -> Store {
     let interface = InterfaceId(id_of("lab"));
     let destination = DestinationNumber(0);
     let mut commands = vec![
@@ -454,7 +454,7 @@ fn delivered(messages: u64, is_of_0_1_0: bool) -> Store {
             n: 1,
         },
         commands,
-        is_of_0_1_0,
+        level,
     };
     let (mut state, mut store) = (State::default(), Store::default());
     let replies = state.apply(&Production, 1, entry, &mut Vec::new());
@@ -467,7 +467,7 @@ fn delivered(messages: u64, is_of_0_1_0: bool) -> Store {
 #[test]
 fn an_entry_that_ends_many_messages_has_several_rows() {
     let messages = limits::WATCH_EVENTS_MAX as u64 + 500;
-    let store = delivered(messages, false);
+    let store = delivered(messages, ordo_core::FeatureLevel::V2);
     let rows = store.rows.keys();
     let rows = rows.filter(|key| matches!(key, Key::Watch(..))).count();
     assert_eq!(rows, 2);
@@ -484,8 +484,13 @@ fn entries_of_0_1_0_tell_nothing() {
             Key::Watch(..) | Key::WatchHours | Key::Term(..) | Key::TermHours(_)
         )
     };
-    assert!(!delivered(1, true).rows.keys().any(tells));
-    let now = delivered(1, false);
+    assert!(
+        !delivered(1, ordo_core::FeatureLevel::V1)
+            .rows
+            .keys()
+            .any(tells)
+    );
+    let now = delivered(1, ordo_core::FeatureLevel::V2);
     assert_eq!(now.rows.keys().filter(|key| tells(key)).count(), 4);
 }
 

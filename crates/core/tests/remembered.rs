@@ -75,7 +75,7 @@ impl Run {
                 n: self.index,
             },
             commands,
-            is_of_0_1_0: false,
+            level: ordo_core::FeatureLevel::BASE,
         };
         let begun = Instant::now();
         let replies = self

@@ -476,7 +476,7 @@ pub(crate) mod tests {
                 n: 1,
             },
             commands: vec![Command::CreateInterface(create)],
-            is_of_0_1_0: false,
+            level: ordo_core::FeatureLevel::BASE,
         };
         state.apply(&ordo_core::Production, 1, entry, &mut Vec::new());
         (state, interface)

@@ -78,6 +78,9 @@ impl NodeResources {
             memory_bytes_max: self.memory_max,
             disk_free_bytes: self.disk_free,
             disk_free_bytes_min: self.disk_free_min,
+            disk_live_bytes: None,
+            disk_log_bytes: None,
+            disk_reclaimable_bytes: None,
         }
     }
 

@@ -46,7 +46,7 @@ impl TestState {
                 n: self.index,
             },
             commands: vec![command],
-            is_of_0_1_0: false,
+            level: ordo_core::FeatureLevel::BASE,
         };
         let mut replies = self
             .state

@@ -189,7 +189,9 @@ fn on_failure_from_proto(policy: Option<v1::FailurePolicy>) -> OnFailure {
     };
     let ms = policy.hold_ms;
     match policy.action() {
-        FailureAction::Unspecified | FailureAction::Skip => OnFailure::Skip,
+        FailureAction::Unspecified | FailureAction::Skip | FailureAction::HoldKey => {
+            OnFailure::Skip
+        }
         FailureAction::Hold => OnFailure::Hold { ms },
         FailureAction::HoldThenHalt => OnFailure::HoldThenHalt { ms },
         FailureAction::Halt => OnFailure::Halt,
@@ -245,6 +247,8 @@ pub fn interface_config_to_proto(config: &InterfaceConfig) -> v1::InterfaceConfi
             max_attempts: destination.max_attempts,
             max_in_flight: destination.max_in_flight,
             on_failure: on_failure_to_proto(destination.on_failure),
+            max_losses: None,
+            halt_after_failures: None,
         });
     v1::InterfaceConfig {
         stages: stages.collect(),

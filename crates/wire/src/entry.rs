@@ -13,12 +13,12 @@ use ordo_core::{
     AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, BodyId, Cancel, ClusterTime, Command,
     ConsumerId, CreateInterface, DeadLetterKey, Decision, DeleteInterface, DestinationNumber,
     Digest, DiscardDeadLetter, DiscardDeadLetters, Edit, Entry, Epoch, ExpireDeadline, ExpireOrder,
-    FinishOrder, ForgetFinished, Grant, GrantEnd, Header, Incarnation, Ingest, InterfaceId, Loss,
-    MessageId, MessageKey, NewItem, NoteDelivery, Operate, Outcome, ProbeStage, ProducerSession,
-    QuarantineInterface, RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest,
-    RepairInterface, Report, Resend, ResendMessage, Resolve, ResolveKey, ResumeDelivery,
-    RunPosition, Sequence, SetProducerSequence, SkipDelivery, StageNumber, Turn, UpdateInterface,
-    WallTime,
+    FeatureLevel, FinishOrder, ForgetFinished, Grant, GrantEnd, Header, Incarnation, Ingest,
+    InterfaceId, Loss, MessageId, MessageKey, NewItem, NoteDelivery, Operate, Outcome, ProbeStage,
+    ProducerSession, QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter,
+    RedriveDeadLetters, RefuseIngest, RepairInterface, Report, Resend, ResendMessage, Resolve,
+    ResolveKey, ResumeDelivery, RunPosition, Sequence, SetProducerSequence, SkipDelivery,
+    StageNumber, Turn, UpdateInterface, WallTime,
 };
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key};
@@ -29,8 +29,6 @@ use uuid::Uuid;
 pub const ENTRY_VERSION: u8 = 2;
 /// The version byte of 0.1.0, which would pass over `rules` and apply every entry by its own.
 const VERSION_WITHOUT_RULES: u8 = 1;
-/// The latest rules that this version knows. What an earlier one would apply otherwise, or can't, needs new ones.
-pub const RULES: u32 = 2;
 
 /// The bytes are not an entry of a known version: the log is damaged, or was written by a newer version.
 #[derive(Debug, thiserror::Error)]
@@ -40,11 +38,12 @@ pub enum DecodeError {
         "a later version of Ordo wrote it (format {0}, this one knows {ENTRY_VERSION}): upgrade this node"
     )]
     Version(u8),
-    /// It is to be applied by rules that are unknown.
+    /// Its feature level is not supported.
     #[error(
-        "a later version of Ordo wrote it (rules {0}, this one knows {RULES}): upgrade this node"
+        "a later version of Ordo wrote it (feature level {0}, this one supports up to {latest}): upgrade this node",
+        latest = FeatureLevel::LATEST
     )]
-    Rules(u32),
+    Level(u32),
     /// The bytes are not valid protobuf.
     #[error("log entry: {0}")]
     Protobuf(#[from] prost::DecodeError),
@@ -73,7 +72,7 @@ pub fn encode(entry: &Entry) -> Bytes {
         run: entry.position.run,
         n: entry.position.n,
         commands: Vec::new(),
-        rules: rules_of(entry),
+        rules: level_to_proto(entry.level),
     });
     for command in &entry.commands {
         if !frequent::write(&mut encoded, command) {
@@ -87,23 +86,20 @@ pub fn encode(entry: &Entry) -> Bytes {
     encoded.0.into()
 }
 
-/// The earliest rules that know everything in an entry: nodes of an earlier version go on for as long as they can.
-fn rules_of(entry: &Entry) -> u32 {
-    match entry.is_of_0_1_0 {
-        true => 0,
-        false => entry.commands.iter().map(rules_for).max().unwrap_or(1),
+/// Entries of level 1 have no such field.
+const fn level_to_proto(level: FeatureLevel) -> u32 {
+    match level {
+        FeatureLevel::V1 => 0,
+        level => level.0,
     }
 }
 
-/// The earliest rules that know everything in a command. A node that knows only earlier ones stops at its entry.
-#[must_use]
-pub fn rules_for(command: &Command) -> u32 {
-    match command {
-        Command::Operate(c) => rules_for(&c.command),
-        // By earlier rules, a decision that names a turn counts in any case.
-        Command::DiscardDeadLetter(c) if c.turn.is_some() => 2,
-        Command::RedriveDeadLetter(c) if c.turn.is_some() => 2,
-        _ => 1,
+/// Version 0.1 wrote 1 or 2 for the entries of level 2.
+const fn level_from_proto(rules: u32) -> FeatureLevel {
+    match rules {
+        0 => FeatureLevel::V1,
+        1 => FeatureLevel::V2,
+        level => FeatureLevel(level),
     }
 }
 
@@ -133,13 +129,14 @@ pub fn decode(mut bytes: Bytes) -> Result<Entry, DecodeError> {
         entry.merge_field(tag, wire_type, &mut bytes, DecodeContext::default())?;
         match entry.commands.pop().map(command_from_proto) {
             Some(Ok(command)) => commands.push(command),
-            // Told only at the end: the rules may stand behind it, and say that a later version wrote it.
+            // Told only at the end: the level may stand behind it, and say that a later version wrote it.
             Some(Err(error)) => impossible = impossible.or(Some(error)),
             None => {}
         }
     }
-    if entry.rules > RULES {
-        return Err(DecodeError::Rules(entry.rules));
+    let level = level_from_proto(entry.rules);
+    if level > FeatureLevel::LATEST {
+        return Err(DecodeError::Level(level.0));
     }
     if let Some(error) = impossible {
         return Err(error);
@@ -153,7 +150,7 @@ pub fn decode(mut bytes: Bytes) -> Result<Entry, DecodeError> {
             n: entry.n,
         },
         commands,
-        is_of_0_1_0: entry.rules == 0,
+        level,
     })
 }
 
@@ -383,6 +380,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             why: c.why.clone(),
             command: Some(Box::new(command_to_proto(&c.command))),
         })),
+        Command::RaiseLevel(c) => To::RaiseLevel(proto::RaiseLevel { level: c.level.0 }),
         Command::RecordAction(c) => To::RecordAction(proto::RecordAction {
             actor: c.actor.clone(),
             why: c.why.clone(),
@@ -721,6 +719,12 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 command: Box::new(command_from_proto(
                     *c.command.ok_or(DecodeError::Field("command"))?,
                 )?),
+            }),
+            From::RaiseLevel(c) if c.level > FeatureLevel::LATEST.0 => {
+                return Err(DecodeError::Level(c.level));
+            }
+            From::RaiseLevel(c) => Command::RaiseLevel(RaiseLevel {
+                level: FeatureLevel(c.level),
             }),
             From::RecordAction(c) => Command::RecordAction(RecordAction {
                 actor: c.actor,

@@ -60,6 +60,7 @@ pub const fn reason_of(refusal: &Refusal) -> Reason {
         Refusal::UnknownDeadLetter(_) => Reason::UnknownDeadLetter,
         Refusal::BeingRedriven(_) => Reason::BeingRedriven,
         Refusal::Released(_) => Reason::Released,
+        Refusal::FeatureLevel { .. } => Reason::FeatureLevel,
     }
 }
 
@@ -101,6 +102,7 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::NotInitialized
         | Reason::AlreadyInitialized
         | Reason::Membership
+        | Reason::FeatureLevel
         | Reason::Quarantined
         | Reason::Held
         | Reason::NotHeld

@@ -32,7 +32,7 @@ fn decoded(name: &str) -> Command {
     let digits = hex.unwrap().as_bytes().chunks(2);
     let byte = |two: &[u8]| u8::from_str_radix(str::from_utf8(two).unwrap(), 16).unwrap();
     let entry = decode(digits.map(byte).collect()).unwrap();
-    assert!(entry.is_of_0_1_0);
+    assert_eq!(entry.level, ordo_core::FeatureLevel::V1);
     let times = (entry.cluster_time, entry.wall_time);
     assert_eq!(times, (ClusterTime(1_000), WallTime(2_000)));
     let position = entry.position;

@@ -550,7 +550,7 @@ fn entry() -> impl Strategy<Value = Entry> {
             n: n[4],
         },
         commands,
-        is_of_0_1_0: false,
+        level: ordo_core::FeatureLevel::BASE,
     })
 }
 
@@ -669,27 +669,17 @@ fn another_version_is_named_and_nothing_is_refused() {
 }
 
 #[test]
-fn an_entry_is_applied_by_its_own_rules_or_not_at_all() {
+fn an_entry_names_its_feature_level_and_a_higher_one_is_refused() {
+    use ordo_core::FeatureLevel;
     let with_rules = |rules| decode(Bytes::copy_from_slice(&[ENTRY_VERSION, 7 << 3, rules]));
-    assert!(with_rules(0).expect("known rules").is_of_0_1_0);
-    let mut entry = with_rules(1).expect("known rules");
-    assert!(!entry.is_of_0_1_0);
-    let refused = with_rules(3).expect_err("unknown rules").to_string();
+    let levels = [0, 1, 2, 3].map(|rules| with_rules(rules).expect("a supported level").level);
+    assert_eq!(levels, [1, 2, 2, 3].map(FeatureLevel));
+    let refused = with_rules(4).expect_err("a later level").to_string();
+    assert!(refused.contains("feature level 4"), "{refused}");
     assert!(refused.contains("upgrade this node"), "{refused}");
-    // Version 0.1.0 passes over that field, and refuses every version byte but this.
-    assert!(!encode(&entry).starts_with(&[1]));
-    // Nodes that know only earlier rules go on until there is something that they would apply otherwise.
-    for (turn, rules) in [(None, 1), (Some(Turn(2)), 2)] {
-        let discard = Command::DiscardDeadLetter(DiscardDeadLetter {
-            interface: InterfaceId(Uuid::nil()),
-            key: DeadLetterKey::of(Sequence(7)),
-            turn,
-        });
-        entry.commands = vec![Command::Operate(Operate {
-            actor: String::new(),
-            why: String::new(),
-            command: Box::new(discard),
-        })];
-        assert!(encode(&entry).starts_with(&[ENTRY_VERSION, 7 << 3, rules]));
+    // Version 0.1 reads the first and stops at the second.
+    for level in [2, 3] {
+        let entry = with_rules(level).expect("a supported level");
+        assert!(encode(&entry).starts_with(&[ENTRY_VERSION, 7 << 3, level]));
     }
 }

@@ -120,7 +120,7 @@ impl Node {
                 n: self.n,
             },
             commands: vec![command],
-            is_of_0_1_0: false,
+            level: ordo_core::FeatureLevel::BASE,
         };
         let written = encode(&entry);
         let read = decode(written.clone()).expect("what a service accepts can be logged");

@@ -306,6 +306,7 @@ async fn changed(
         config_version: config_version.unwrap_or(current.config_version),
         config: Some(config),
         release_held,
+        discard: false,
     };
     Ok(admin.update_interface_with(request).await?.into())
 }

@@ -231,6 +231,7 @@ async fn resolve_key(
         generation: generation.unwrap_or(held.generation),
         decision: kind.into(),
         edit,
+        destination: String::new(),
     };
     let answer = admin.resolve_key(request).await?;
     let object = json!({

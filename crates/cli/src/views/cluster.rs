@@ -464,6 +464,9 @@ mod tests {
             memory_bytes_max: 2 << 30,
             disk_free_bytes: Some(5 << 20),
             disk_free_bytes_min: 256 << 20,
+            disk_live_bytes: None,
+            disk_log_bytes: None,
+            disk_reclaimable_bytes: None,
         });
         let (_, text) = status([("n1", Ok(leader)), ("n2", Ok(answer(2, false)))]);
         assert!(

@@ -295,6 +295,8 @@ unused! {
     promote_node PromoteNodeRequest => PromoteNodeResponse;
     repair_interface RepairInterfaceRequest => RepairInterfaceResponse;
     move_node MoveNodeRequest => MoveNodeResponse;
+    raise_feature_level RaiseFeatureLevelRequest => RaiseFeatureLevelResponse;
+    reclaim_disk ReclaimDiskRequest => ReclaimDiskResponse;
     remove_node RemoveNodeRequest => RemoveNodeResponse;
     transfer_leadership TransferLeadershipRequest => TransferLeadershipResponse;
     skip_delivery SkipDeliveryRequest => SkipDeliveryResponse;

@@ -128,6 +128,7 @@ impl CommandContext<'_> {
             }
             Command::FinishOrder(c) => ("finish", format!("order {}", c.order)),
             Command::AbandonOrder(c) => ("abandon", format!("order {}", c.order)),
+            Command::RaiseLevel(c) => ("raise", format!("feature level {}", c.level)),
             _ => ("change", String::new()),
         };
         AuditRow {

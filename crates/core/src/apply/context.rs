@@ -3,6 +3,7 @@
 use crate::effect::Effect;
 use crate::ids::{DestinationNumber, InterfaceId, Sequence, StageNumber};
 use crate::interface::Interface;
+use crate::level::FeatureLevel;
 use crate::mutation::{ClockRow, EventKind, EventRow, Key, Mutation, Row};
 use crate::reply::Refusal;
 use crate::rules::Rules;
@@ -18,8 +19,8 @@ pub(super) struct CommandContext<'a> {
     pub(super) events: &'a mut u32,
     /// True if the entry's ingests may be executed.
     pub(super) follows: bool,
-    /// True if the entry is applied as version 0.1.0 did.
-    pub(super) is_of_0_1_0: bool,
+    /// The feature level at which the command is applied.
+    pub(super) level: FeatureLevel,
     pub(super) rules: &'a dyn Rules,
     /// An invariant that the current command found broken.
     pub(super) broken: Option<&'static str>,
@@ -36,8 +37,8 @@ pub(super) struct InterfaceContext<'a> {
     /// What the entry decided about messages.
     pub(super) watched: &'a mut Vec<WatchGroup>,
     pub(super) effects: &'a mut Vec<Effect>,
-    /// True if the entry is applied as version 0.1.0 did.
-    pub(super) is_of_0_1_0: bool,
+    /// The feature level at which the command is applied.
+    pub(super) level: FeatureLevel,
     pub(super) index: u64,
     pub(super) events: &'a mut u32,
     pub(super) rules: &'a dyn Rules,
@@ -77,7 +78,7 @@ impl CommandContext<'_> {
             mutations: &mut self.state.mutations,
             watched: &mut self.state.watched,
             effects: self.effects,
-            is_of_0_1_0: self.is_of_0_1_0,
+            level: self.level,
             index: self.index,
             events: self.events,
             rules: self.rules,

@@ -3,6 +3,7 @@
 use super::InterfaceContext;
 use crate::ids::{MessageId, Sequence};
 use crate::interface::DeadLetter;
+use crate::level::FeatureLevel;
 use crate::mutation::{EventKind, Key, Row};
 use crate::variants::Variant;
 
@@ -82,7 +83,7 @@ impl InterfaceContext<'_> {
     /// Lets the last number of a producer keep its answer where its message was a correction that is forgotten now: from
     /// here on the number goes by the id that was sent, which does not lead to the correction's own any more.
     fn keep_numbered(&mut self, correction: Variant) {
-        if correction.message_id == correction.sent_as || self.is_of_0_1_0 {
+        if correction.message_id == correction.sent_as || self.level == FeatureLevel::V1 {
             return;
         }
         let producers = self.interface.producers.iter();

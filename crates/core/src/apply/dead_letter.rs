@@ -5,6 +5,7 @@ use crate::command::{DiscardDeadLetter, DiscardDeadLetters, RedriveDeadLetter};
 use crate::ids::{DeadLetterKey, MessageId, Sequence};
 use crate::interface::{DeadLetter, FailCause, GivenUp, Slot, Status};
 use crate::invariants::{COUNTED, UNFINISHED};
+use crate::level::FeatureLevel;
 use crate::limits::DERIVED_IDS_TRIED;
 use crate::mutation::{EventKind, Key, Mutation, Row};
 use crate::reply::{Refusal, Reply};
@@ -112,7 +113,7 @@ impl InterfaceContext<'_> {
             self.tell(key.destination, &[event]);
             self.remove_dead_letter(*key);
             self.let_correct(&letter);
-            if key.is_in_place(self.interface.watermark) && !self.is_of_0_1_0 {
+            if key.is_in_place(self.interface.watermark) && self.level >= FeatureLevel::V2 {
                 self.mark_given_up(sequence, GivenUp::Discarded);
             }
         }
@@ -136,7 +137,7 @@ impl InterfaceContext<'_> {
         for _ in 0..DERIVED_IDS_TRIED {
             self.interface.rare.redrives += 1;
             let message_id = old.derived(self.interface.redrives);
-            let known = match self.is_of_0_1_0 {
+            let known = match self.level == FeatureLevel::V1 {
                 true => self.interface.sequence_of(message_id),
                 false => self.interface.newest_of(message_id),
             };
@@ -195,12 +196,12 @@ impl InterfaceContext<'_> {
     /// Fails a PENDING message for good: it becomes a dead letter, and a skip marker once it is released.
     pub(super) fn fail(&mut self, sequence: Sequence, failure: Failure) {
         let time_ms = self.interface.time_ms(self.clock.cluster_time);
-        let is_of_0_1_0 = self.is_of_0_1_0;
+        let level = self.level;
         let Some(slot) = self.interface.slot_mut(sequence) else {
             return self.broken(UNFINISHED);
         };
         slot.status = Status::Failed(failure.cause);
-        if !is_of_0_1_0 {
+        if level >= FeatureLevel::V2 {
             slot.details_mut().failed_at_ms = time_ms;
         }
         let (attempts, losses) = (u32::from(slot.attempts), u32::from(slot.losses));
@@ -281,6 +282,7 @@ impl InterfaceContext<'_> {
         let id = interface.id;
         let replaced = interface.rare.dead_letters.insert(key, letter.clone());
         self.put(Key::DeadLetter(id, key), Row::DeadLetter(letter));
+        self.totals.dead_letters += 1;
         if let Some(replaced) = replaced {
             self.uncount_dead_letter(&replaced);
         }
@@ -319,6 +321,7 @@ impl InterfaceContext<'_> {
     /// Stops counting a dead letter, and releases its body.
     fn uncount_dead_letter(&mut self, letter: &DeadLetter) {
         let bytes = u64::from(letter.payload_bytes);
+        self.totals.dead_letters -= 1;
         match self.interface.dead_letter_bytes.checked_sub(bytes) {
             Some(left) => self.interface.rare.dead_letter_bytes = left,
             None => self.broken(COUNTED),

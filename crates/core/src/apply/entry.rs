@@ -3,6 +3,7 @@
 use super::context::CommandContext;
 use crate::command::{Entry, RunPosition};
 use crate::effect::Effect;
+use crate::level::FeatureLevel;
 use crate::reply::Reply;
 use crate::rules::Rules;
 use crate::state::State;
@@ -25,13 +26,17 @@ impl State {
         let follows = self.step(rules, &entry);
         let mut replies = Vec::with_capacity(entry.commands.len());
         effects.reserve(entry.commands.len());
+        let level = match entry.level {
+            FeatureLevel::V1 => FeatureLevel::V1,
+            _ => self.level,
+        };
         let mut context = CommandContext {
             state: self,
             effects,
             index,
             events: &mut 0,
             follows,
-            is_of_0_1_0: entry.is_of_0_1_0,
+            level,
             rules,
             broken: None,
         };

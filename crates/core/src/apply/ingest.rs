@@ -5,6 +5,7 @@ use crate::command::{Ingest, RefuseIngest};
 use crate::ids::{BodyId, DestinationSet, MessageId, Sequence, StageNumber, Turn};
 use crate::interface::{Details, Past, Producer, Saved, Sent, Slot, Status, header_bytes};
 use crate::invariants::KNOWN;
+use crate::level::FeatureLevel;
 use crate::limits::PRODUCERS_MAX;
 use crate::mutation::{Key, PayloadRow, Row};
 use crate::reply::{Refusal, Reply};
@@ -287,7 +288,7 @@ impl InterfaceContext<'_> {
         interface.index_id(message_id, sequence);
         interface.dirty.appended += 1;
         interface.dirty.touched = sequence;
-        if origin != sequence && !self.is_of_0_1_0 {
+        if origin != sequence && self.level >= FeatureLevel::V2 {
             self.keep_known(origin);
             self.index(sequence, terms);
         }

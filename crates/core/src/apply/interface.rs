@@ -6,6 +6,7 @@ use crate::config::InterfaceConfig;
 use crate::effect::Effect;
 use crate::ids::{Sequence, StageNumber};
 use crate::interface::{Interface, destination_number};
+use crate::level::FeatureLevel;
 use crate::mutation::{Key, Mutation};
 use crate::reply::{Refusal, Reply};
 use std::sync::Arc;
@@ -21,7 +22,7 @@ impl CommandContext<'_> {
             return Err(Refusal::InterfaceExists(there.name.to_string()));
         }
         let mut interface = Interface::new(id, command.name, command.config);
-        if interface.config.paused && !self.is_of_0_1_0 {
+        if interface.config.paused && self.level >= FeatureLevel::V2 {
             interface.clock.stop(self.state.clock.cluster_time.0);
         }
         interface.touch_config();
@@ -63,7 +64,7 @@ impl CommandContext<'_> {
         }
         let held_before = context.held_head();
         context.interface.configure(command.config);
-        if context.is_of_0_1_0 {
+        if context.level == FeatureLevel::V1 {
             // It kept no such thing, and another node may have applied this entry with it.
             for destination in &mut context.interface.destinations {
                 destination.change_details(|details| details.since = Sequence::ZERO);
@@ -114,6 +115,7 @@ impl CommandContext<'_> {
             let totals = &mut self.state.totals;
             totals.dedup_messages -= u64::from(interface.config.dedup_messages);
             totals.unheard -= unheard;
+            totals.dead_letters -= dead_letters;
             // The leader waits for the ends of those that are open.
             let orders = interface.orders.keys().copied();
             self.effects.extend(orders.map(|order| Effect::Order {
@@ -170,7 +172,7 @@ impl InterfaceContext<'_> {
     fn set_paused(&mut self, paused: bool) {
         let now = self.clock.cluster_time.0;
         match paused {
-            true if self.is_of_0_1_0 => {}
+            true if self.level == FeatureLevel::V1 => {}
             true => self.interface.clock.stop(now),
             false => self.interface.clock.start(now),
         }

@@ -5,6 +5,7 @@ use crate::effect::Effect;
 use crate::ids::{BodyId, DestinationNumber, Sequence};
 use crate::interface::{GivenUp, Saved, Slot, Status, destination_number};
 use crate::invariants::UNFINISHED;
+use crate::level::FeatureLevel;
 use crate::mutation::{Key, Record, Row};
 use crate::watch::{WatchEvent, WatchKind};
 use smallvec::SmallVec;
@@ -68,7 +69,7 @@ impl InterfaceContext<'_> {
         };
         let (status, given_up) = (slot.status, slot.given_up());
         interface.failures_in_a_row = match (status, given_up) {
-            _ if self.is_of_0_1_0 => 0,
+            _ if self.level == FeatureLevel::V1 => 0,
             (Status::Failed(_), None | Some(GivenUp::ByTime)) => interface.failures_in_a_row + 1,
             _ => 0,
         };

@@ -8,6 +8,7 @@ use super::InterfaceContext;
 use crate::hours::is_over;
 use crate::ids::{ProducerSession, Sequence};
 use crate::interface::Slot;
+use crate::level::FeatureLevel;
 use crate::limits::{
     DEDUP_HOURS, FORGOTTEN_A_MESSAGE, FORGOTTEN_AT_ONCE, REMEMBERED_MAX, SESSIONS_MAX,
     UNHEARD_TOTAL_MAX, unanswered_max,
@@ -47,7 +48,7 @@ impl InterfaceContext<'_> {
             }
         };
         // A later answer than this message's own was heard of another interface, which had this name before.
-        if heard < sequence || self.is_of_0_1_0 {
+        if heard < sequence || self.level == FeatureLevel::V1 {
             session.heard = session.heard.max(heard);
         }
         let now_heard = session
@@ -119,7 +120,7 @@ impl InterfaceContext<'_> {
         };
         session.unheard.push_back((sequence, unheard));
         let dedup_messages = self.interface.config.dedup_messages;
-        let unheard_max = match self.is_of_0_1_0 {
+        let unheard_max = match self.level == FeatureLevel::V1 {
             true => (dedup_messages as usize / 2).max(1),
             false => unanswered_max(dedup_messages),
         };
@@ -176,7 +177,7 @@ impl InterfaceContext<'_> {
         for session in &mut self.interface.sessions {
             let old = |(_, unheard): &(Sequence, Unheard)| is_over(unheard.hour, DEDUP_HOURS, now);
             let old = session.unheard.partition_point(old);
-            let old = match self.is_of_0_1_0 {
+            let old = match self.level == FeatureLevel::V1 {
                 true => old,
                 false => old.min(FORGOTTEN_AT_ONCE - gone.len()),
             };

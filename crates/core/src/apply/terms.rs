@@ -4,6 +4,7 @@ use super::InterfaceContext;
 use crate::command::{Header, Ingest};
 use crate::config::InterfaceConfig;
 use crate::ids::{MessageId, MessageKey, Sequence};
+use crate::level::FeatureLevel;
 use crate::mutation::{Key, Mutation, Row};
 use crate::terms::Term;
 
@@ -42,7 +43,7 @@ impl InterfaceContext<'_> {
     /// Makes a message one that is found by these terms.
     pub(super) fn index(&mut self, sequence: Sequence, terms: Vec<Term>) {
         // Version 0.1.0 stored none.
-        if terms.is_empty() || self.is_of_0_1_0 {
+        if terms.is_empty() || self.level == FeatureLevel::V1 {
             return;
         }
         let interface = &mut *self.interface;

@@ -3,6 +3,7 @@
 use super::InterfaceContext;
 use crate::ids::{DeadLetterKey, DestinationNumber, MessageId, Sequence};
 use crate::interface::{DeadLetter, FailCause, Slot, Status, Wait};
+use crate::level::FeatureLevel;
 use crate::limits::RECORD_HOURS_DEFAULT;
 use crate::mutation::{Key, Mutation, Row};
 use crate::state::State;
@@ -48,7 +49,7 @@ impl InterfaceContext<'_> {
     /// Tells what became of messages, for one destination or for all.
     pub(super) fn tell(&mut self, destination: Option<DestinationNumber>, events: &[WatchEvent]) {
         // Version 0.1.0 stored none.
-        if events.is_empty() || self.is_of_0_1_0 {
+        if events.is_empty() || self.level == FeatureLevel::V1 {
             return;
         }
         let interface = &*self.interface;

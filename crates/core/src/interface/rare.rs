@@ -185,7 +185,7 @@ mod tests {
                 n: 1,
             },
             commands,
-            is_of_0_1_0: false,
+            level: crate::FeatureLevel::BASE,
         };
         let mut state = State::default();
         state.apply(&Production, 1, entry, &mut Vec::new());

@@ -129,7 +129,7 @@ impl Driver {
             wall_time: WallTime(1_700_000_000_000 + time),
             position,
             commands,
-            is_of_0_1_0: false,
+            level: ordo_core::FeatureLevel::BASE,
         };
         self.bench.apply(&entry, replica);
         self.entries += 1;

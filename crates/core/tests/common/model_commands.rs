@@ -117,7 +117,9 @@ impl Model {
             | Command::Operate(_)
             | Command::RecordAction(_) => unreachable!("answered above"),
             Command::RepairInterface(_) => Reply::Done,
-            Command::QuarantineInterface(_) => unreachable!("no choice is it"),
+            Command::QuarantineInterface(_) | Command::RaiseLevel(_) => {
+                unreachable!("no choice is it")
+            }
         };
         modelled.settle(now);
         // The checkpoint that a consumer is told includes the messages passed over for it.

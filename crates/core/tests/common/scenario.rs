@@ -241,7 +241,7 @@ impl Scenario {
             wall_time: WallTime(1_700_000_000_000 + self.time),
             position,
             commands: vec![command],
-            is_of_0_1_0: false,
+            level: ordo_core::FeatureLevel::BASE,
         };
         let replies = self.bench.apply(&entry, Replica::Restarts);
         match &replies[0] {

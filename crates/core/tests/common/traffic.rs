@@ -68,7 +68,7 @@ impl Traffic {
             wall_time: WallTime(n),
             position: RunPosition { term: 1, run: 1, n },
             commands,
-            is_of_0_1_0: false,
+            level: ordo_core::FeatureLevel::BASE,
         }
     }
 }

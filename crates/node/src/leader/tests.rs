@@ -146,7 +146,7 @@ impl World {
                 n: self.index,
             },
             commands,
-            is_of_0_1_0: false,
+            level: ordo_core::FeatureLevel::BASE,
         };
         let mut effects = Vec::new();
         let replies = self

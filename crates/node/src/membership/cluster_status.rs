@@ -46,6 +46,7 @@ impl Membership {
                 role: role.into(),
                 matched_index: known.unwrap_or(0),
                 room: self.resources.of(*node_id).map(NodeResources::to_proto),
+                feature_level_max: 0,
             }
         });
         let index = |id: &Option<ordo_storage::LogId>| id.map_or(0, |id| id.index);
@@ -67,6 +68,8 @@ impl Membership {
             storage_id: bytes_of(self.identity.storage_id()),
             configured_addresses: self.configured_addresses(&metrics),
             problems: self.resources.problems(),
+            feature_level: 0,
+            feature_level_max: 0,
         }
     }
 

@@ -433,7 +433,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
                 n,
             },
             commands,
-            is_of_0_1_0: false,
+            level: ordo_core::FeatureLevel::BASE,
         };
         let sent = InFlightEntry {
             run,

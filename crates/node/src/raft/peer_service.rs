@@ -329,7 +329,7 @@ impl proto::peer_service_server::PeerService for PeerService {
         self.check(&request)?;
         Ok(Response::new(proto::GetRoomResponse {
             room: Some(self.resources.own().to_proto()),
-            rules: ordo_wire::entry::RULES,
+            rules: ordo_core::FeatureLevel::LATEST.0,
         }))
     }
 }

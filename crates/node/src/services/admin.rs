@@ -25,7 +25,6 @@ use audit::Operator;
 use openraft::ReadPolicy;
 use openraft::errors::{LinearizableReadError, RaftError};
 use ordo_core::{Command, Interface, Reply, Sequence};
-use ordo_wire::entry::rules_for;
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::admin_service_server::AdminService;
@@ -74,7 +73,11 @@ impl Admin {
         permits: Vec<AdmissionPermit>,
     ) -> Result<Reply, Failure> {
         lead(&self.context).await?;
-        if let Some(node_id) = self.context.resources.stops_at(rules_for(&command)) {
+        if let Some(node_id) = self
+            .context
+            .resources
+            .stops_at(ordo_core::FeatureLevel::BASE.0)
+        {
             let text = format!(
                 "node {node_id} is of an earlier version, which does not know this and would stop: upgrade it first"
             );
@@ -427,6 +430,20 @@ impl AdminService for Admin {
     ) -> Answer<v1::GetClusterStatusResponse> {
         let with_state_hash = request.into_inner().with_state_hash;
         respond(Ok(self.context.cluster.status(with_state_hash).await))
+    }
+
+    async fn raise_feature_level(
+        &self,
+        _: Request<v1::RaiseFeatureLevelRequest>,
+    ) -> Answer<v1::RaiseFeatureLevelResponse> {
+        Err(Status::unimplemented("RaiseFeatureLevel"))
+    }
+
+    async fn reclaim_disk(
+        &self,
+        _: Request<v1::ReclaimDiskRequest>,
+    ) -> Answer<v1::ReclaimDiskResponse> {
+        Err(Status::unimplemented("ReclaimDisk"))
     }
 
     async fn add_node(&self, request: Request<v1::AddNodeRequest>) -> Answer<v1::AddNodeResponse> {

@@ -38,7 +38,9 @@ impl InterfaceShape {
 fn hold_ms(policy: Option<proto::FailurePolicy>) -> u64 {
     let policy = policy.unwrap_or_default();
     match policy.action() {
-        proto::FailureAction::Unspecified | proto::FailureAction::Skip => 0,
+        proto::FailureAction::Unspecified
+        | proto::FailureAction::Skip
+        | proto::FailureAction::HoldKey => 0,
         proto::FailureAction::Hold => policy.hold_ms,
         proto::FailureAction::HoldThenHalt | proto::FailureAction::Halt => u64::MAX,
     }
@@ -166,7 +168,9 @@ impl From<proto::DeadLetterCause> for DeadLetterCause {
             proto::DeadLetterCause::DeliveryAttempts => Self::DeliveryAttempts,
             proto::DeadLetterCause::Deadline => Self::Deadline,
             proto::DeadLetterCause::HeldKey => Self::HeldKey,
-            proto::DeadLetterCause::Unspecified => Self::Unknown,
+            proto::DeadLetterCause::Unspecified | proto::DeadLetterCause::DeliveryLosses => {
+                Self::Unknown
+            }
         }
     }
 }

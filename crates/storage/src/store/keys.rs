@@ -10,6 +10,7 @@
 //! | `00` | (the last applied log id; no row of the state) | |
 //! | `01` | (the last applied membership; no row of the state) | |
 //! | `10` | clock | |
+//! | `11` | feature level | |
 //! | `12` | watch hours | |
 //! | `14` | audit chain | |
 //! | `20` | config | interface 16 |
@@ -54,6 +55,7 @@ pub(crate) const STATE_FROM: &[u8] = &[0x10];
 pub(crate) const STATE_TO: &[u8] = &[0xff];
 
 pub(crate) const CLOCK: u8 = 0x10;
+pub(crate) const LEVEL: u8 = 0x11;
 pub(crate) const WATCH_HOURS: u8 = 0x12;
 pub(crate) const AUDIT_CHAIN: u8 = 0x14;
 pub(crate) const CONFIG: u8 = 0x20;
@@ -139,6 +141,7 @@ pub fn encode(key: &Key, out: &mut Vec<u8>) {
     out.clear();
     match key {
         Key::Clock => out.push(CLOCK),
+        Key::Level => out.push(LEVEL),
         Key::WatchHours => out.push(WATCH_HOURS),
         Key::AuditChain => out.push(AUDIT_CHAIN),
         Key::Config(id) => interface(out, CONFIG, *id),
@@ -254,6 +257,7 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
     let kind = rest.byte()?;
     match kind {
         CLOCK => return Some(Key::Clock),
+        LEVEL => return Some(Key::Level),
         WATCH_HOURS => return Some(Key::WatchHours),
         AUDIT_CHAIN => return Some(Key::AuditChain),
         WATCH => return Some(Key::Watch(rest.long()?, rest.number()?)),

@@ -57,6 +57,7 @@ pub enum RowError {
 pub fn encode(row: &Row, out: &mut Vec<u8>) {
     match row {
         Row::Clock(row) => encode_fields(row, out),
+        Row::Level(row) => encode_fields(row, out),
         Row::Config(row) => encode_config(row, out),
         Row::Quarantine(row) => encode_fields(row, out),
         Row::Counters(row) => encode_grown(row, COUNTERS, out),
@@ -101,6 +102,7 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
 pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
     Ok(match key {
         Key::Clock => Row::Clock(decode_fields(bytes)?),
+        Key::Level => Row::Level(decode_fields(bytes)?),
         Key::Config(..) => Row::Config(decode_config(bytes)?),
         Key::Quarantine(..) => Row::Quarantine(decode_fields(bytes)?),
         Key::Counters(..) => Row::Counters(decode_grown(bytes, COUNTERS)?),

@@ -241,7 +241,7 @@ impl Node {
             wall_time: ordo_core::WallTime(n),
             position: ordo_core::RunPosition { term: 1, run: 1, n },
             commands: vec![command],
-            is_of_0_1_0: false,
+            level: ordo_core::FeatureLevel::BASE,
         };
         let data = EntryData(ordo_wire::entry::encode(&entry));
         let written = self.raft.client_write(data).await.unwrap();

@@ -96,7 +96,7 @@ fn entry(index: u64, messages: u64) -> ordo_storage::Entry {
             n: index,
         },
         commands: commands(index, messages),
-        is_of_0_1_0: false,
+        level: ordo_core::FeatureLevel::BASE,
     };
     ordo_storage::Entry {
         log_id: log_id(index),

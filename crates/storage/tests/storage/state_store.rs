@@ -504,7 +504,7 @@ fn following(script: &Script, commands: Vec<Command>) -> ordo_storage::Entry {
             ..position
         },
         commands,
-        is_of_0_1_0: false,
+        level: ordo_core::FeatureLevel::BASE,
     };
     let data = ordo_wire::entry::encode(&entry).into();
     ordo_storage::Entry {

@@ -147,7 +147,7 @@ impl Script {
             wall_time: WallTime(1_000_000 + self.index * 100),
             position: RunPosition { term: 1, run: 1, n },
             commands,
-            is_of_0_1_0: false,
+            level: ordo_core::FeatureLevel::BASE,
         }
     }
 

@@ -23,12 +23,7 @@ pub fn encode(entry: &Entry) -> Bytes {
     let mut rest = entry.clone();
     let commands = std::mem::take(&mut rest.commands);
     let rest = entry::encode(&rest).slice(1..);
-    let mut rest = proto::Entry::decode(rest).expect("it was just encoded");
-    if !entry.is_of_0_1_0 {
-        // Those of an entry without commands are the first.
-        let rules = commands.iter().map(entry::rules_for);
-        rest.rules = rules.max().unwrap_or(rest.rules);
-    }
+    let rest = proto::Entry::decode(rest).expect("it was just encoded");
     let mut bytes = vec![ENTRY_VERSION];
     bytes.extend(rest.encode_to_vec());
     for command in &commands {

@@ -118,6 +118,7 @@ impl Operator<'_> {
             generation: held.generation,
             decision: Decision::Edit.into(),
             edit: Some(edit),
+            destination: String::new(),
         };
         let answer = self.admin.resolve_key(request).await?;
         Ok(key_sentence(&held.interface, held, Decision::Edit, &answer))

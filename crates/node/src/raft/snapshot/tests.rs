@@ -89,7 +89,7 @@ impl Node {
                 wall_time: WallTime(n),
                 position: RunPosition { term: 1, run: 1, n },
                 commands: vec![command],
-                is_of_0_1_0: false,
+                level: ordo_core::FeatureLevel::BASE,
             };
             EntryPayload::Normal(ordo_wire::entry::encode(&entry).into())
         }));

@@ -112,6 +112,7 @@ impl Admin {
             Reply::Redriven { in_place, sequence } => Ok(v1::RedriveDeadLetterResponse {
                 in_place,
                 sequence: sequence.0,
+                overtaken_by_key: 0,
             }),
             other => Err(Failure::new(
                 Reason::Unspecified,

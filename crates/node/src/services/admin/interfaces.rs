@@ -249,6 +249,9 @@ pub(super) fn destination_to_proto(
         repeats: destination.repeats,
         turn: destination.turn.0,
         tries: destination.tries.iter().map(try_to_proto).collect(),
+        failures_in_a_row: 0,
+        held_keys: 0,
+        losses: 0,
     }
 }
 

@@ -163,6 +163,7 @@ impl Admin {
             Reply::Reentered { first, messages } => Ok(v1::ResendMessagesResponse {
                 first_sequence: first.0,
                 messages,
+                overtaken_by_key: 0,
             }),
             other => Err(unexpected(&other)),
         }

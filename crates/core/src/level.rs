@@ -1,0 +1,34 @@
+//! The replicated feature level, which fixes what apply does and which rows and entries are written.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// A feature level. Every change to what apply does, to a row or to an entry belongs to one, and takes effect only when
+/// the cluster has been raised to it. Changes between two releases share a level.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct FeatureLevel(pub u32);
+
+impl FeatureLevel {
+    /// Entries in data format 1. They are replayed with their original meaning, and never written.
+    pub const V1: Self = Self(1);
+    /// Data format 2, the last of version 0.1.
+    pub const V2: Self = Self(2);
+    /// Version 0.2.
+    pub const V3: Self = Self(3);
+    /// The level of a cluster that has never been raised.
+    pub const BASE: Self = Self::V2;
+    /// The highest level that this version supports.
+    pub const LATEST: Self = Self::V3;
+}
+
+impl Default for FeatureLevel {
+    fn default() -> Self {
+        Self::BASE
+    }
+}
+
+impl fmt::Display for FeatureLevel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
