@@ -3,6 +3,7 @@
 //! Every value has a range, and every wrong one is reported, with where it came from and what is allowed.
 
 // In `mod.rs`, and without anything of this crate: `tests/fuzz/targets/config.rs` takes the module by its path.
+mod host_memory;
 mod read;
 
 pub use ordo_wire::config_errors::{ConfigErrors, Problem};
@@ -15,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const MIB: u64 = 1024 * 1024;
+const MEMORY_BYTES_MIN: u64 = 64 * MIB;
 
 /// Configuration of `ordo serve`. Always valid: a value of this type comes from [`Config::load`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -60,9 +62,10 @@ pub struct Limits {
     pub connections: u32,
     /// gRPC streams and calls at once on one connection.
     pub streams_per_connection: u32,
-    /// Memory of the process above which ingest is refused, in bytes.
+    /// Memory of the process above which ingest is refused, in bytes. A snapshot from the leader has to fit into it.
     pub memory_bytes: u64,
-    /// Free disk space below which ingest is refused, in bytes. A snapshot from the leader has to leave half of it.
+    /// Disk space that ingest has to leave free beyond the node's reserve, in bytes. A snapshot from the leader has to
+    /// leave half of it.
     pub disk_free_bytes: u64,
     /// Commands proposed and not yet applied, in bytes.
     pub proposal_bytes: u64,
@@ -98,6 +101,19 @@ impl Default for Limits {
             disk_free_bytes: 256 * MIB,
             proposal_bytes: 32 * MIB,
             cache_bytes: 64 * MIB,
+        }
+    }
+}
+
+impl Limits {
+    /// The defaults for a process that can have so many bytes of memory. A quarter stays for what a node takes after it
+    /// has begun to refuse ingest, and for the system.
+    fn for_memory(available: Option<u64>) -> Self {
+        let default = Self::default();
+        let share = available.map_or(u64::MAX, |bytes| bytes / 4 * 3 / MIB * MIB);
+        Self {
+            memory_bytes: share.clamp(MEMORY_BYTES_MIN, default.memory_bytes),
+            ..default
         }
     }
 }
@@ -153,10 +169,11 @@ impl Config {
         let env = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
-        Self::load_with(file, env, overrides)
+        let limits = Limits::for_memory(host_memory::bytes());
+        Self::load_over(&limits, file, env, overrides)
     }
 
-    /// Like [`Config::load`], with the environment passed in.
+    /// Like [`Config::load`], with the environment passed in, and with defaults that do not depend on the machine.
     ///
     /// # Errors
     /// See [`Config::load`].
@@ -165,8 +182,17 @@ impl Config {
         env: impl Iterator<Item = (String, String)>,
         overrides: &Overrides,
     ) -> Result<Self, ConfigErrors> {
+        Self::load_over(&Limits::default(), file, env, overrides)
+    }
+
+    fn load_over(
+        default_limits: &Limits,
+        file: Option<&Path>,
+        env: impl Iterator<Item = (String, String)>,
+        overrides: &Overrides,
+    ) -> Result<Self, ConfigErrors> {
         let mut reader = Reader::new(file, env, overrides)?;
-        let config = Self::read(&mut reader);
+        let config = Self::read(&mut reader, default_limits);
         let problems = reader.finish();
         match config {
             Some(config) if problems.is_empty() => config.check().map(|()| config),
@@ -191,7 +217,7 @@ impl Config {
         }
     }
 
-    fn read(reader: &mut Reader) -> Option<Self> {
+    fn read(reader: &mut Reader, default_limits: &Limits) -> Option<Self> {
         let loopback = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let node_id = reader.number("node_id", None, 1, u64::MAX);
         let data_dir = reader.text("data_dir", None, "a folder", |text| !text.is_empty());
@@ -200,7 +226,7 @@ impl Config {
         let http = reader.address("http", loopback(7402));
         let allow_plaintext = reader.boolean("allow_plaintext", false);
         let peers = reader.peers("peers");
-        let limits = Self::read_limits(reader);
+        let limits = Self::read_limits(reader, default_limits);
         let raft = Self::read_raft(reader);
         Some(Self {
             node_id: node_id?,
@@ -215,8 +241,7 @@ impl Config {
         })
     }
 
-    fn read_limits(reader: &mut Reader) -> Option<Limits> {
-        let default = Limits::default();
+    fn read_limits(reader: &mut Reader, default: &Limits) -> Option<Limits> {
         let connections = reader.number(
             "limits.connections",
             Some(default.connections.into()),
@@ -232,7 +257,7 @@ impl Config {
         let memory_bytes = reader.number(
             "limits.memory_bytes",
             Some(default.memory_bytes),
-            64 * MIB,
+            MEMORY_BYTES_MIN,
             u64::MAX,
         );
         let disk_free_bytes = reader.number(

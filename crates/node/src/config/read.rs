@@ -353,13 +353,17 @@ fn render(value: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::TOP;
-    use crate::config::Config;
+    use crate::config::{Config, Limits};
 
     #[test]
     fn the_names_the_environment_knows_are_those_that_are_read() {
         let mut reader = super::Reader::new(None, std::iter::empty(), &super::Overrides::default())
             .expect("no file, nothing to misread");
-        assert_eq!(Config::read(&mut reader), None, "node_id is missing");
+        assert_eq!(
+            Config::read(&mut reader, &Limits::default()),
+            None,
+            "node_id is missing"
+        );
         let mut top = TOP.map(str::to_owned).to_vec();
         top.sort();
         let found = reader

@@ -47,6 +47,15 @@ fn a_file_is_read_and_the_rest_are_defaults() {
 }
 
 #[test]
+fn the_default_memory_limit_follows_the_memory_that_there_is() {
+    let mib = |available: Option<u64>| {
+        super::Limits::for_memory(available.map(|mib| mib << 20)).memory_bytes >> 20
+    };
+    let limits = [None, Some(64_000), Some(2_048), Some(512), Some(10)].map(mib);
+    assert_eq!(limits, [3_072, 3_072, 1_536, 384, 64]);
+}
+
+#[test]
 fn the_shipped_files_are_good() {
     for node in 1..=3 {
         let path =
