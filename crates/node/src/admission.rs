@@ -4,6 +4,7 @@
 //! it: a refusal there could reorder the messages behind it. Until a reply has been handed on, the counts may be too
 //! strict for a moment, never too generous.
 
+use crate::disk_space::Allowance;
 use crate::leader::FixedMap;
 use ordo_core::{Interface, InterfaceConfig, InterfaceId, State};
 use ordo_wire::status::Failure;
@@ -16,6 +17,8 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 /// Subscriptions of all consumers at once: some 250 MB of memory. One stream may have half of them, which is five
 /// destinations of each of 25,000 interfaces.
 const SUBSCRIPTIONS_MAX: usize = 250_000;
+/// Disk space that a message's rows take beside its body, in bytes.
+const MESSAGE_DISK_BYTES: u64 = 256;
 
 /// Per-interface views of a leader, and the node's own limits.
 pub struct Admission {
@@ -29,6 +32,8 @@ pub struct Admission {
     held_max: AtomicU64,
     /// Reason to accept no ingest for the moment, while the state's disk does not keep up.
     behind: Mutex<Option<String>>,
+    /// Bytes of ingest that the disk can take until it is measured again.
+    disk: Allowance,
     subscriptions: AtomicUsize,
 }
 
@@ -86,6 +91,7 @@ impl Admission {
             full: Mutex::new(None),
             held_max: AtomicU64::new(u64::MAX),
             behind: Mutex::new(None),
+            disk: Allowance::default(),
             subscriptions: AtomicUsize::new(0),
         })
     }
@@ -110,6 +116,11 @@ impl Admission {
     /// Sets the reason why ingest has to wait for the state's disk. `None` when the disk keeps up.
     pub(crate) fn set_behind(&self, why: Option<String>) {
         *self.behind.lock().unwrap_or_else(PoisonError::into_inner) = why;
+    }
+
+    /// Sets the bytes of ingest that the disk can take, including those in flight.
+    pub(crate) fn set_disk_allowance(&self, bytes: u64) {
+        self.disk.set(bytes.saturating_sub(self.bytes()));
     }
 
     /// The view of the interface called `name`, if there is one yet.
@@ -241,11 +252,18 @@ impl Admission {
         let held = view.in_flight_bytes.fetch_add(sum, Ordering::AcqRel);
         // An interface may hold as much as is still free, so that near the limit those that hold most are refused
         // first. A lone large frame passes where nothing else is on its way.
-        if used > 0 && held + sum > self.bytes_max.saturating_sub(used) {
-            refusal = Some(node_full(format!(
+        let full = if used > 0 && held + sum > self.bytes_max.saturating_sub(used) {
+            Some(format!(
                 "{used} of {} bytes of ingest are on their way",
                 self.bytes_max
-            )));
+            ))
+        } else if fits > 0 && !self.disk.take(sum + fits * MESSAGE_DISK_BYTES) {
+            Some("the leader's disk is nearly full".to_owned())
+        } else {
+            None
+        };
+        if let Some(why) = full {
+            refusal = Some(node_full(why));
             taken = 0;
             drop(std::mem::replace(
                 &mut permit,
@@ -549,6 +567,19 @@ pub(crate) mod tests {
         assert!(!takes(0) && !takes(1) && takes(2));
         admission.set_scarce(None);
         assert!(takes(0) && takes(1) && takes(2));
+    }
+
+    #[test]
+    fn ingest_ends_with_the_allowance_of_the_disk() {
+        let (state, id) = state_with(InterfaceConfig::default());
+        let admission = Admission::new(1_000_000);
+        let view = admission.learn(state.interface(id).unwrap());
+        let taken = || admission.acquire(&view, &view.config(), &[10_000]).1;
+        admission.set_disk_allowance(15_000);
+        assert_eq!([taken(), taken(), taken()], [1, 1, 0]);
+        assert_eq!(admission.bytes(), 0);
+        admission.set_disk_allowance(1);
+        assert_eq!([taken(), taken()], [1, 0]);
     }
 
     #[test]

@@ -17,6 +17,7 @@ pub(crate) use exchange::{ask_others, hand_over, measure_by};
 
 use crate::admission::Admission;
 use crate::config::Limits;
+use crate::disk_space::DiskSpace;
 use crate::limits::RESOURCES_OLD;
 use crate::net::LogThrottle;
 use crate::raft::Raft;
@@ -34,7 +35,12 @@ pub(crate) struct NodeResources {
     pub(crate) memory: Option<u64>,
     pub(crate) memory_max: u64,
     pub(crate) disk_free: Option<u64>,
+    /// `limits.disk_free_bytes` and the node's reserve.
     pub(crate) disk_free_min: u64,
+    /// `None` where it is not known; likewise the next two.
+    pub(crate) disk_live: Option<u64>,
+    pub(crate) disk_reclaimable: Option<u64>,
+    pub(crate) disk_log: Option<u64>,
 }
 
 impl NodeResources {
@@ -44,6 +50,9 @@ impl NodeResources {
             memory_max: limits.memory_bytes,
             disk_free,
             disk_free_min: limits.disk_free_bytes,
+            disk_live: None,
+            disk_reclaimable: None,
+            disk_log: None,
         }
     }
 
@@ -52,7 +61,8 @@ impl NodeResources {
         let disk = self.disk_free.filter(|free| *free < self.disk_free_min);
         if let Some(free) = disk {
             return Some(format!(
-                "its disk has {free} bytes left, its limits.disk_free_bytes is {}",
+                "its disk has {free} bytes left and must keep {} (limits.disk_free_bytes plus a reserve for compaction \
+                 and snapshots)",
                 self.disk_free_min
             ));
         }
@@ -66,7 +76,7 @@ impl NodeResources {
     /// Returns true if leading would not use the capacity up at once: a leader that had to hand over does not get
     /// leadership back for a few bytes.
     fn is_ample(&self) -> bool {
-        let disk_min = self.disk_free_min + self.disk_free_min / 8;
+        let disk_min = self.disk_free_min.saturating_add(self.disk_free_min / 8);
         let memory_max = self.memory_max - self.memory_max / 16;
         self.disk_free.is_none_or(|free| free >= disk_min)
             && self.memory.is_none_or(|used| used <= memory_max)
@@ -78,9 +88,9 @@ impl NodeResources {
             memory_bytes_max: self.memory_max,
             disk_free_bytes: self.disk_free,
             disk_free_bytes_min: self.disk_free_min,
-            disk_live_bytes: None,
-            disk_log_bytes: None,
-            disk_reclaimable_bytes: None,
+            disk_live_bytes: self.disk_live,
+            disk_reclaimable_bytes: self.disk_reclaimable,
+            disk_log_bytes: self.disk_log,
         }
     }
 
@@ -90,6 +100,9 @@ impl NodeResources {
             memory_max: resources.memory_bytes_max,
             disk_free: resources.disk_free_bytes,
             disk_free_min: resources.disk_free_bytes_min,
+            disk_live: resources.disk_live_bytes,
+            disk_reclaimable: resources.disk_reclaimable_bytes,
+            disk_log: resources.disk_log_bytes,
         }
     }
 }
@@ -188,6 +201,8 @@ pub(crate) struct ClusterResources {
     own: u64,
     limits: Limits,
     admission: Arc<Admission>,
+    /// This node's own disk.
+    pub(crate) disk: DiskSpace,
     state: Mutex<State>,
 }
 
@@ -230,6 +245,7 @@ impl ClusterResources {
             own,
             limits: limits.clone(),
             admission,
+            disk: DiskSpace::default(),
             state: Mutex::new(State {
                 resources: NodeResources::new(limits, None, None),
                 others: BTreeMap::new(),
@@ -249,7 +265,13 @@ impl ClusterResources {
     /// Takes a measurement of this node, and decides anew if ingest is refused.
     pub(crate) fn measured(&self, raft: &Raft, memory: Option<u64>, disk_free: Option<u64>) {
         let voters = Voters::now(raft);
-        let resources = NodeResources::new(&self.limits, memory, disk_free);
+        let mut resources = NodeResources::new(&self.limits, memory, disk_free);
+        if let Some((space, _)) = self.disk.latest() {
+            resources.disk_free_min = space.free_min();
+            resources.disk_live = space.store.live_bytes;
+            resources.disk_reclaimable = Some(space.store.reclaimable_bytes());
+            resources.disk_log = Some(space.log);
+        }
         let mut state = self.lock();
         state.resources = resources;
         let now = Instant::now();
@@ -295,6 +317,13 @@ impl ClusterResources {
     /// The limit that a node has reached, if it is known to have reached one.
     pub(crate) fn lacks(&self, node_id: u64) -> Option<String> {
         self.of(node_id)?.lacks()
+    }
+
+    /// Returns true if another member reports that it is short of disk space.
+    pub(crate) fn another_lacks_disk(&self) -> bool {
+        let state = self.lock();
+        let mut others = state.others.values().filter_map(|report| report.resources);
+        others.any(|(it, _)| it.disk_free.is_some_and(|free| free < it.disk_free_min))
     }
 
     /// Returns true if a node is known to have enough capacity to take over from one that lacks some.

@@ -10,6 +10,7 @@ mod cluster_resources;
 pub mod components;
 pub mod config;
 pub mod context;
+mod disk_space;
 pub mod error;
 pub mod identity;
 pub mod leader;

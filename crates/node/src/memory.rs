@@ -60,7 +60,7 @@ fn resident_bytes() -> io::Result<u64> {
 /// A purge passes over an arena that one of the allocator's own threads is purging, and does not wait for it: much
 /// would still count that is about to go. To stop these threads waits for them.
 #[allow(unsafe_code, reason = "there is no safe way to ask the allocator")]
-fn give_back() {
+pub(crate) fn give_back() {
     let background_threads = |mut run: bool| {
         let (name, new) = (c"background_thread", (&raw mut run).cast());
         // SAFETY: the name is a C string, and this setting is a `bool`, whose old value is not asked for.

@@ -6,6 +6,7 @@ mod interfaces;
 pub use interfaces::InterfaceMetrics;
 pub(crate) use interfaces::Survey;
 
+use crate::disk_space::Space;
 use ordo_storage::{Step, StepWatch};
 use ordo_wire::v1::Reason;
 use prometheus_client::encoding::text::encode;
@@ -115,6 +116,16 @@ pub struct StorageMetrics {
     pub cache_bytes: Gauge,
     /// The last index that survives a crash.
     pub flushed_index: Gauge,
+    /// Disk space that the state needs; like the next three it is updated with each measurement of the disk.
+    pub disk_live_bytes: Gauge,
+    /// Disk space that a compaction would free.
+    pub disk_reclaimable_bytes: Gauge,
+    /// Free disk space.
+    pub disk_free_bytes: Gauge,
+    /// Free disk space below which ingest is refused.
+    pub disk_free_bytes_min: Gauge,
+    /// Compactions that were run to reclaim disk space.
+    pub disk_reclaims: Counter,
 }
 
 impl Default for Metrics {
@@ -364,7 +375,41 @@ impl RaftMetrics {
 }
 
 impl StorageMetrics {
+    pub(crate) fn show_space(&self, space: &Space) {
+        let live = space.store.live_bytes.unwrap_or(space.store.table_bytes);
+        self.disk_live_bytes.set(gauge_of(live));
+        self.disk_reclaimable_bytes
+            .set(gauge_of(space.store.reclaimable_bytes()));
+        self.disk_free_bytes.set(gauge_of(space.free));
+        self.disk_free_bytes_min.set(gauge_of(space.free_min()));
+    }
+
     fn register(&self, r: &mut Registry) {
+        r.register(
+            "disk_live_bytes",
+            "Estimated bytes of the state's tables that are still needed",
+            self.disk_live_bytes.clone(),
+        );
+        r.register(
+            "disk_reclaimable_bytes",
+            "Estimated bytes that a compaction and a new snapshot would free",
+            self.disk_reclaimable_bytes.clone(),
+        );
+        r.register(
+            "disk_free_bytes",
+            "Free bytes on the disk of the data directory",
+            self.disk_free_bytes.clone(),
+        );
+        r.register(
+            "disk_free_bytes_min",
+            "Free bytes below which ingest is refused: limits.disk_free_bytes plus the reserve",
+            self.disk_free_bytes_min.clone(),
+        );
+        r.register(
+            "disk_reclaims",
+            "Compactions that were run to reclaim disk space",
+            self.disk_reclaims.clone(),
+        );
         r.register(
             "log_bytes",
             "Bytes of the log's files",

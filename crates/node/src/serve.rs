@@ -5,6 +5,7 @@ mod consensus;
 mod descriptors;
 mod machine;
 mod pages;
+mod reclaim;
 mod seams;
 mod servers;
 mod stop;

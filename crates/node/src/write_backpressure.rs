@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 /// Interval between two looks at the disk. Less than a table of changes is written in that time.
 const EVERY: Duration = Duration::from_millis(100);
 
-/// Tells `admission` when the disk does not keep up, until `stop` is cancelled.
+/// Tells `admission` when the disk does not keep up, and keeps compactions within its free space, until `stop` is cancelled.
 pub(crate) async fn watch(store: StateStore, admission: Arc<Admission>, stop: CancellationToken) {
     let mut ticks = interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -24,7 +24,11 @@ pub(crate) async fn watch(store: StateStore, admission: Arc<Admission>, stop: Ca
         }
         // While RocksDB takes a new table file it answers nobody, and an async thread must not wait for that.
         let asked = store.clone();
-        let behind = tokio::task::spawn_blocking(move || asked.behind()).await;
+        let behind = tokio::task::spawn_blocking(move || {
+            asked.regulate_compaction();
+            asked.behind()
+        })
+        .await;
         let Ok(behind) = behind else {
             // The runtime is ending.
             return;

@@ -32,13 +32,15 @@ pub use runtime::OrdoRuntime;
 pub use snapshot::Sending;
 pub use snapshot::receive::{ReceivedSnapshot, SnapshotHeld, SnapshotReceiver};
 pub use snapshot::send::{SnapshotChunk, SnapshotReader};
-pub use store::folder::disk_free_bytes;
+pub use store::engine::RangeEstimate;
+pub use store::folder::{disk_bytes, disk_free_bytes};
 pub use store::hash::{StateHash, StateHasher};
 pub use store::keys::{KeyError, decode as decode_key, encode as encode_key};
 pub use store::memory::{Flawed, MemoryRows, MemoryState};
 pub use store::meta::Applied;
 pub use store::rocks::wait_until_closed;
 pub use store::rows::RowError;
+pub use store::space::StoreUsage;
 pub use store::warm::BodyLocation;
 pub use store::{Body, StateStore, StoreOptions, StoreStats};
 pub use types::{

@@ -308,6 +308,16 @@ impl Log {
         self.shared.bytes_on_disk()
     }
 
+    /// Bytes that a purge of all records and [`Log::remove_spares`] would free.
+    pub fn reclaimable_bytes(&self) -> u64 {
+        self.shared.reclaimable_bytes()
+    }
+
+    /// Removes the files that are kept for reuse, except one. The disk follows in order.
+    pub fn remove_spares(&self) {
+        self.shared.enqueue_or_fail(Op::RemoveSpares);
+    }
+
     /// How often records were written and synced since the log was opened. Syncs of a new file's bytes and of the meta
     /// file, which are rare, do not count.
     pub fn syncs(&self) -> u64 {

@@ -147,6 +147,8 @@ pub struct MachineOptions {
     pub steps: Option<StepWatch>,
     /// The rules of apply: only simulations have others than those of [`Production`].
     pub rules: &'static dyn Rules,
+    /// Returns freed memory to the system. Called after the state was dropped, before a snapshot's is loaded.
+    pub release_memory: fn(),
 }
 
 impl Default for MachineOptions {
@@ -159,6 +161,7 @@ impl Default for MachineOptions {
             first_saved_at: 100,
             steps: None,
             rules: &Production,
+            release_memory: || (),
         }
     }
 }

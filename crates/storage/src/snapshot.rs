@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! snapshots/00000000000000001234-7     through log index 1234, of term 7
+//! snapshots/00000000000000001234-7.0000000001   the same state in other table files, after a compaction
 //! snapshots/building                   being made
 //! snapshots/receiving                  coming from the leader, or what came of one before the transfer broke off
 //! snapshots/copying                    being copied from elsewhere
@@ -13,9 +14,12 @@
 //! ahead of it, which openraft has installed again at the next start. After the second rename the new state is in
 //! place.
 //!
+//! Only the newest snapshot is kept: each one keeps table files on the disk that the store has replaced since.
+//!
 //! An interrupted transfer stays until a later one uses or drops its files, or until the node takes a snapshot itself.
 
 pub(crate) mod manifest;
+mod memory;
 pub(crate) mod progress;
 pub(crate) mod receive;
 pub(crate) mod send;
@@ -43,8 +47,11 @@ const COPYING: &str = "copying";
 /// The `snapshots` folder.
 pub(crate) struct SnapshotStore {
     folder: PathBuf,
-    kept_max: usize,
     disk_free_bytes_min: u64,
+    state_memory_bytes_max: u64,
+    /// The last snapshot that was refused for the memory that it needs, with these bytes. Its sender offers it again
+    /// every second.
+    too_large: Mutex<Option<(SnapshotMeta, u64)>>,
     backend: Arc<Backend>,
     newest: Mutex<Option<Kept>>,
     /// Held while a snapshot is built: there is only one at a time.
@@ -88,8 +95,6 @@ impl SnapshotStore {
         options: &StoreOptions,
         backend: Arc<Backend>,
     ) -> Result<Self, StoreError> {
-        let kept_max = options.snapshots_max;
-        assert!(kept_max >= 1, "the newest snapshot is always kept");
         make_folder(folder)?;
         for name in list(folder)? {
             // The received part of a snapshot is worth keeping: it may have taken hours on a slow line.
@@ -100,7 +105,8 @@ impl SnapshotStore {
         }
         let snapshots = Self {
             folder: folder.to_owned(),
-            kept_max,
+            state_memory_bytes_max: options.state_memory_bytes_max,
+            too_large: Mutex::new(None),
             disk_free_bytes_min: options.disk_free_bytes_min,
             backend,
             newest: Mutex::new(None),
@@ -115,7 +121,17 @@ impl SnapshotStore {
             let manifest = Manifest::read(&path)?;
             *lock(&snapshots.newest) = Some(Kept { manifest, path });
         }
+        snapshots.remove_older()?;
         Ok(snapshots)
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        &self.folder
+    }
+
+    pub(crate) fn is_receiving(&self) -> bool {
+        // Each guard holds a reference. Trying the lock could make a transfer fail to begin.
+        Arc::strong_count(&self.receiving) > 1
     }
 
     pub(crate) fn send_one(&self) -> Sending {
@@ -175,11 +191,15 @@ impl SnapshotStore {
         manifest.write(&path)?;
         sync_folder(&path)?;
         let kept = self.keep(path, manifest)?;
-        // A node that has the entries itself does not need another node's snapshot.
-        if let Ok(_free) = self.receiving.try_lock() {
-            remove_folder(&self.folder.join(RECEIVING))?;
-        }
         Ok((kept.snapshot(), applied.index()))
+    }
+
+    /// Removes what an interrupted transfer left, unless another one is using it.
+    pub(crate) fn discard_received(&self) -> Result<(), StoreError> {
+        match self.receiving.try_lock() {
+            Ok(_free) => remove_folder(&self.folder.join(RECEIVING)),
+            Err(_) => Ok(()),
+        }
     }
 
     /// Verifies a snapshot that came from elsewhere, and keeps it. Returns its new path and the names of its files.
@@ -221,10 +241,6 @@ impl SnapshotStore {
         let Ok(alone) = Arc::clone(&self.receiving).try_lock_owned() else {
             return Ok(None);
         };
-        // Older ones are kept for whoever is about to send one. Who receives a snapshot sends none, and needs the room.
-        let newest = lock(&self.newest);
-        self.keep_only(1)?;
-        drop(newest);
         let path = self.folder.join(RECEIVING);
         make_folder(&path)?;
         Ok(Some((path, alone)))
@@ -241,6 +257,35 @@ impl SnapshotStore {
                 "it needs {bytes} bytes more, and the disk has {free} left, of which {min} must stay free \
                  (half of limits.disk_free_bytes)"
             ))),
+        }
+    }
+
+    /// Refuses a complete snapshot in `folder` whose state would not fit into memory. Once consensus has taken a snapshot
+    /// it installs it at every start, so this is the last moment at which the node can keep the state that it has.
+    pub(crate) fn check_memory(
+        &self,
+        meta: &SnapshotMeta,
+        folder: &Path,
+    ) -> Result<(), StoreError> {
+        if self.state_memory_bytes_max == u64::MAX {
+            return Ok(());
+        }
+        let engine = self.backend.open_to_read(folder)?;
+        let bytes = memory::state_bytes(&*engine, folder.display().to_string(), &self.progress)?;
+        let is_too_large = bytes > self.state_memory_bytes_max;
+        *lock(&self.too_large) = is_too_large.then(|| (meta.clone(), bytes));
+        self.check_not_refused(meta)
+    }
+
+    /// Refuses a snapshot that [`Self::check_memory`] has refused before.
+    pub(crate) fn check_not_refused(&self, meta: &SnapshotMeta) -> Result<(), StoreError> {
+        match &*lock(&self.too_large) {
+            Some((refused, bytes)) if refused == meta => Err(StoreError::Transfer(format!(
+                "its state needs at least {bytes} bytes of memory, and limits.memory_bytes is {}; raise the \
+                 limit, or wait until the backlog is smaller",
+                self.state_memory_bytes_max
+            ))),
+            _ => Ok(()),
         }
     }
 
@@ -267,32 +312,35 @@ impl SnapshotStore {
         Ok(path)
     }
 
-    /// Renames a finished folder to its place, unless there is a snapshot that covers as much, and drops the oldest
-    /// one.
+    /// Renames a finished folder to its place and drops the older snapshot, unless that covers more, or as much in the
+    /// same table files.
     fn keep(&self, path: PathBuf, manifest: Manifest) -> Result<Kept, StoreError> {
         let mut newest = lock(&self.newest);
-        if let Some(there) = newest
-            .as_ref()
-            .filter(|there| there.manifest.index() >= manifest.index())
-        {
-            remove_folder(&path)?;
-            return Ok(there.clone());
-        }
-        let place = self.folder.join(name_of(&manifest));
+        let name = match newest.as_ref() {
+            Some(there) if there.manifest.index() >= manifest.index() => {
+                if there.manifest.meta != manifest.meta || there.manifest.has_tables_of(&manifest) {
+                    remove_folder(&path)?;
+                    return Ok(there.clone());
+                }
+                name_after(there)
+            }
+            _ => name_of(&manifest),
+        };
+        let place = self.folder.join(name);
         rename(&path, &place)?;
         let kept = Kept {
             manifest,
             path: place,
         };
         *newest = Some(kept.clone());
-        self.keep_only(self.kept_max)?;
+        self.remove_older()?;
         Ok(kept)
     }
 
-    /// Removes finished snapshots but for the newest `count`.
-    fn keep_only(&self, count: usize) -> Result<(), StoreError> {
+    /// Removes finished snapshots but for the newest.
+    fn remove_older(&self) -> Result<(), StoreError> {
         let mut names = self.names()?;
-        names.truncate(names.len().saturating_sub(count));
+        names.pop();
         for old in names {
             remove_folder(&self.folder.join(old))?;
         }
@@ -314,4 +362,11 @@ fn name_of(manifest: &Manifest) -> String {
         .last_log_id
         .map_or(0, |log_id| log_id.leader_id.term);
     format!("{:020}-{term}", manifest.index())
+}
+
+/// Folder name of a snapshot that replaces `kept` at the same index. It sorts after that one's.
+fn name_after(kept: &Kept) -> String {
+    let number = kept.path.extension().and_then(|number| number.to_str());
+    let number: u64 = number.and_then(|number| number.parse().ok()).unwrap_or(0);
+    format!("{}.{:010}", name_of(&kept.manifest), number + 1)
 }

@@ -3,17 +3,18 @@
 pub(crate) mod backend;
 mod cache;
 mod codec;
-mod engine;
+pub(crate) mod engine;
 pub(crate) mod folder;
 pub(crate) mod hash;
 pub(crate) mod keys;
-mod load;
+pub(crate) mod load;
 pub(crate) mod memory;
 pub(crate) mod meta;
 pub(crate) mod rocks;
 mod row_table;
 pub(crate) mod rows;
 mod sorted_map;
+pub(crate) mod space;
 pub(crate) mod warm;
 mod write_buffer;
 
@@ -36,7 +37,7 @@ use ordo_core::{
 };
 use std::collections::BTreeSet;
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 use tokio::sync::Semaphore;
@@ -54,18 +55,21 @@ const SAVED_AT_ONCE: usize = 1_000;
 pub struct StoreOptions {
     /// Bytes of recent bodies kept in memory.
     pub cache_bytes_max: usize,
-    /// Snapshots kept; older ones are deleted when a new one is complete. At least 1.
-    pub snapshots_max: usize,
     /// Free disk space that an incoming snapshot has to leave, in bytes.
     pub disk_free_bytes_min: u64,
+    /// Free disk space that an automatic compaction has to leave, in bytes.
+    pub compaction_margin_bytes: u64,
+    /// Memory that the state of an incoming snapshot may take, in bytes.
+    pub state_memory_bytes_max: u64,
 }
 
 impl Default for StoreOptions {
     fn default() -> Self {
         Self {
             cache_bytes_max: 128 << 20,
-            snapshots_max: 2,
             disk_free_bytes_min: 0,
+            compaction_margin_bytes: 0,
+            state_memory_bytes_max: u64::MAX,
         }
     }
 }
@@ -113,11 +117,11 @@ pub struct StoreStats {
     pub flushed_index: u64,
 }
 
-/// A snapshot that will be the store at the next start, ready to replace the current one.
-pub(crate) struct Prepared {
-    engine: Arc<WriteBuffer>,
-    applied: Applied,
-    state: State,
+/// A snapshot that was verified and is this node's newest, ready to replace the store.
+pub(crate) struct Adopted {
+    meta: SnapshotMeta,
+    folder: PathBuf,
+    files: Vec<String>,
 }
 
 /// A store that was replaced. Dropping it may close it and remove its files.
@@ -169,7 +173,8 @@ impl StateStore {
     /// # Errors
     /// Damage, with the name of the file; a disk that refuses; a folder that another process has open.
     pub fn open(data_dir: &Path, options: StoreOptions) -> Result<Self, StoreError> {
-        let backend = Backend::Folder(StateFolder::open(&data_dir.join("state"))?);
+        let folder = StateFolder::open(&data_dir.join("state"), options.compaction_margin_bytes)?;
+        let backend = Backend::Folder(folder);
         Self::open_backend(backend, &data_dir.join("snapshots"), options)
     }
 
@@ -191,9 +196,10 @@ impl StateStore {
         options: StoreOptions,
     ) -> Result<Self, StoreError> {
         let backend = Arc::new(backend);
+        // First, because it removes leftovers, and opening the engine needs some disk space.
+        let snapshots = SnapshotStore::open(snapshots, &options, Arc::clone(&backend))?;
         let engine = backend.open_current()?;
         let applied = meta::read(engine.engine(), &backend.name())?;
-        let snapshots = SnapshotStore::open(snapshots, &options, Arc::clone(&backend))?;
         Ok(Self {
             inner: Arc::new(Inner {
                 backend,
@@ -532,6 +538,12 @@ impl StateStore {
         engine.behind()
     }
 
+    /// Pauses automatic compactions while the disk has no space for them, and resumes them. Call this several times a
+    /// second: one compaction follows another without a write in between.
+    pub fn regulate_compaction(&self) {
+        self.engine().engine().regulate();
+    }
+
     /// Bodies of recent messages.
     pub(crate) fn cache(&self) -> &Mutex<BodyCache> {
         &self.inner.cache
@@ -567,6 +579,12 @@ impl StateStore {
     #[must_use]
     pub fn next_snapshot_waits(&self) -> bool {
         self.inner.snapshots.next_waits()
+    }
+
+    /// Returns true while a snapshot is being received or installed.
+    #[must_use]
+    pub fn is_receiving_snapshot(&self) -> bool {
+        self.inner.snapshots.is_receiving()
     }
 
     /// The snapshots folder.
@@ -658,6 +676,13 @@ impl StateStore {
 
     /// Takes a snapshot of the store as it was last saved, while entries go on being applied. Runs on the calling thread.
     pub(crate) fn take_snapshot(&self) -> Result<Snapshot, StoreError> {
+        let snapshot = self.checkpoint()?;
+        // A node that has the entries itself does not need another node's snapshot.
+        self.snapshots().discard_received()?;
+        Ok(snapshot)
+    }
+
+    fn checkpoint(&self) -> Result<Snapshot, StoreError> {
         let (snapshot, covered) = self.snapshots().build(|folder| {
             let saved = lock(&self.inner.saved).index();
             // Not through `read`: that lock would hold up the installation of a snapshot for as long as the flush takes.
@@ -674,46 +699,44 @@ impl StateStore {
         self.inner.flushed_index.fetch_max(index, Ordering::AcqRel);
     }
 
-    /// Makes a snapshot the store of the next start and loads the state from it, while this store remains in use. The
-    /// slow work is done here, on the calling thread; [`StateStore::switch`] is quick.
-    pub(crate) fn prepare(
+    /// Verifies a snapshot and makes it this node's newest, while the store remains in use. Reads all of its files.
+    pub(crate) fn adopt(
         &self,
-        meta: &SnapshotMeta,
+        meta: SnapshotMeta,
         snapshot: &SnapshotFolder,
-    ) -> Result<Prepared, StoreError> {
-        let (folder, files) = self.snapshots().adopt(meta, &snapshot.path)?;
+    ) -> Result<Adopted, StoreError> {
+        let (folder, files) = self.snapshots().adopt(&meta, &snapshot.path)?;
+        Ok(Adopted {
+            meta,
+            folder,
+            files,
+        })
+    }
+
+    /// Replaces the whole store by a snapshot, and returns its state. One that cannot be loaded does not become the
+    /// store. The old engine closes with its last handle.
+    pub(crate) fn install(&self, snapshot: Adopted) -> Result<(State, ReplacedStore), StoreError> {
+        let Adopted {
+            meta,
+            folder,
+            files,
+        } = snapshot;
+        let before = self.applied().index();
         self.checked(|| {
             let backend = &self.inner.backend;
             let (engine, (applied, state)) = backend.install(&folder, &files, |engine| {
                 let applied = meta::read(engine, &backend.name())?;
-                if applied.meta() != *meta {
+                if applied.meta() != meta {
                     let what = format!("its tables cover {}, not {meta}", applied.meta());
                     return Err(StoreError::snapshot(&folder, what));
                 }
+                assert!(
+                    applied.index() >= before,
+                    "the state is at log index {before}, and a snapshot can't take it back to {}",
+                    applied.index()
+                );
                 Ok((applied, self.load_from(engine)?))
             })?;
-            Ok(Prepared {
-                engine,
-                applied,
-                state,
-            })
-        })
-    }
-
-    /// Replaces the whole store by a prepared one, and returns its state. The old engine closes with its last handle.
-    pub(crate) fn switch(&self, prepared: Prepared) -> Result<(State, ReplacedStore), StoreError> {
-        let Prepared {
-            engine,
-            applied,
-            state,
-        } = prepared;
-        let before = self.applied().index();
-        assert!(
-            applied.index() >= before,
-            "the state is at log index {before}, and a snapshot can't take it back to {}",
-            applied.index()
-        );
-        self.checked(|| {
             engine.take_over();
             let old = std::mem::replace(
                 &mut *self
@@ -769,7 +792,10 @@ impl StateStore {
     /// Reports that this node's own snapshot could not be read to its end. Damage stops the node; a snapshot that a
     /// newer one has replaced does not.
     pub fn snapshot_unreadable(&self, error: &StoreError) {
-        if matches!(error, StoreError::SnapshotDamage { .. }) {
+        let newest = self.snapshots().newest_kept();
+        let newest = newest.map(|newest| newest.path.display().to_string());
+        if matches!(error, StoreError::SnapshotDamage { folder, .. } if Some(folder) == newest.as_ref())
+        {
             self.fail(error);
         }
     }

@@ -63,6 +63,9 @@ fn what_lacks_is_said_with_value_and_limit() {
         memory_max: 100,
         disk_free: Some(80),
         disk_free_min: 80,
+        disk_live: Some(1),
+        disk_reclaimable: Some(2),
+        disk_log: Some(3),
     };
     assert_eq!(resources.lacks(), None);
     assert!(!resources.is_ample());
@@ -72,7 +75,7 @@ fn what_lacks_is_said_with_value_and_limit() {
     };
     let why = full.lacks().unwrap();
     assert!(
-        why.contains("79") && why.contains("limits.disk_free_bytes is 80"),
+        why.contains("79") && why.contains("must keep 80 (limits.disk_free_bytes"),
         "{why}"
     );
     let full = NodeResources {

@@ -1,36 +1,34 @@
-//! Keeps the log below its limit in bytes: openraft only counts entries, which can be large.
+//! Keeps the log below its limit in bytes: openraft only counts entries, which can be large. Also truncates it when its
+//! disk space is needed, or the node is quiet.
 
-use crate::raft::{Peers, Raft};
+use crate::context::Context;
 use openraft::async_runtime::WatchReceiver;
-use ordo_storage::StateStore;
 use ordo_storage::log::Log;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 /// Interval between two looks at the log.
-const EVERY: Duration = Duration::from_secs(1);
+const EVERY: Duration = Duration::from_millis(500);
 /// How many times longer than it should be the log may get while a snapshot is being sent.
 const LONGER_WHILE_SENDING: u64 = 2;
 /// The same while a follower still reads what is to be cut. More than the other, so that one that has just got a
 /// snapshot can catch up on what was written meanwhile.
 const LONGER_WHILE_READ: u64 = 3;
+/// Attempts to cut the log that a follower may hold up while the disk is short.
+const HELD_UP_MAX: u32 = 20;
 
-/// Takes a snapshot when the log is longer than `log_bytes`, and cuts the log there, until `stop` is cancelled.
+/// Takes a snapshot when the log is longer than it should be, and cuts the log there, until `stop` is cancelled.
 ///
 /// A leader does not cut what a follower still reads. One that is slower than the load would never get through, so in
 /// the end it gets a snapshot in place of the entries.
-pub(super) async fn watch(
-    raft: Raft,
-    peers: Peers,
-    store: StateStore,
-    log: Log,
-    log_bytes: u64,
-    stop: CancellationToken,
-) {
+pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationToken) {
+    let (raft, peers, store) = (&context.raft, &context.peers, &context.store);
+    let log_bytes = context.config.raft.log_bytes;
     let mut ticks = interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let mut asked_at = None;
+    let (mut asked_at, mut held_up) = (None, 0);
     loop {
         tokio::select! {
             biased;
@@ -39,12 +37,27 @@ pub(super) async fn watch(
         }
         let bytes = log.bytes_on_disk();
         let is_beyond = |times| bytes > log_bytes.saturating_mul(times);
-        store.set_log_is_long(is_beyond(LONGER_WHILE_SENDING));
-        if store.next_snapshot_waits() || bytes <= log_bytes {
-            asked_at = None;
+        // The log has changed since the measurement if it was just truncated.
+        let space = context
+            .resources
+            .disk
+            .latest()
+            .map(|(mut space, is_quiet)| {
+                space.log_reclaimable = log.reclaimable_bytes();
+                (space, is_quiet)
+            });
+        let is_wanted = space.is_some_and(|(space, is_quiet)| space.wants_log_truncated(is_quiet));
+        let is_needed = is_wanted && space.is_some_and(|(space, _)| space.is_short());
+        if is_wanted {
+            log.remove_spares();
+        }
+        store.set_log_is_long(is_needed || is_beyond(LONGER_WHILE_SENDING));
+        if store.next_snapshot_waits() || !(is_wanted || is_beyond(1)) {
+            (asked_at, held_up) = (None, 0);
             continue;
         }
-        let is_urgent = is_beyond(LONGER_WHILE_READ);
+        let is_urgent = is_beyond(LONGER_WHILE_READ) || (is_needed && held_up >= HELD_UP_MAX);
+        let can_flush = space.is_none_or(|(space, _)| space.free >= space.flush_needs());
         let (snapshot, applied, purged) = {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -54,13 +67,19 @@ pub(super) async fn watch(
                 metrics.purged.map(|id| id.index),
             )
         };
+        if purged >= snapshot {
+            held_up = 0;
+        }
         let done = match next(snapshot, applied, purged, asked_at, is_urgent) {
             Step::Wait => Ok(()),
+            // A flush that fails would stop the node.
+            Step::Snapshot if !can_flush => Ok(()),
             Step::Snapshot => {
                 asked_at = snapshot.or(Some(0));
                 raft.trigger().snapshot().await
             }
             Step::Purge(upto) => {
+                held_up += 1;
                 if is_urgent {
                     peers.cut.through(upto);
                 } else {
@@ -94,13 +113,13 @@ fn next(
     asked_at: Option<u64>,
     is_urgent: bool,
 ) -> Step {
-    let is_new = asked_at.is_some_and(|asked_at| snapshot > Some(asked_at));
+    let is_new = applied <= snapshot || asked_at.is_some_and(|asked_at| snapshot > Some(asked_at));
     match snapshot {
         // A newer snapshot would only move the cut away from a follower that is on its way there.
         Some(snapshot) if Some(snapshot) > purged && (is_new || !is_urgent) => {
             Step::Purge(snapshot)
         }
-        _ if asked_at.is_some() && !is_new => Step::Wait,
+        // Also while one is being made, when consensus ignores it: it may have ignored the first request, too.
         _ if applied > snapshot => Step::Snapshot,
         _ => Step::Wait,
     }
@@ -123,8 +142,8 @@ mod tests {
         assert_eq!(next(None, Some(9), None, None), Step::Snapshot);
         assert_eq!(
             next(None, Some(9), None, Some(0)),
-            Step::Wait,
-            "it is being made"
+            Step::Snapshot,
+            "it is requested until it is there"
         );
         assert_eq!(next(Some(9), Some(12), None, Some(0)), Step::Purge(9));
         assert_eq!(next(Some(9), Some(12), Some(9), None), Step::Snapshot);
@@ -149,8 +168,8 @@ mod tests {
         );
         assert_eq!(
             next(Some(9), Some(99), Some(4), Some(9), true),
-            Step::Wait,
-            "it is being made"
+            Step::Snapshot,
+            "it is requested until it is there"
         );
         assert_eq!(
             next(Some(98), Some(99), Some(4), Some(9), true),

@@ -9,10 +9,11 @@ use crate::components::Components;
 use crate::config::Config;
 use crate::error::ServeError;
 use crate::leader::{Event, Loops};
+use crate::memory;
 use crate::metrics::Metrics;
 use crate::proposer::Proposer;
 use ordo_core::Rules;
-use ordo_storage::{Machine, MachineHandle, MachineOptions};
+use ordo_storage::{Driver, Machine, MachineHandle, MachineOptions};
 use std::sync::Arc;
 
 /// The running state machine.
@@ -62,6 +63,10 @@ pub(super) fn start_machine<P: Components>(
         steps: Some(metrics.steps()),
         rules: components.rules(),
         first_saved_at: [34, 67, 100][config.node_id as usize % 3],
+        release_memory: match storage.store.driver() {
+            Driver::Threads => memory::give_back,
+            Driver::Tasks => || (),
+        },
         ..MachineOptions::default()
     };
     let (machine, machine_loop) =

@@ -2,6 +2,7 @@
 
 use super::storage_failed;
 use crate::config::Config;
+use crate::disk_space::DiskLimits;
 use crate::error::ServeError;
 use crate::identity::Identity;
 use openraft::storage::RaftLogStorage;
@@ -76,15 +77,21 @@ pub(super) async fn open_storage(
     };
     let (log, log_thread, store, mut raft_log) = match simulated {
         None => {
-            // Half of it: where ingest is refused for lack of room, a node can still come back. A simulation does not
-            // depend on this machine's disk.
+            // A simulation does not depend on this machine's disk.
+            let limits = DiskLimits::of(config);
             let options = StoreOptions {
+                // Half of it: where ingest is refused for lack of space, a node can still come back.
                 disk_free_bytes_min: config.limits.disk_free_bytes / 2,
+                compaction_margin_bytes: 2 * limits.segment,
+                state_memory_bytes_max: config.limits.memory_bytes,
                 ..options
             };
+            let log_options = LogOptions {
+                segment_bytes: limits.segment,
+                ..LogOptions::default()
+            };
             let disk = FileDisk::open(identity.folder("log")).map_err(storage_failed)?;
-            let (log, writer) =
-                Log::open(Arc::new(disk), LogOptions::default()).map_err(storage_failed)?;
+            let (log, writer) = Log::open(Arc::new(disk), log_options).map_err(storage_failed)?;
             let store = StateStore::open(&config.data_dir, options).map_err(storage_failed)?;
             let thread = writer.spawn().map_err(storage_failed)?;
             let raft_log = RaftLog::open(log.clone()).map_err(storage_failed)?;

@@ -2,7 +2,7 @@
 
 use super::servers::Servers;
 use super::watch_raft::watch_raft;
-use super::{Measure, compact};
+use super::{Measure, compact, reclaim};
 use crate::context::Context;
 use crate::error::ServeError;
 use crate::leader::{Timers, forget_old_records};
@@ -46,11 +46,9 @@ pub(super) fn spawn(
         let (store, admission) = (context.store.clone(), Arc::clone(&context.admission));
         tasks.spawn(write_backpressure::watch(store, admission, closing.clone()).map(Ok));
     }
-    watch_resources(context, measure, closing, tasks);
-    let (raft, log_bytes) = (context.raft.clone(), context.config.raft.log_bytes);
-    let (peers, store) = (context.peers.clone(), context.store.clone());
-    tasks
-        .spawn(compact::watch(raft, peers, store, log.clone(), log_bytes, closing.clone()).map(Ok));
+    watch_resources(context, log, measure, closing, tasks);
+    tasks.spawn(compact::watch(Arc::clone(context), log.clone(), closing.clone()).map(Ok));
+    tasks.spawn(reclaim::run(Arc::clone(context), log.clone(), closing.clone()).map(Ok));
     let cluster = Arc::clone(&context.cluster);
     tasks.spawn(cluster.end_changes(closing.clone()).map(Ok));
     tasks.spawn(watch_raft(context.raft.clone(), closing.clone()));
@@ -60,12 +58,12 @@ pub(super) fn spawn(
 /// of this machine says nothing about it.
 fn watch_resources(
     context: &Arc<Context>,
+    log: &Log,
     measure: Option<Measure>,
     closing: &CancellationToken,
     tasks: &mut JoinSet<Result<(), ServeError>>,
 ) {
     let (resources, raft) = (Arc::clone(&context.resources), context.raft.clone());
-    let config = Arc::clone(&context.config);
     match (measure, context.store.driver()) {
         (Some(measure), _) => {
             tasks.spawn(
@@ -73,11 +71,8 @@ fn watch_resources(
             );
         }
         (None, Driver::Threads) => {
-            let admission = Arc::clone(&context.admission);
-            tasks.spawn(
-                resource_monitor::watch(config, admission, resources, raft, closing.clone())
-                    .map(Ok),
-            );
+            let watch = resource_monitor::watch(Arc::clone(context), log.clone(), closing.clone());
+            tasks.spawn(watch.map(Ok));
         }
         (None, _) => return,
     }

@@ -142,6 +142,19 @@ impl LogWriter {
         Ok(())
     }
 
+    /// Removes the unused files, except one for the next segment.
+    pub(super) fn remove_spares(&mut self) -> Result<(), LogError> {
+        self.recycle()?;
+        // Not synced: one that a crash brings back is a spare again.
+        for spare in self.spares.split_off(self.spares.len().min(1)) {
+            self.disk
+                .remove(&spare.name)
+                .map_err(LogError::io("remove", &spare.name))?;
+        }
+        self.count_bytes();
+        Ok(())
+    }
+
     pub(super) fn count_bytes(&self) {
         let segments: u64 = self
             .shared
@@ -152,8 +165,10 @@ impl LogWriter {
             .sum();
         let spares: u64 = self.spares.iter().map(|spare| spare.length).sum();
         let retired: u64 = self.retired.iter().map(|segment| segment.length).sum();
+        let files = segments + spares + retired;
+        let needed = self.active.length + self.options.segment_bytes;
         self.shared
-            .set_bytes_on_disk(segments + spares + retired + MetaFile::BYTES);
+            .set_bytes_on_disk(files + MetaFile::BYTES, files.saturating_sub(needed));
     }
 }
 

@@ -33,6 +33,7 @@ pub(crate) enum Op {
     Flush {
         done: Done,
     },
+    RemoveSpares,
 }
 
 impl Op {
@@ -49,7 +50,7 @@ impl Op {
             Self::Append { done, .. } | Self::Vote { done, .. } | Self::Flush { done } => {
                 Some(done)
             }
-            Self::Truncate { .. } | Self::Purge { .. } => None,
+            Self::Truncate { .. } | Self::Purge { .. } | Self::RemoveSpares => None,
         }
     }
 }
@@ -332,6 +333,7 @@ pub(crate) struct SharedLog {
     state: Mutex<State>,
     notify: OnceLock<Box<dyn Fn() + Send + Sync>>,
     bytes_on_disk: AtomicU64,
+    reclaimable_bytes: AtomicU64,
     syncs: AtomicU64,
     written_bytes: AtomicU64,
 }
@@ -342,6 +344,7 @@ impl SharedLog {
             state: Mutex::new(state),
             notify: OnceLock::new(),
             bytes_on_disk: AtomicU64::new(0),
+            reclaimable_bytes: AtomicU64::new(0),
             syncs: AtomicU64::new(0),
             written_bytes: AtomicU64::new(0),
         }
@@ -364,7 +367,12 @@ impl SharedLog {
         self.bytes_on_disk.load(Ordering::Relaxed)
     }
 
-    pub fn set_bytes_on_disk(&self, bytes: u64) {
+    pub fn reclaimable_bytes(&self) -> u64 {
+        self.reclaimable_bytes.load(Ordering::Relaxed)
+    }
+
+    pub fn set_bytes_on_disk(&self, bytes: u64, reclaimable: u64) {
+        self.reclaimable_bytes.store(reclaimable, Ordering::Relaxed);
         self.bytes_on_disk.store(bytes, Ordering::Relaxed);
     }
 

@@ -212,6 +212,7 @@ impl LogWriter {
                     self.tell_waiting();
                 }
                 Op::Flush { done } => self.waiting.push(done),
+                Op::RemoveSpares => self.remove_spares()?,
             }
         }
         self.flush()

@@ -5,7 +5,7 @@ use super::{ApplyBatch, MachineOptions, Observer, Step, View};
 use crate::error::StoreError;
 use crate::store::hash::{StateHash, hash};
 use crate::store::meta::Applied;
-use crate::store::{Prepared, ReplacedStore, StateStore};
+use crate::store::{Adopted, ReplacedStore, StateStore};
 use crate::types::{Entry, EntryPayload, EntryReply, StoredMembership, TypeConfig};
 use openraft::storage::ApplyResponder;
 use ordo_core::{Effect, Mutation, Reply, State, invariants};
@@ -35,7 +35,7 @@ type Answer<T> = oneshot::Sender<Result<T, StoreError>>;
 /// A job for the loop.
 pub(crate) enum Job<E> {
     Apply(Vec<Committed>, Answer<()>),
-    Install(Box<Prepared>, Answer<Replaced>),
+    Install(Box<Adopted>, Answer<ReplacedStore>),
     Event(E),
     Query(Query),
     Hash(Answer<StateHash>),
@@ -43,9 +43,6 @@ pub(crate) enum Job<E> {
     Save(Answer<()>),
     Stop(Answer<()>),
 }
-
-/// The state and store that a snapshot replaced. Dropping a large one takes a while.
-pub(crate) type Replaced = (State, ReplacedStore);
 
 /// The loop that owns the state: plain synchronous steps, driven by a thread or, in a simulation, by a task.
 pub struct MachineLoop<O: Observer> {
@@ -172,10 +169,12 @@ impl<O: Observer> MachineLoop<O> {
                 let _ = done.send(result);
                 self.took(Step::Apply, began);
             }
-            Job::Install(prepared, done) => {
-                let result = self.install(*prepared);
+            Job::Install(snapshot, done) => {
+                let result = self.install(*snapshot);
+                let has_state = result.is_ok();
                 let _ = done.send(result);
                 self.took(Step::Install, began);
+                return has_state;
             }
             Job::Event(event) => {
                 let view = view(&self.state, &self.store, &self.applied);
@@ -334,14 +333,17 @@ impl<O: Observer> MachineLoop<O> {
         })
     }
 
-    /// Replaces the state by a snapshot's, and returns the old one.
-    fn install(&mut self, prepared: Prepared) -> Result<Replaced, StoreError> {
-        let (state, old) = self.store.switch(prepared)?;
-        let state = std::mem::replace(&mut self.state, state);
+    /// Replaces the state by a snapshot's, and returns the old store. Memory need not hold two states, so the old one is
+    /// dropped first: other jobs wait meanwhile, and after an error there is no state.
+    fn install(&mut self, snapshot: Adopted) -> Result<ReplacedStore, StoreError> {
+        self.state = State::default();
+        (self.options.release_memory)();
+        let (state, old) = self.store.install(snapshot)?;
+        self.state = state;
         self.applied = self.store.applied();
         self.observer
             .installed(view(&self.state, &self.store, &self.applied));
-        Ok((state, old))
+        Ok(old)
     }
 
     fn load(&mut self) -> Result<(), StoreError> {

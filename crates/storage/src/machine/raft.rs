@@ -71,17 +71,15 @@ impl<E: Send + 'static> RaftStateMachine<TypeConfig> for Machine<E> {
         meta: &SnapshotMeta,
         snapshot: SnapshotFolder,
     ) -> Result<(), io::Error> {
-        // No entry is applied meanwhile, but the machine thread still answers queries: it gets a state that is already
-        // loaded.
+        // No entry is applied meanwhile, but the machine thread answers queries while the files are verified.
         let (store, meta) = (self.store.clone(), meta.clone());
-        let prepare = move || store.prepare(&meta, &snapshot);
-        let prepared = self
+        let adopt = move || store.adopt(meta, &snapshot);
+        let adopted = self
             .store
             .backend()
-            .run_blocking("ordo-install", prepare)
+            .run_blocking("ordo-install", adopt)
             .await?;
-        let prepared = Box::new(prepared);
-        let install = |done| Job::Install(prepared, done);
+        let install = |done| Job::Install(Box::new(adopted), done);
         let replaced = self.handle().ask(install).await?;
         let release = move || {
             drop(replaced);

@@ -2,7 +2,7 @@
 
 use super::progress::Progress;
 use crate::error::StoreError;
-use crate::store::folder::sync_file;
+use crate::store::folder::{is_table, sync_file};
 use crate::store::meta::{Applied, LogIdRow, MembershipRow};
 use crate::store::rows::{decode_fields, encode_fields};
 use crate::types::{LogId, SnapshotMeta};
@@ -177,6 +177,13 @@ impl Manifest {
     /// Returns true if the manifest lists this very file, with the same name, length and checksum.
     pub(crate) fn has(&self, file: &SnapshotFile) -> bool {
         self.files.contains(file)
+    }
+
+    /// Returns true if both list the same table files.
+    pub(crate) fn has_tables_of(&self, other: &Self) -> bool {
+        let table = |file: &&SnapshotFile| is_table(Path::new(&file.name));
+        let tables = self.files.iter().filter(table);
+        tables.eq(other.files.iter().filter(table))
     }
 
     pub(crate) fn names(&self) -> Vec<String> {

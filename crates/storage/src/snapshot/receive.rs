@@ -130,6 +130,7 @@ impl SnapshotReceiver {
         }
         self.take_manifest()?;
         let manifest = self.manifest.clone().expect("it was taken just now");
+        self.store.snapshots().check_not_refused(&manifest.meta)?;
         // A leftover without a manifest, or with a torn one, can still have complete files.
         let earlier = Manifest::read(&self.folder).ok();
         if earlier.as_ref() != Some(&manifest) {
@@ -179,7 +180,7 @@ impl SnapshotReceiver {
     /// `files` and `bytes` are the totals of the snapshot, including the manifest and the parts that were already here.
     ///
     /// # Errors
-    /// If something is missing or different, or the disk refuses.
+    /// If something is missing or different, the state would not fit into memory, or the disk refuses.
     pub async fn finish(mut self, files: u64, bytes: u64) -> Result<ReceivedSnapshot, StoreError> {
         if self.manifest.is_none() {
             self.take_manifest()?;
@@ -203,9 +204,11 @@ impl SnapshotReceiver {
             ..
         } = self;
         let manifest = manifest.expect("it was taken above");
+        let checking = store.clone();
         let sync = move || {
             manifest.write(&folder)?;
             sync_folder(&folder)?;
+            checking.snapshots().check_memory(&manifest.meta, &folder)?;
             Ok(ReceivedSnapshot {
                 snapshot: Snapshot {
                     meta: manifest.meta,
@@ -264,6 +267,10 @@ impl SnapshotReceiver {
         let expected = expected
             .ok_or_else(|| StoreError::Transfer(format!("{name:?} is not what comes next")))?;
         let begun = self.begun.remove(name).unwrap_or((0, 0));
+        // A transfer may take hours, in which the space that it began with can go.
+        self.store
+            .snapshots()
+            .check_room(expected.bytes - begun.0)?;
         self.current = Some(Incoming::open(&self.folder, expected, begun)?);
         self.files += 1;
         Ok(())

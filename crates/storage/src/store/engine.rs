@@ -52,6 +52,46 @@ pub(crate) trait Engine: Send + Sync + 'static {
 
     /// Sizes, for metrics.
     fn sizes(&self) -> Sizes;
+
+    /// Estimates what a compaction would leave of each of some ranges that cover all keys, in order. Rows for which
+    /// `is_replaced` holds count as deleted. A map that frees deleted rows at once has no ranges.
+    fn estimate(
+        &self,
+        _is_replaced: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<Vec<RangeEstimate>, StoreError> {
+        Ok(Vec::new())
+    }
+
+    /// Compacts the beginning of the keys from `first` up to `end`. Returns the key at which to continue, if any.
+    fn compact_step(&self, _first: &[u8], _end: &[u8]) -> Option<Vec<u8>> {
+        None
+    }
+
+    /// The most that such a step writes, in bytes, if the live rows take `live_bytes`.
+    fn compaction_bytes(&self, _live_bytes: u64) -> u64 {
+        0
+    }
+
+    /// Pauses background work for which the disk has no space, or resumes it. Called several times a second.
+    fn regulate(&self) {}
+
+    /// Called after the last write: compactions end as soon as they can.
+    fn end_writes(&self) {}
+}
+
+/// A range of keys with its size on disk, and an estimate of its live rows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RangeEstimate {
+    /// The first key.
+    pub first: Vec<u8>,
+    /// The end, exclusive.
+    pub end: Vec<u8>,
+    /// Bytes in table files.
+    pub bytes: u64,
+    /// Bytes that a compaction would leave.
+    pub live_bytes: u64,
+    /// Bytes of the live rows without compression.
+    pub live_raw_bytes: u64,
 }
 
 /// Callback that gets a cursor over an unchanging view of the map.

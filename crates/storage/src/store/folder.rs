@@ -25,12 +25,13 @@ pub(crate) struct StateFolder {
 }
 
 impl StateFolder {
-    /// Creates the folder and an empty store at the first start, and removes leftovers of crashes.
-    pub(crate) fn open(path: &Path) -> Result<Self, StoreError> {
+    /// Creates the folder and an empty store at the first start, and removes leftovers of crashes. Automatic
+    /// compactions leave `margin_bytes` of the disk free.
+    pub(crate) fn open(path: &Path, margin_bytes: u64) -> Result<Self, StoreError> {
         make_folder(path)?;
         let folder = Self {
             path: path.to_owned(),
-            shared: RocksShared::new(),
+            shared: RocksShared::new(margin_bytes),
         };
         remove_folder(&folder.path.join(MAKING))?;
         let mut numbers = folder.numbers()?;
@@ -126,6 +127,21 @@ pub fn disk_free_bytes(folder: &Path) -> io::Result<u64> {
     Ok(stat.f_bavail * stat.f_frsize)
 }
 
+/// Size of the disk that holds `folder`, in bytes.
+///
+/// # Errors
+/// If the folder does not exist.
+pub fn disk_bytes(folder: &Path) -> io::Result<u64> {
+    let stat = rustix::fs::statvfs(folder)?;
+    Ok(stat.f_blocks * stat.f_frsize)
+}
+
+/// Returns true if `path` names a table file.
+pub(crate) fn is_table(path: &Path) -> bool {
+    path.extension()
+        .is_some_and(|extension| extension == TABLE_FILE)
+}
+
 /// Creates a folder durably; it may exist already.
 pub(crate) fn make_folder(folder: &Path) -> Result<(), StoreError> {
     if folder.is_dir() {
@@ -184,10 +200,7 @@ pub(crate) fn sync_file(path: &Path) -> Result<(), StoreError> {
 /// Table files never change, so they are shared by hard links. The others are small, and RocksDB goes on writing to
 /// some of them, so they are copied.
 pub(crate) fn link_or_copy(from: &Path, to: &Path) -> Result<(), StoreError> {
-    let is_table = from
-        .extension()
-        .is_some_and(|extension| extension == TABLE_FILE);
-    if is_table && fs::hard_link(from, to).is_ok() {
+    if is_table(from) && fs::hard_link(from, to).is_ok() {
         return Ok(());
     }
     fs::copy(from, to).map_err(StoreError::io("copy", from))?;

@@ -4,14 +4,17 @@
 //! and what changes is buffered in front of this. A batch becomes a table file, which RocksDB takes as a whole or not at
 //! all.
 
-use super::engine::{Batch, Cursor, Engine, ReadJob, Sizes};
+mod compaction;
+mod estimate;
+
+use super::engine::{Batch, Cursor, Engine, RangeEstimate, ReadJob, Sizes};
 use super::folder::{remove_file, rename};
 use crate::error::StoreError;
 use crate::lock::lock;
 use rocksdb::statistics::{StatsLevel, Ticker};
 use rocksdb::{
     BlockBasedOptions, CStrLike, Cache, DB, DBCompressionType, DBRawIterator, ErrorKind,
-    IngestExternalFileOptions, LogLevel, Options, ReadOptions, SstFileWriter,
+    IngestExternalFileOptions, LiveFile, LogLevel, Options, ReadOptions, SstFileWriter,
     WaitForCompactOptions, checkpoint::Checkpoint, properties,
 };
 use std::fs;
@@ -50,6 +53,10 @@ pub(crate) struct RocksEngine {
     folder: Folder,
     written: Arc<AtomicU64>,
     counting: Options,
+    /// Free disk space that an automatic compaction has to leave, in bytes.
+    margin_bytes: u64,
+    /// True while automatic compactions are paused for lack of it.
+    paused: Mutex<bool>,
     _open: Open,
 }
 
@@ -109,11 +116,13 @@ pub(crate) struct RocksShared {
     written: Arc<AtomicU64>,
     /// Options with RocksDB's own counters, which all copies of them share.
     counting: Options,
+    /// Free disk space that an automatic compaction has to leave, in bytes.
+    margin_bytes: u64,
     _open: Open,
 }
 
 impl RocksShared {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(margin_bytes: u64) -> Self {
         let mut counting = Options::default();
         counting.enable_statistics();
         counting.set_statistics_level(StatsLevel::ExceptHistogramOrTimers);
@@ -121,6 +130,7 @@ impl RocksShared {
             cache: Cache::new_lru_cache(BLOCK_CACHE_BYTES),
             written: Arc::default(),
             counting,
+            margin_bytes,
             _open: Open::new(),
         }
     }
@@ -134,6 +144,10 @@ impl RocksShared {
         let lz4 = DBCompressionType::Lz4;
         let none = DBCompressionType::None;
         options.set_compression_per_level(&[none, none, lz4, lz4, lz4, lz4, lz4]);
+        // Otherwise the last level is written uncompressed once the state is small, and a compaction can then write
+        // many times what it reads.
+        options.set_bottommost_compression_type(lz4);
+        options.set_max_compaction_bytes(compaction::COMPACTION_BYTES_MAX);
         options.set_bytes_per_sync(1 << 20);
         options.set_avoid_unnecessary_blocking_io(true);
         options.set_stats_dump_period_sec(0);
@@ -171,9 +185,15 @@ impl RocksEngine {
 
     /// Opens the store in `folder`. Never creates one: an empty state must not replace a lost one.
     pub(crate) fn open(shared: &RocksShared, folder: &Path) -> Result<Self, StoreError> {
-        check_tables(shared, folder)?;
-        let db = DB::open(&shared.options(), folder).map_err(|error| not_opened(folder, &error))?;
-        Ok(Self::new(shared, db, folder))
+        let files = check_tables(shared, folder)?;
+        let needed = compaction::largest_compaction(&files).saturating_add(shared.margin_bytes);
+        let paused = !compaction::fits(folder, needed);
+        let mut options = shared.options();
+        options.set_disable_auto_compactions(paused);
+        let db = DB::open(&options, folder).map_err(|error| not_opened(folder, &error))?;
+        let engine = Self::new(shared, db, folder);
+        *lock(&engine.paused) = paused;
+        Ok(engine)
     }
 
     /// Opens a checkpoint for reading, without changing anything in it.
@@ -197,6 +217,8 @@ impl RocksEngine {
             },
             written: Arc::clone(&shared.written),
             counting: shared.counting.clone(),
+            margin_bytes: shared.margin_bytes,
+            paused: Mutex::new(false),
             _open: Open::new(),
         }
     }
@@ -265,6 +287,8 @@ impl Engine for RocksEngine {
         });
         let bytes = written.map_err(self.error("write"))?;
         self.written.fetch_add(bytes, Ordering::Relaxed);
+        // The new file may start a compaction.
+        self.regulate_compaction(bytes);
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
         // If this fails, the next start may need the file: see `check_tables`.
@@ -335,20 +359,48 @@ impl Engine for RocksEngine {
             compacted: self.counting.get_ticker_count(Ticker::CompactWriteBytes),
         }
     }
+
+    fn estimate(
+        &self,
+        is_replaced: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<Vec<RangeEstimate>, StoreError> {
+        self.estimate_ranges(is_replaced)
+    }
+
+    fn compact_step(&self, first: &[u8], end: &[u8]) -> Option<Vec<u8>> {
+        self.compact_from(first, end)
+    }
+
+    fn compaction_bytes(&self, live_bytes: u64) -> u64 {
+        // Listing the files is not worth it where it changes little.
+        match live_bytes > compaction::COMPACTION_BYTES_MAX {
+            true => live_bytes.min(self.largest_compaction()),
+            false => live_bytes,
+        }
+    }
+
+    fn regulate(&self) {
+        self.regulate_compaction(0);
+    }
+
+    fn end_writes(&self) {
+        self.db.cancel_all_background_work(false);
+    }
 }
 
-/// Checks that every table file in RocksDB's list is there in its full length, before a store is opened. RocksDB itself
-/// looks at 16 of them at most.
+/// Checks that every table file in RocksDB's list is there in its full length, before a store is opened, and returns the
+/// list. RocksDB itself looks at 16 of them at most.
 ///
 /// When it can't sync its list with a new file in it, it removes the name that it gave to the file, and the list may
 /// have been written all the same. Then the file still has its first name, and gets the other one again.
-fn check_tables(shared: &RocksShared, folder: &Path) -> Result<(), StoreError> {
+fn check_tables(shared: &RocksShared, folder: &Path) -> Result<Vec<LiveFile>, StoreError> {
     let mut options = shared.options();
     // Otherwise nothing is opened where one of those 16 is missing.
     options.set_paranoid_checks(false);
     let listed = DB::open_for_read_only(&options, folder, false).and_then(|db| db.live_files());
     let new = folder.join(NEW_TABLE);
-    for file in listed.map_err(|error| not_opened(folder, &error))? {
+    let listed = listed.map_err(|error| not_opened(folder, &error))?;
+    for file in &listed {
         let name = file.name.trim_start_matches('/');
         let (path, bytes) = (folder.join(name), file.size as u64);
         let is_whole = |path: &Path| fs::metadata(path).is_ok_and(|there| there.len() == bytes);
@@ -364,7 +416,8 @@ fn check_tables(shared: &RocksShared, folder: &Path) -> Result<(), StoreError> {
         }
     }
     // What a crash left of a table that RocksDB did not take, or a second name of one that it took.
-    remove_file(&new)
+    remove_file(&new)?;
+    Ok(listed)
 }
 
 /// Writes a table file, and returns its size in bytes.
@@ -507,7 +560,7 @@ mod tests {
     fn a_checkpoint_does_not_wait_for_merges() {
         let _alone = lock(&ALONE);
         let folder = tempfile::tempdir().unwrap();
-        let shared = RocksShared::new();
+        let shared = RocksShared::new(0);
         let engine = unmerged(&shared, &folder.path().join("state"), LEVEL_ZERO_BEHIND);
         let copy = folder.path().join("copy");
         let (tell, told) = mpsc::channel();
@@ -523,7 +576,7 @@ mod tests {
     fn what_merges_write_is_counted_apart() {
         let _alone = lock(&ALONE);
         let folder = tempfile::tempdir().unwrap();
-        let shared = RocksShared::new();
+        let shared = RocksShared::new(0);
         let engine = unmerged(&shared, &folder.path().join("state"), LEVEL_ZERO_BEHIND);
         let before = engine.sizes();
         assert_eq!(before.compacted, 0);
@@ -540,10 +593,93 @@ mod tests {
     }
 
     #[test]
+    fn no_compaction_starts_that_the_disk_has_no_space_for() {
+        let _alone = lock(&ALONE);
+        let folder = tempfile::tempdir().unwrap();
+        let state = folder.path().join("state");
+        let shared = RocksShared::new(u64::MAX);
+        let settled = |engine: &RocksEngine| {
+            let options = WaitForCompactOptions::default();
+            engine.db.wait_for_compact(&options).unwrap();
+            engine.level_zero_files()
+        };
+        let engine = RocksEngine::create(&shared, &state).unwrap();
+        (0..LEVEL_ZERO_BEHIND).for_each(|_| write(&engine).unwrap());
+        assert!(settled(&engine) > LEVEL_ZERO_FILES as u64);
+        drop(engine);
+        let mut engine = RocksEngine::open(&shared, &state).unwrap();
+        assert!(settled(&engine) > LEVEL_ZERO_FILES as u64);
+        assert_eq!(engine.sizes().compacted, 0);
+        engine.margin_bytes = 0;
+        engine.regulate();
+        assert_eq!(settled(&engine), 0);
+    }
+
+    /// Live bytes as estimated, and the size of the tables after a compaction of everything.
+    fn estimated_and_left(engine: &RocksEngine) -> (u64, u64) {
+        let ranges = engine.estimate(&|_| false).unwrap();
+        assert!(ranges.windows(2).all(|pair| pair[0].end == pair[1].first));
+        assert_eq!(engine.compact_step(&[0], &[0xff]), None);
+        let live = ranges.iter().map(|range| range.live_bytes).sum();
+        (live, engine.sizes().tables)
+    }
+
+    #[test]
+    fn the_estimate_says_what_a_compaction_leaves() {
+        let _alone = lock(&ALONE);
+        const TOTAL: u64 = 48 << 20;
+        // Interfaces, bytes of a payload, how many of them are random, and the quarters of each interface to delete.
+        let cases = [
+            (1, 1 << 20, 1 << 20, 0),
+            (1, 1 << 20, 1 << 20, 3),
+            (4, 1 << 20, 1 << 20, 4),
+            (3_000, 4_096, 4_096, 2),
+            (3_000, 4_096, 1_024, 2),
+        ];
+        for (interfaces, payload, random, quarters) in cases {
+            let folder = tempfile::tempdir().unwrap();
+            let engine = RocksEngine::create(&RocksShared::new(0), &folder.path().join("state"));
+            let engine = engine.unwrap();
+            let each = TOTAL / interfaces / payload;
+            let key = |interface: u64, sequence: u64| {
+                let id = u128::MAX / 4_000 * u128::from(interface);
+                [&[0x60][..], &id.to_be_bytes(), &sequence.to_be_bytes()].concat()
+            };
+            let mut value = vec![0; payload as usize];
+            let mut word = 1u64;
+            let written = engine.write(&mut |batch| {
+                for (interface, sequence) in (0..interfaces * each).map(|n| (n / each, n % each)) {
+                    for part in value[..random].chunks_exact_mut(8) {
+                        word = word.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+                        part.copy_from_slice(&word.to_le_bytes());
+                    }
+                    batch.put(&key(interface, sequence), &value);
+                }
+            });
+            written.unwrap();
+            let deleted = engine.write(&mut |batch| {
+                batch.put(&[0], b"applied");
+                for interface in 0..interfaces {
+                    (0..each * quarters / 4).for_each(|at| batch.delete(&key(interface, at)));
+                }
+            });
+            deleted.unwrap();
+            let (live, left) = estimated_and_left(&engine);
+            let case = (interfaces, payload, random, quarters);
+            assert!(live.abs_diff(left) < TOTAL / 20, "{case:?}: {live}, {left}");
+            let (live, again) = estimated_and_left(&engine);
+            assert!(
+                live.abs_diff(again) < TOTAL / 20,
+                "{case:?}: {live}, {again}"
+            );
+        }
+    }
+
+    #[test]
     fn a_write_waits_for_merges_and_goes_on_with_them() {
         let _alone = lock(&ALONE);
         let folder = tempfile::tempdir().unwrap();
-        let shared = RocksShared::new();
+        let shared = RocksShared::new(0);
         let engine = unmerged(&shared, &folder.path().join("state"), LEVEL_ZERO_MAX);
         let (tell, told) = mpsc::channel();
         let writing = thread::spawn(move || tell.send(write(&engine)).unwrap());
@@ -559,7 +695,7 @@ mod tests {
         let _alone = lock(&ALONE);
         let folder = tempfile::tempdir().unwrap();
         let state = folder.path().join("state");
-        let shared = RocksShared::new();
+        let shared = RocksShared::new(0);
         let engine = RocksEngine::create(&shared, &state).unwrap();
         let written = engine.write(&mut |batch| {
             batch.put(b"key", b"in no order");
@@ -575,7 +711,7 @@ mod tests {
         let _alone = lock(&ALONE);
         let folder = tempfile::tempdir().unwrap();
         let state = folder.path().join("state");
-        let shared = RocksShared::new();
+        let shared = RocksShared::new(0);
         let engine = RocksEngine::create(&shared, &state).unwrap();
         write(&engine).unwrap();
         let table = tables(&state).remove(0);
@@ -591,7 +727,7 @@ mod tests {
         let _alone = lock(&ALONE);
         let folder = tempfile::tempdir().unwrap();
         let state = folder.path().join("state");
-        let shared = RocksShared::new();
+        let shared = RocksShared::new(0);
         let engine = RocksEngine::create(&shared, &state).unwrap();
         // Whatever name RocksDB has for it, there is a file of that name.
         for number in 0..100 {
@@ -611,7 +747,7 @@ mod tests {
         let _alone = lock(&ALONE);
         let folder = tempfile::tempdir().unwrap();
         let state = folder.path().join("state");
-        let shared = RocksShared::new();
+        let shared = RocksShared::new(0);
         let engine = RocksEngine::create(&shared, &state).unwrap();
         // More than RocksDB looks at. Nobody merges them, because they have nothing in common.
         for key in 0..20 {
@@ -636,7 +772,7 @@ mod tests {
     fn a_range_is_deleted_in_what_came_before_and_nowhere_else() {
         let _alone = lock(&ALONE);
         let folder = tempfile::tempdir().unwrap();
-        let shared = RocksShared::new();
+        let shared = RocksShared::new(0);
         let engine = RocksEngine::create(&shared, &folder.path().join("state")).unwrap();
         let written = [
             engine.write(&mut |batch| {
@@ -667,7 +803,7 @@ mod tests {
         let _alone = lock(&ALONE);
         let folder = tempfile::tempdir().unwrap();
         assert!(wait_until_closed(Duration::ZERO), "nothing was opened yet");
-        let shared = RocksShared::new();
+        let shared = RocksShared::new(0);
         let engine = Arc::new(RocksEngine::create(&shared, &folder.path().join("state")).unwrap());
         let (go, may_end) = mpsc::channel::<()>();
         engine.read_in_background(Box::new(move |_| {

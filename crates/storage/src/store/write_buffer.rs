@@ -8,6 +8,7 @@
 use super::engine::{AfterRead, Batch, Cursor, Engine, ReadJob};
 use super::keys;
 use super::row_table::{Found, RowTable};
+use super::space::Estimated;
 use crate::driver::Driver;
 use crate::error::StoreError;
 use crate::lock::lock;
@@ -29,6 +30,8 @@ pub(crate) struct WriteBuffer {
     driver: Driver,
     /// Size at which a table is written to the engine.
     table_bytes_max: usize,
+    /// The last estimate of this engine's live rows.
+    estimated: Mutex<Option<Estimated>>,
 }
 
 struct Shared {
@@ -57,6 +60,7 @@ impl WriteBuffer {
             writers: Mutex::default(),
             driver,
             table_bytes_max,
+            estimated: Mutex::default(),
         }
     }
 
@@ -91,6 +95,7 @@ impl Drop for WriteBuffer {
             // A panic is the same as a crash here: what was not flushed is replayed.
             let _ = writer.join();
         }
+        self.shared.engine.end_writes();
     }
 }
 
@@ -181,6 +186,25 @@ impl WriteBuffer {
             }
         }
         self.shared.engine.get(key)
+    }
+
+    /// Returns true if the engine's row of this key will be replaced or deleted by a flush.
+    pub(crate) fn changes(&self, key: &[u8]) -> bool {
+        let changes = |table: &Table| !matches!(read(table).find(key), Found::Nothing);
+        self.shared.tables().iter().any(changes)
+    }
+
+    pub(super) fn estimated(&self) -> Option<Estimated> {
+        *lock(&self.estimated)
+    }
+
+    pub(super) fn set_estimated(&self, estimated: Estimated) {
+        *lock(&self.estimated) = Some(estimated);
+    }
+
+    /// The engine, for work that may outlast this buffer.
+    pub(crate) fn shared_engine(&self) -> Arc<dyn Engine> {
+        Arc::clone(&self.shared.engine)
     }
 
     /// A cursor over the rows that are read in order. It may see some of what is written later.

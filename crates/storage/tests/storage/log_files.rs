@@ -88,6 +88,23 @@ fn purged_segments_are_used_again_and_the_folder_stops_growing() {
 }
 
 #[test]
+fn a_purged_log_shrinks_to_one_segment_and_one_spare() {
+    let disk = MemDisk::new();
+    let (log, mut writer) = open(&disk, 1).unwrap();
+    fill(&log, &mut writer, 0..400, 900);
+    let (before, reclaimable) = (log.bytes_on_disk(), log.reclaimable_bytes());
+    log.purge(point(399)).unwrap();
+    log.remove_spares();
+    assert!(drain(&mut writer));
+    assert_eq!((segments(&disk).len(), spares(&disk).len()), (1, 1));
+    assert_eq!(log.reclaimable_bytes(), 0);
+    assert_eq!(log.bytes_on_disk(), before - reclaimable);
+    fill(&log, &mut writer, 400..600, 900);
+    let (log, _writer) = open(&disk.process_ends(), 2).unwrap();
+    assert_eq!(read_all(&log), expected(400..600, 900));
+}
+
+#[test]
 fn reading_while_segments_are_purged_and_used_again_never_meets_foreign_bytes() {
     let disk = MemDisk::new();
     let (log, mut writer) = open(&disk, 1).unwrap();

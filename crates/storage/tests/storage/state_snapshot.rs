@@ -3,12 +3,14 @@
 use crate::state_support::{Running, Script, assert_same, log_id};
 use bytes::Bytes;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
+use ordo_core::InterfaceConfig;
 use ordo_storage::{
-    MemoryState, Snapshot, SnapshotChunk, SnapshotHeld, SnapshotReader, SnapshotReceiver,
-    StateStore, StoreError, StoreOptions,
+    Machine, MachineOptions, MemoryState, Snapshot, SnapshotChunk, SnapshotHeld, SnapshotReader,
+    SnapshotReceiver, StateStore, StoreError, StoreOptions,
 };
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, Weak};
 
 /// Size of a chunk in these tests, in bytes.
 const CHUNK: usize = 10_000;
@@ -174,7 +176,7 @@ async fn snapshots_are_made_while_entries_are_applied_and_only_the_newest_stay()
         }
         installed.stop().await;
     }
-    assert!(names(&folder.path().join("snapshots")).len() <= 2);
+    assert!(names(&folder.path().join("snapshots")).len() == 1);
     // At the same index there is nothing new to build.
     let one = build(&mut running).await;
     let same = build(&mut running).await;
@@ -473,7 +475,7 @@ async fn a_snapshot_without_room_is_refused_and_leaves_only_the_nodes_newest() {
     }
     let snapshots = there.path().join("snapshots");
     let own = names(&snapshots);
-    assert_eq!(own.len(), 2);
+    assert_eq!(own.len(), 1);
     resume(&snapshot, &follower.store, 2).await.unwrap();
     assert!(names(&snapshots.join("receiving")).len() > 1);
     follower.stop().await;
@@ -485,7 +487,7 @@ async fn a_snapshot_without_room_is_refused_and_leaves_only_the_nodes_newest() {
     let refused = resume(&snapshot, &full, usize::MAX).await.unwrap_err();
     let says = format!("of which {} must stay free", u64::MAX);
     assert!(refused.to_string().contains(&says), "{refused}");
-    assert_eq!(names(&snapshots), [own[1].as_str(), "receiving"]);
+    assert_eq!(names(&snapshots), [own[0].as_str(), "receiving"]);
     assert!(names(&snapshots.join("receiving")).is_empty());
     drop(full);
     leader.stop().await;
@@ -554,7 +556,7 @@ async fn a_newer_snapshot_sends_only_what_the_installed_one_lacks() {
     install(&mut follower, received).await;
     assert_same(&follower, &script).await;
     // An interrupted transfer is removed once the node has a snapshot of its own.
-    resume(&snapshot, &follower.store, 1).await.unwrap();
+    resume(&newer, &follower.store, 1).await.unwrap();
     assert!(there.path().join("snapshots/receiving").exists());
     follower.apply(script.take(10)).await.unwrap();
     build(&mut follower).await;
@@ -580,7 +582,7 @@ async fn the_same_snapshot_may_come_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_is_compared_and_loaded_while_the_machine_answers_others() {
+async fn a_snapshot_is_compared_while_the_machine_answers_others() {
     let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (script, leader, snapshot) = applied(here.path(), 31, 300).await;
     let mut follower = Running::open(there.path()).unwrap();
@@ -589,15 +591,18 @@ async fn a_snapshot_is_compared_and_loaded_while_the_machine_answers_others() {
     let (go, may_go) = std::sync::mpsc::channel::<()>();
     let handle = follower.machine.handle();
     let asking = tokio::spawn(async move { handle.query(move |_| may_go.recv().is_ok()).await });
-    let loaded = there.path().join("state/00000002");
+    let adopted = there
+        .path()
+        .join("snapshots")
+        .join(snapshot.snapshot.path.file_name().unwrap());
     let release = tokio::spawn(async move {
         for _ in 0..6_000 {
-            if loaded.exists() {
+            if adopted.exists() {
                 break;
             }
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
         }
-        let there = loaded.exists();
+        let there = adopted.exists();
         go.send(()).unwrap();
         there
     });
@@ -607,4 +612,106 @@ async fn a_snapshot_is_compared_and_loaded_while_the_machine_answers_others() {
     assert_same(&follower, &script).await;
     follower.stop().await;
     leader.stop().await;
+}
+
+#[tokio::test]
+async fn the_old_state_is_freed_before_a_snapshot_is_loaded() {
+    /// A part of the old state, and the directory that exists once the new one is loaded.
+    static WATCHED: Mutex<Option<(Weak<InterfaceConfig>, PathBuf)>> = Mutex::new(None);
+    fn check() {
+        let (old, loaded) = WATCHED.lock().unwrap().take().unwrap();
+        assert!(old.strong_count() == 0 && !loaded.exists());
+    }
+    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (script, leader, snapshot) = applied(here.path(), 31, 300).await;
+    applied(there.path(), 31, 100).await.1.stop().await;
+    let store = StateStore::open(there.path(), StoreOptions::default()).unwrap();
+    let options = MachineOptions {
+        release_memory: check,
+        ..MachineOptions::default()
+    };
+    let (mut machine, machine_loop) = Machine::new(store.clone(), (), options).unwrap();
+    let (handle, thread) = (machine.handle(), machine_loop.spawn().unwrap());
+    let old = handle.query(|view| {
+        let interface = view.state.interfaces_by_name("").next().unwrap();
+        Arc::downgrade(&interface.config)
+    });
+    let old = old.await.unwrap();
+    assert!(old.strong_count() > 0);
+    *WATCHED.lock().unwrap() = Some((old, there.path().join("state/00000002")));
+    let Snapshot { meta, snapshot } = send(&snapshot, &store).await.unwrap();
+    machine.install_snapshot(&meta, snapshot).await.unwrap();
+    assert!(WATCHED.lock().unwrap().is_none());
+    assert_eq!(handle.state_hash().await.unwrap().hash, script.rows.hash());
+    handle.stop().await.unwrap();
+    thread.join().unwrap();
+    leader.stop().await;
+}
+
+#[tokio::test]
+async fn a_snapshot_that_memory_cannot_hold_is_refused_and_taken_once_the_limit_is_raised() {
+    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (script, leader, snapshot) = applied(here.path(), 31, 300).await;
+    let open = |state_memory_bytes_max| {
+        let options = StoreOptions {
+            state_memory_bytes_max,
+            ..StoreOptions::default()
+        };
+        Running::over(StateStore::open(there.path(), options).unwrap(), ()).unwrap()
+    };
+    let small = open(1_000);
+    for _ in 0..2 {
+        let refused = resume(&snapshot, &small.store, usize::MAX).await;
+        let refused = refused.unwrap_err().to_string();
+        assert!(refused.contains("limits.memory_bytes is 1000"), "{refused}");
+        assert_eq!(names(&there.path().join("snapshots")), ["receiving"]);
+    }
+    small.stop().await;
+    let mut large = open(1 << 30);
+    let received = send(&snapshot, &large.store).await.unwrap();
+    install(&mut large, received).await;
+    assert_same(&large, &script).await;
+    large.stop().await;
+    leader.stop().await;
+}
+
+#[tokio::test]
+async fn a_compaction_frees_space_once_the_snapshot_is_renewed_at_the_same_index() {
+    let (here, there) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let (mut script, mut running, _) = applied(here.path(), 31, 100).await;
+    running.apply(script.take(200)).await.unwrap();
+    let first = build(&mut running).await;
+    let store = running.store.clone();
+    let before = store.usage();
+    assert_eq!((before.pinned_bytes, before.live_bytes), (0, None));
+    for _ in 0..2 {
+        assert_eq!(store.compact_step(vec![0], vec![0xff]).await.unwrap(), None);
+        store.renew_snapshot().await.unwrap();
+        assert_eq!(names(&here.path().join("snapshots")).len(), 1);
+    }
+    let after = store.usage();
+    assert!(
+        after.table_bytes < before.table_bytes && after.pinned_bytes == 0,
+        "{after:?}"
+    );
+    // Whoever was about to send the replaced snapshot fails, and the node goes on.
+    store.snapshot_unreadable(&SnapshotReader::open(&first.snapshot).unwrap_err());
+    assert_same(&running, &script).await;
+    drop(store);
+    running.stop().await;
+
+    let mut running = Running::open(here.path()).unwrap();
+    let renewed = running
+        .machine
+        .get_current_snapshot()
+        .await
+        .unwrap()
+        .unwrap();
+    assert_eq!(renewed.meta, first.meta);
+    let mut follower = Running::open(there.path()).unwrap();
+    let received = send(&renewed, &follower.store).await.unwrap();
+    install(&mut follower, received).await;
+    assert_same(&follower, &script).await;
+    follower.stop().await;
+    running.stop().await;
 }

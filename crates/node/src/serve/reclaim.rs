@@ -1,0 +1,408 @@
+//! Frees the disk space of rows that are no longer needed, without waiting for ingest to cause compactions.
+//!
+//! The task estimates which ranges of keys are worth compacting, compacts them in steps, and renews the snapshot after
+//! each step. A range is rewritten only to free a good part of it, so a state that does not change is not rewritten,
+//! and one that drains is rewritten a bounded number of times. `compact.rs` truncates the log.
+
+use crate::context::Context;
+use crate::disk_space::{Reclaimed, Space};
+use openraft::async_runtime::WatchReceiver;
+use ordo_storage::log::Log;
+use ordo_storage::{Driver, RangeEstimate, StoreError};
+use ordo_wire::status::Failure;
+use ordo_wire::v1::{Reason, ReclaimDiskResponse};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, oneshot};
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+/// Interval between two looks at the disk.
+const EVERY: Duration = Duration::from_secs(1);
+/// Interval between two looks at something that is waited for.
+const POLL_EVERY: Duration = Duration::from_millis(100);
+/// Time to wait for a snapshot that is being sent or received, and for followers that still read the log.
+const PEERS_WITHIN: Duration = Duration::from_secs(5);
+/// Time to wait for consensus to take a snapshot.
+const SNAPSHOT_WITHIN: Duration = Duration::from_secs(600);
+/// Longest pause between two compactions of everything for a writer that is held back.
+const HELD_BACK_PAUSE_MAX: Duration = Duration::from_secs(3_600);
+/// Reclaimable bytes from which a busy node with enough space compacts, if they are most of its state.
+const BUSY_BYTES_MIN: u64 = 1 << 30;
+
+/// A first key and an exclusive end.
+type KeyRange = (Vec<u8>, Vec<u8>);
+
+/// Reclaims space when it is worth it and when an operator asks, until `stop` is cancelled. Where the disk is not
+/// measured, as in a simulation, it only answers requests.
+pub(super) async fn run(context: Arc<Context>, log: Log, stop: CancellationToken) {
+    let mut requests = context.resources.disk.requests();
+    let looks = context.store.driver() == Driver::Threads;
+    let mut reclaimer = Reclaimer {
+        context,
+        log,
+        reader: Arc::new(Semaphore::new(1)),
+        estimate: None,
+        misjudged_bytes: 0,
+        held_back: None,
+    };
+    let work = async {
+        loop {
+            tokio::select! {
+                biased;
+                Some(answer) = requests.recv() => {
+                    // The caller may have left.
+                    let _ = answer.send(reclaimer.reclaim_all().await);
+                }
+                () = sleep(EVERY), if looks => {
+                    // The store reports its own failures, and anything else is tried again.
+                    if let Err(failure) = reclaimer.look().await {
+                        tracing::debug!("no disk space was reclaimed: {}", failure.text);
+                    }
+                }
+            }
+        }
+    };
+    stop.run_until_cancelled(work).await;
+}
+
+struct Reclaimer {
+    context: Arc<Context>,
+    log: Log,
+    reader: Arc<Semaphore>,
+    estimate: Option<Estimate>,
+    /// Bytes that an estimate promised and a compaction did not free. Only what is promised beyond them counts.
+    misjudged_bytes: u64,
+    /// The last compaction of everything for a writer that was held back.
+    held_back: Option<HeldBack>,
+}
+
+struct Estimate {
+    ranges: Vec<RangeEstimate>,
+    /// The applied index and the size of the tables: while they stay, so does the estimate.
+    of: (u64, u64),
+    at: Instant,
+    took: Duration,
+}
+
+struct HeldBack {
+    applied_index: u64,
+    at: Instant,
+    pause: Duration,
+}
+
+impl Reclaimer {
+    async fn look(&mut self) -> Result<(), Failure> {
+        let Some((space, is_quiet)) = self.context.resources.disk.latest() else {
+            return Ok(());
+        };
+        let is_held_back = self.context.resources.disk.take_held_back();
+        let version = (self.applied_index(), space.store.table_bytes);
+        let is_due = self.estimate.as_ref().is_none_or(|estimate| {
+            let is_old = estimate.at.elapsed() >= estimate_every(&space, is_quiet, estimate.took);
+            estimate.of != version && is_old
+        });
+        if is_due {
+            self.estimate().await?;
+        }
+        if self.is_transferring() {
+            return Ok(());
+        }
+        // Nothing is compacted for an estimate that is out of date.
+        let is_current = is_due || self.estimate.as_ref().is_some_and(|it| it.of == version);
+        let space = self.space().await?;
+        let ranges = self.estimate.as_ref().map_or(&[][..], |it| &it.ranges);
+        let (ranges, gain) = worth_compacting(ranges, &space, is_quiet);
+        self.misjudged_bytes = self.misjudged_bytes.min(gain);
+        let gain_min = space.limits.segment / 4;
+        let pinned = space.store.pinned_bytes;
+        let fits = space.free + pinned >= space.compaction_needs();
+        if fits && is_current && gain >= self.misjudged_bytes + gain_min {
+            let freed = self.compact(ranges).await?;
+            self.misjudged_bytes = if freed < gain / 4 { gain } else { 0 };
+            self.help_followers().await?;
+        } else if pinned >= gain_min && (is_quiet || is_held_back || space.is_tight()) {
+            self.renew_snapshot().await?;
+        } else if fits && is_held_back {
+            self.compact_for_writer(gain_min).await?;
+        }
+        Ok(())
+    }
+
+    /// Compacts everything because a writer waits for space, and what can be freed may be spread too thin to be seen.
+    /// The pause between two attempts doubles while they free little.
+    async fn compact_for_writer(&mut self, gain_min: u64) -> Result<(), Failure> {
+        let applied_index = self.applied_index();
+        let last = self.held_back.as_ref();
+        if last.is_some_and(|it| it.applied_index == applied_index || it.at.elapsed() < it.pause) {
+            return Ok(());
+        }
+        let longer = last.map_or(EVERY, |it| it.pause) * 2;
+        let freed = self.compact(vec![everything()]).await?;
+        self.held_back = Some(HeldBack {
+            applied_index,
+            at: Instant::now(),
+            pause: match freed >= gain_min {
+                true => EVERY,
+                false => longer.min(HELD_BACK_PAUSE_MAX),
+            },
+        });
+        Ok(())
+    }
+
+    async fn reclaim_all(&mut self) -> Reclaimed {
+        let bytes = |space: Space| space.store.file_bytes + space.log;
+        let bytes_before = bytes(self.space().await?);
+        self.truncate_log().await?;
+        self.estimate().await?;
+        self.compact(vec![everything()]).await?;
+        Ok(ReclaimDiskResponse {
+            bytes_before,
+            bytes_after: bytes(self.space().await?),
+        })
+    }
+
+    async fn estimate(&mut self) -> Result<(), Failure> {
+        let of = (self.applied_index(), self.space().await?.store.table_bytes);
+        let began = Instant::now();
+        let ranges = self.context.store.estimate().await.map_err(failed)?;
+        self.estimate = Some(Estimate {
+            ranges,
+            of,
+            at: Instant::now(),
+            took: began.elapsed(),
+        });
+        Ok(())
+    }
+
+    /// Flushes and compacts ranges of keys. Returns the bytes by which the compactions shrank the tables.
+    async fn compact(&mut self, ranges: Vec<KeyRange>) -> Result<u64, Failure> {
+        let began = Instant::now();
+        self.check_flush().await?;
+        self.context.machine.save().await.map_err(failed)?;
+        self.renew_snapshot().await?;
+        let mut freed = 0;
+        for (first, end) in ranges {
+            let mut next = Some(first);
+            while let Some(first) = next {
+                let before = self.space().await?;
+                if before.free < before.compaction_needs() {
+                    return Err(no_space("compact", before.compaction_needs(), &before));
+                }
+                let step = self.context.store.compact_step(first, end.clone());
+                next = step.await.map_err(failed)?;
+                self.renew_snapshot().await?;
+                let after = self.space().await?.store.table_bytes;
+                freed += before.store.table_bytes.saturating_sub(after);
+            }
+        }
+        self.estimate().await?;
+        self.context.metrics.storage.disk_reclaims.inc();
+        let seconds = began.elapsed().as_secs_f32();
+        tracing::info!(freed_bytes = freed, seconds, "the state was compacted");
+        Ok(freed)
+    }
+
+    async fn renew_snapshot(&self) -> Result<(), Failure> {
+        self.check_flush().await?;
+        self.context.store.renew_snapshot().await.map_err(failed)
+    }
+
+    /// Checks that a snapshot can be taken. One that is being sent keeps its files whatever is done here.
+    async fn check_flush(&self) -> Result<(), Failure> {
+        if !until(PEERS_WITHIN, || !self.is_transferring()).await {
+            let text =
+                "this node is sending or receiving a snapshot; try again when that has ended";
+            return Err(Failure::new(Reason::NodeFull, text));
+        }
+        let space = self.space().await?;
+        match space.free >= space.flush_needs() {
+            true => Ok(()),
+            false => Err(no_space("flush", space.flush_needs(), &space)),
+        }
+    }
+
+    /// A follower that is short of disk space may have stopped taking the entries of a backlog. Once a leader's state
+    /// has shrunk, the follower can take that instead, and it is offered only when the log no longer has the entries.
+    async fn help_followers(&self) -> Result<(), Failure> {
+        match self.context.raft.is_leader() && self.context.resources.another_lacks_disk() {
+            true => self.truncate_log().await,
+            false => Ok(()),
+        }
+    }
+
+    /// Takes a snapshot and truncates the log there, except for what a follower is still reading.
+    async fn truncate_log(&self) -> Result<(), Failure> {
+        self.log.remove_spares();
+        self.flush_log().await?;
+        self.check_flush().await?;
+        let raft = &self.context.raft;
+        let indexes = || {
+            let metrics = raft.metrics();
+            let metrics = metrics.borrow_watched();
+            [metrics.last_applied, metrics.snapshot, metrics.purged].map(|id| id.map(|id| id.index))
+        };
+        let ([applied, ..], began) = (indexes(), Instant::now());
+        while indexes()[1] < applied {
+            if began.elapsed() >= SNAPSHOT_WITHIN {
+                let text = format!("no snapshot was taken within {SNAPSHOT_WITHIN:?}");
+                return Err(Failure::new(Reason::OutcomeUnknown, text));
+            }
+            // Ignored while an older one is being taken.
+            raft.trigger().snapshot().await.map_err(failed)?;
+            until(EVERY, || indexes()[1] >= applied).await;
+        }
+        raft.trigger().purge_log(u64::MAX).await.map_err(failed)?;
+        until(PEERS_WITHIN, || indexes()[2] >= applied).await;
+        self.log.remove_spares();
+        self.flush_log().await
+    }
+
+    async fn flush_log(&self) -> Result<(), Failure> {
+        let (done, flushed) = oneshot::channel();
+        self.log.flush(Box::new(|result| drop(done.send(result))));
+        flushed.await.map_err(failed)?.map_err(failed)
+    }
+
+    fn is_transferring(&self) -> bool {
+        self.context.store.next_snapshot_waits() || self.context.store.is_receiving_snapshot()
+    }
+
+    fn applied_index(&self) -> u64 {
+        self.context.store.applied().index()
+    }
+
+    async fn space(&self) -> Result<Space, Failure> {
+        let (config, log) = (Arc::clone(&self.context.config), self.log.clone());
+        let space = self.context.read_store_as(&self.reader, move |store| {
+            Space::measure(&config, store, &log)
+        });
+        let space = space.await.ok_or_else(|| failed(StoreError::Stopped))?;
+        space.map_err(failed)
+    }
+}
+
+/// Time from one estimate to the next, if the last one `took` so long: a busy node with enough space spends half a
+/// percent of one core on them.
+fn estimate_every(space: &Space, is_quiet: bool, took: Duration) -> Duration {
+    let seconds = Duration::from_secs;
+    match (space.is_short(), is_quiet) {
+        (true, _) => (took * 10).clamp(seconds(2), seconds(15)),
+        (false, true) => (took * 50).clamp(seconds(5), seconds(15)),
+        (false, false) => (took * 200).max(seconds(60)),
+    }
+}
+
+/// The ranges of which a compaction would free a large enough part, joined where they touch, and the bytes that it
+/// would free. The more space is needed, the smaller that part may be.
+fn worth_compacting(
+    ranges: &[RangeEstimate],
+    space: &Space,
+    is_quiet: bool,
+) -> (Vec<KeyRange>, u64) {
+    let reclaimable = |range: &RangeEstimate| range.bytes.saturating_sub(range.live_bytes);
+    let all: u64 = ranges.iter().map(reclaimable).sum();
+    let is_mostly_dead = all >= BUSY_BYTES_MIN && all >= space.store.table_bytes / 3 * 2;
+    let percent_min = match space {
+        _ if space.is_short() => 15,
+        _ if space.is_tight() || is_quiet || is_mostly_dead => 33,
+        // Under load RocksDB's own compactions do it.
+        _ => return (Vec::new(), 0),
+    };
+    let (mut joined, mut gain) = (Vec::<KeyRange>::new(), 0);
+    for range in ranges {
+        if reclaimable(range) * 100 < range.bytes * percent_min {
+            continue;
+        }
+        gain += reclaimable(range);
+        match joined.last_mut() {
+            Some((_, end)) if *end == range.first => end.clone_from(&range.end),
+            _ => joined.push((range.first.clone(), range.end.clone())),
+        }
+    }
+    // Whatever the range, all of the newest files are rewritten with it.
+    match gain >= space.store.table_bytes / 50 {
+        true => (joined, gain),
+        false => (Vec::new(), 0),
+    }
+}
+
+fn everything() -> KeyRange {
+    (vec![0], vec![0xff])
+}
+
+/// Waits until `holds` does, for at most `within`. Returns false if it still does not.
+async fn until(within: Duration, holds: impl Fn() -> bool) -> bool {
+    let began = Instant::now();
+    while !holds() {
+        if began.elapsed() >= within {
+            return false;
+        }
+        sleep(POLL_EVERY).await;
+    }
+    true
+}
+
+fn no_space(action: &str, needed: u64, space: &Space) -> Failure {
+    let text = format!(
+        "this node needs {needed} bytes of free disk space to {action} its state, and has {}; deliver or discard \
+         messages, or enlarge the disk",
+        space.free
+    );
+    Failure::new(Reason::NodeFull, text)
+}
+
+fn failed(error: impl std::fmt::Display) -> Failure {
+    let text = format!("reclaiming disk space did not finish: {error}");
+    Failure::new(Reason::OutcomeUnknown, text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{KeyRange, worth_compacting};
+    use crate::disk_space::{DiskLimits, Space};
+    use ordo_storage::{RangeEstimate, StoreUsage};
+
+    const MIB: u64 = 1 << 20;
+
+    /// What is compacted of ranges of 100 MiB with so many live MiB each.
+    fn chosen(live_mib: &[u64], free_mib: u64, is_quiet: bool) -> (Vec<KeyRange>, u64) {
+        let ranges = (0..).zip(live_mib).map(|(n, live)| RangeEstimate {
+            first: vec![n],
+            end: vec![n + 1],
+            bytes: 100 * MIB,
+            live_bytes: live * MIB,
+            live_raw_bytes: live * MIB,
+        });
+        let space = Space {
+            limits: DiskLimits {
+                segment: 64 * MIB,
+                floor: 256 * MIB,
+            },
+            free: free_mib * MIB,
+            store: StoreUsage {
+                table_bytes: live_mib.len() as u64 * 100 * MIB,
+                live_bytes: Some(live_mib.iter().sum::<u64>() * MIB),
+                ..StoreUsage::default()
+            },
+            log: 0,
+            log_reclaimable: 0,
+        };
+        let (ranges, gain) = worth_compacting(&ranges.collect::<Vec<_>>(), &space, is_quiet);
+        (ranges, gain / MIB)
+    }
+
+    #[test]
+    fn only_ranges_that_are_worth_it_are_rewritten() {
+        let live = [100, 0, 50, 80, 0];
+        let range = |first, end| (vec![first], vec![end]);
+        let nothing = (Vec::new(), 0);
+        assert_eq!(chosen(&live, 100_000, false), nothing, "it is busy");
+        let quiet = (vec![range(1, 3), range(4, 5)], 250);
+        assert_eq!(chosen(&live, 100_000, true), quiet);
+        assert_eq!(chosen(&live, 900, false), quiet, "space is tight");
+        assert_eq!(chosen(&live, 700, false), (vec![range(1, 5)], 270));
+        assert_eq!(chosen(&[100, 95, 104], 10, true), nothing);
+        assert_eq!(chosen(&[0; 12], 100_000, false).1, 1_200, "mostly dead");
+    }
+}

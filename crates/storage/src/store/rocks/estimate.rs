@@ -1,0 +1,153 @@
+//! Estimates how much of the table files a compaction would keep.
+//!
+//! RocksDB counts deletions but not the bytes that they delete, and payloads range from nothing to a mebibyte. So the
+//! keys are divided into ranges of equal size on disk, and in each range the live rows of a short window are read and
+//! written to a table file in memory. This needs no bookkeeping, and so is right after a restart and after a snapshot.
+
+use super::RocksEngine;
+use crate::error::StoreError;
+use crate::store::engine::RangeEstimate;
+use crate::store::keys;
+use rocksdb::{DBCompressionType, Env, Range, ReadOptions, SstFileWriter};
+
+const RANGES_MAX: u64 = 32;
+/// Bytes on disk of a window among payloads: several of the largest rows.
+const PAYLOAD_WINDOW_BYTES: u64 = 4 << 20;
+/// Bytes on disk of any other window.
+const WINDOW_BYTES: u64 = 256 << 10;
+/// Uncompressed bytes after which a window ends early.
+const WINDOW_RAW_BYTES_MAX: u64 = 16 << 20;
+/// Length of the keys that bound ranges: a kind, an interface and a sequence.
+const BOUND_BYTES: usize = 25;
+/// A key after all others.
+const END: [u8; BOUND_BYTES] = [0xff; BOUND_BYTES];
+
+/// Sizes of one window, in bytes.
+struct Window {
+    stored: u64,
+    live: u64,
+    live_raw: u64,
+}
+
+impl RocksEngine {
+    /// See [`Engine::estimate`](crate::store::engine::Engine::estimate).
+    pub(super) fn estimate_ranges(
+        &self,
+        is_replaced: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<Vec<RangeEstimate>, StoreError> {
+        let total = self.bytes_before(&END);
+        let count = total.div_ceil(PAYLOAD_WINDOW_BYTES).min(RANGES_MAX);
+        let mut ranges = Vec::new();
+        let (mut first, mut offset) = (vec![0], 0);
+        for number in 1..=count {
+            let end = match number == count {
+                true => END.to_vec(),
+                false => self.key_at(total * number / count),
+            };
+            let bytes = self.bytes_before(&end).saturating_sub(offset);
+            if end <= first || bytes == 0 {
+                continue;
+            }
+            let window = self.window_of(&first, &end, (offset, bytes), is_replaced)?;
+            let scaled = |part: u64| {
+                let scaled =
+                    u128::from(bytes) * u128::from(part) / u128::from(window.stored.max(1));
+                u64::try_from(scaled).unwrap_or(u64::MAX)
+            };
+            ranges.push(RangeEstimate {
+                first: std::mem::replace(&mut first, end.clone()),
+                end,
+                bytes,
+                live_bytes: scaled(window.live),
+                live_raw_bytes: scaled(window.live_raw),
+            });
+            offset += bytes;
+        }
+        Ok(ranges)
+    }
+
+    /// Bytes of the table files that belong to keys before `key`, to a block.
+    pub(super) fn bytes_before(&self, key: &[u8]) -> u64 {
+        let sizes = self.db.get_approximate_sizes(&[Range::new(&[], key)]);
+        sizes.first().copied().unwrap_or(0)
+    }
+
+    /// The highest bound with at most `offset` bytes before it.
+    pub(super) fn key_at(&self, offset: u64) -> Vec<u8> {
+        let mut key = vec![0; BOUND_BYTES];
+        for bit in 0..8 * BOUND_BYTES {
+            let mask = 0x80 >> (bit % 8);
+            key[bit / 8] |= mask;
+            if self.bytes_before(&key) > offset {
+                key[bit / 8] &= !mask;
+            }
+        }
+        key
+    }
+
+    /// Measures a window in the middle of a range that has `bytes` from `offset` on, or all of a small range.
+    fn window_of(
+        &self,
+        first: &[u8],
+        end: &[u8],
+        (offset, bytes): (u64, u64),
+        is_replaced: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<Window, StoreError> {
+        if bytes < 2 * PAYLOAD_WINDOW_BYTES {
+            return self.measure(first, end, is_replaced);
+        }
+        let middle = offset + (bytes - PAYLOAD_WINDOW_BYTES) / 2;
+        let from = self.key_at(middle);
+        let length = match from[0] {
+            keys::PAYLOAD..keys::HEADERS => PAYLOAD_WINDOW_BYTES,
+            _ => WINDOW_BYTES,
+        };
+        // At least the block that begins there, however large it is.
+        let block_end = self.bytes_before(&[&from[..], &END].concat());
+        let to = self.key_at(block_end.max(middle + length));
+        match from < to {
+            true => self.measure(&from, &to, is_replaced),
+            false => self.measure(first, end, is_replaced),
+        }
+    }
+
+    fn measure(
+        &self,
+        from: &[u8],
+        to: &[u8],
+        is_replaced: &dyn Fn(&[u8]) -> bool,
+    ) -> Result<Window, StoreError> {
+        let failed = || self.error("estimate its size");
+        let mut options = self.options.clone();
+        options.set_env(&Env::mem_env().map_err(failed())?);
+        options.set_compression_type(DBCompressionType::Lz4);
+        let mut table = SstFileWriter::create(&options);
+        table.open("/window.sst").map_err(failed())?;
+        let mut reading = ReadOptions::default();
+        reading.fill_cache(false);
+        reading.set_iterate_upper_bound(to);
+        let mut rows = self.db.raw_iterator_opt(reading);
+        rows.seek(from);
+        let mut live_raw = 0;
+        while live_raw < WINDOW_RAW_BYTES_MAX
+            && let Some((key, value)) = rows.item()
+        {
+            if !is_replaced(key) {
+                table.put(key, value).map_err(failed())?;
+                live_raw += (key.len() + value.len()) as u64;
+            }
+            rows.next();
+        }
+        rows.status().map_err(failed())?;
+        // RocksDB refuses to finish an empty table.
+        if live_raw > 0 {
+            table.finish().map_err(failed())?;
+        }
+        let end = self.bytes_before(rows.key().unwrap_or(to));
+        Ok(Window {
+            stored: end.saturating_sub(self.bytes_before(from)),
+            live: table.file_size(),
+            live_raw,
+        })
+    }
+}

@@ -1,0 +1,169 @@
+//! The disk space of the state store: how much it takes, how much of that it needs, and how the rest is freed.
+//!
+//! Deleted rows stay in the table files until a compaction rewrites these, and the old files stay for as long as a
+//! snapshot links to them. So space comes back in three steps: a flush, a compaction, and a new snapshot.
+
+use super::StateStore;
+use super::backend::Backend;
+use super::engine::RangeEstimate;
+use super::folder::is_table;
+use crate::error::StoreError;
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// Disk space of the state and its snapshots, in bytes. A file that they share counts once.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct StoreUsage {
+    /// All files.
+    pub file_bytes: u64,
+    /// The table files in use.
+    pub table_bytes: u64,
+    /// Table files that only a snapshot still needs.
+    pub pinned_bytes: u64,
+    /// Table files that a compaction or a flush is writing, or has just replaced.
+    pub transient_bytes: u64,
+    /// Changes in memory, which the next flush writes.
+    pub buffered_bytes: u64,
+    /// What a compaction would leave of the table files; `None` before the first [estimate](StateStore::estimate).
+    pub live_bytes: Option<u64>,
+    /// The most that a step of [`StateStore::compact_step`] writes before it frees anything.
+    pub compaction_bytes: u64,
+}
+
+impl StoreUsage {
+    /// What a compaction and a new snapshot would free.
+    #[must_use]
+    pub fn reclaimable_bytes(&self) -> u64 {
+        let live = self.live_bytes.unwrap_or(self.table_bytes);
+        self.table_bytes.saturating_sub(live) + self.pinned_bytes
+    }
+}
+
+/// The totals of an estimate, in bytes.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Estimated {
+    live: u64,
+    /// The same without compression, but no more than each range takes now.
+    live_raw: u64,
+    /// What had been written to the store by then. Later writes count as live.
+    written: u64,
+}
+
+impl StateStore {
+    /// Measures the store's files. Blocks while the disk or RocksDB does.
+    #[must_use]
+    pub fn usage(&self) -> StoreUsage {
+        let buffer = self.engine();
+        let sizes = buffer.engine().sizes();
+        let mut files = Files::default();
+        let state_tables = match self.backend() {
+            Backend::Folder(folder) => files.add_directories(folder.path()),
+            Backend::Memory(_) => sizes.tables,
+        };
+        let newest = self.snapshots().newest_kept();
+        let pinned_bytes = newest.map_or(0, |newest| files.add(&newest.path));
+        files.add_directories(self.snapshots().path());
+        let estimated = buffer.estimated();
+        let now = |estimated: Estimated, bytes: u64| {
+            (bytes + sizes.written.saturating_sub(estimated.written)).min(sizes.tables)
+        };
+        // With an allowance for the error of the estimate.
+        let output = estimated.map_or(sizes.tables, |it| now(it, it.live_raw + it.live_raw / 16));
+        StoreUsage {
+            file_bytes: files.bytes,
+            table_bytes: sizes.tables,
+            pinned_bytes,
+            transient_bytes: state_tables.saturating_sub(sizes.tables),
+            buffered_bytes: buffer.buffered_bytes(),
+            live_bytes: estimated.map(|it| now(it, it.live)),
+            compaction_bytes: buffer.engine().compaction_bytes(output),
+        }
+    }
+
+    /// Estimates, for ranges of keys in order, what a flush and a compaction would leave of them. Reads a sample of some
+    /// 128 MiB at most, on a thread of its own.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub async fn estimate(&self) -> Result<Vec<RangeEstimate>, StoreError> {
+        let store = self.clone();
+        let estimate = move || {
+            let buffer = store.engine();
+            let written = buffer.engine().sizes().written;
+            let is_replaced = |key: &[u8]| buffer.changes(key);
+            let ranges = store.checked(|| buffer.engine().estimate(&is_replaced))?;
+            let raw = ranges.iter().map(|it| it.live_raw_bytes.min(it.bytes));
+            buffer.set_estimated(Estimated {
+                live: ranges.iter().map(|range| range.live_bytes).sum(),
+                live_raw: raw.sum(),
+                written,
+            });
+            Ok(ranges)
+        };
+        self.backend().run_blocking("ordo-estimate", estimate).await
+    }
+
+    /// Compacts the beginning of the keys from `first` up to `end`, and returns the key at which to continue, if there
+    /// is more. The space is free after [`Self::renew_snapshot`].
+    ///
+    /// # Errors
+    /// If no thread can be started.
+    pub async fn compact_step(
+        &self,
+        first: Vec<u8>,
+        end: Vec<u8>,
+    ) -> Result<Option<Vec<u8>>, StoreError> {
+        // The thread has no handle to the store, which cancels the compaction when it is closed or replaced.
+        let engine = self.engine().shared_engine();
+        let compact = move || Ok(engine.compact_step(&first, &end));
+        self.backend().run_blocking("ordo-compact", compact).await
+    }
+
+    /// Flushes what was saved, and replaces the snapshot, if there is one, by one of the table files now in use.
+    /// Consensus need not know: it asks for the newest snapshot whenever it sends one.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub async fn renew_snapshot(&self) -> Result<(), StoreError> {
+        let store = self.clone();
+        let renew = move || match store.snapshots().newest() {
+            Some(_) => store.checked(|| store.checkpoint().map(drop)),
+            None => store.flush(),
+        };
+        self.backend().run_blocking("ordo-snapshot", renew).await
+    }
+}
+
+/// Adds up files by inode. Files come and go meanwhile, so one that cannot be read is left out.
+#[derive(Default)]
+struct Files {
+    seen: BTreeSet<u64>,
+    bytes: u64,
+}
+
+impl Files {
+    /// Adds the files of a directory, and returns the bytes of the table files among them that were not seen before.
+    fn add(&mut self, directory: &Path) -> u64 {
+        let mut tables = 0;
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+            let Ok(file) = entry.metadata() else { continue };
+            if file.is_file() && self.seen.insert(file.ino()) {
+                self.bytes += file.len();
+                tables += if is_table(&entry.path()) {
+                    file.len()
+                } else {
+                    0
+                };
+            }
+        }
+        tables
+    }
+
+    /// The same for each directory in `parent`.
+    fn add_directories(&mut self, parent: &Path) -> u64 {
+        let directories = fs::read_dir(parent).into_iter().flatten().flatten();
+        directories.map(|entry| self.add(&entry.path())).sum()
+    }
+}
