@@ -3,6 +3,7 @@
 mod compact;
 mod consensus;
 mod descriptors;
+mod health;
 mod machine;
 mod pages;
 mod reclaim;
@@ -134,7 +135,7 @@ pub async fn start_with<P: Components>(
     let raft = start_raft(&config, network, raft_log, started.machine).await?;
 
     let context = Arc::new(basis.context(raft, store, started.intake));
-    let mut servers = servers::spawn(&context, listeners, &log).await;
+    let mut servers = servers::spawn(&context, listeners, &log);
     let consensus = components.consensus(RaftConsensus::new(context.raft.clone()));
     tasks::spawn(
         &context,

@@ -4,6 +4,7 @@ mod admin;
 mod delivery;
 mod ingest;
 mod outstanding;
+mod response_size;
 mod stream;
 #[cfg(test)]
 mod tests;

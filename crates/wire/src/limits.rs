@@ -19,6 +19,9 @@ pub const ANSWERS_BYTES_MAX: usize = 4 << 20;
 /// Bytes of one response or frame that a client accepts from a node. More than today's nodes send, so that a later
 /// version may send more.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
+/// Bytes of one response or frame that gRPC clients accept by default. A node exceeds it only for a single payload that
+/// does not fit.
+pub const RECEIVE_BYTES_DEFAULT: usize = 4 << 20;
 /// Bytes of payload and headers that a client puts into one message or report: what is larger fits into no frame. It is
 /// more than any interface allows, so that a node can refuse a payload that is too large and say why.
 pub const BODY_BYTES_MAX: usize = 30 << 20;

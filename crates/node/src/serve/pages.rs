@@ -1,5 +1,6 @@
 //! Health and metrics, over HTTP/1.
 
+use super::health::Readiness;
 use crate::context::Context;
 use crate::metrics::{Metrics, StorageMetrics, Survey, gauge_of};
 use crate::net::Connection;
@@ -44,6 +45,7 @@ const SURVEYED_WITHIN: Duration = Duration::from_secs(1);
 /// Source of what the pages show.
 struct Pages {
     context: Arc<Context>,
+    readiness: Readiness,
     log: Log,
     cached: Mutex<Cached>,
     /// Lets one page of metrics be written at once, even if those who asked for others have left.
@@ -114,38 +116,6 @@ impl Pages {
         gauges.applied_index.set(index(&raft.last_applied));
         gauges.snapshot_index.set(index(&raft.snapshot));
     }
-
-    /// Checks that this node takes part in a working cluster. Returns problems that a person should look at all the
-    /// same; an error says what is missing.
-    fn ready(&self) -> Result<Vec<String>, String> {
-        if self.context.stop.is_cancelled() {
-            return Err("this node is stopping".to_owned());
-        }
-        let resources = &self.context.resources;
-        let is_apart = resources.is_apart(&self.context.raft);
-        let metrics = self.context.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        if metrics.membership_config.nodes().next().is_none() {
-            return Err(
-                "this node is not a member of a cluster yet: run `ordo cluster init`".to_owned(),
-            );
-        }
-        if metrics.current_leader.is_none() {
-            return Err("no node is known to lead".to_owned());
-        }
-        let misplaced = resources.misplaced().filter(|misplaced| misplaced.cut_off);
-        if let Some(misplaced) = misplaced {
-            return Err(misplaced.text);
-        }
-        if is_apart {
-            let missing = match metrics.state.is_leader() {
-                true => "no quorum answers this node",
-                false => "no leader calls this node",
-            };
-            return Err(missing.to_owned());
-        }
-        Ok(resources.problems())
-    }
 }
 
 /// Updates the gauges of disk and memory. The store answers only when it has no new table file in hand.
@@ -171,9 +141,10 @@ fn look_at_storage(gauges: &StorageMetrics, store: &StateStore, log: &Log) {
 }
 
 /// Routes `/metrics`, `/healthz` (the process runs) and `/readyz` (the node is of use).
-pub(super) fn router(context: Arc<Context>, log: Log) -> Router {
+pub(super) fn router(readiness: Readiness, log: Log) -> Router {
     let pages = Pages {
-        context,
+        context: Arc::clone(&readiness.context),
+        readiness,
         log,
         cached: Mutex::default(),
         writer: Arc::new(Semaphore::new(1)),
@@ -193,8 +164,9 @@ async fn show_metrics(State(pages): State<Arc<Pages>>) -> impl IntoResponse {
 }
 
 async fn show_ready(State(pages): State<Arc<Pages>>) -> impl IntoResponse {
-    match pages.ready() {
-        Ok(mut problems) => {
+    match pages.readiness.ready() {
+        Ok(()) => {
+            let mut problems = pages.context.resources.problems();
             problems.extend(quarantined(&pages.context.metrics));
             let lines: String = problems.iter().map(|line| format!("{line}\n")).collect();
             (StatusCode::OK, format!("ok\n{lines}"))

@@ -1,5 +1,6 @@
 //! The three servers of a node.
 
+use super::health::Readiness;
 use super::{Seams, descriptors, pages};
 use crate::config::Config;
 use crate::context::Context;
@@ -16,8 +17,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Server;
-use tonic_health::ServingStatus;
-use tonic_health::server::HealthReporter;
+use tonic_health::pb::health_server::HealthServer;
 
 /// Connections of other nodes: three each, besides dead ones that are not noticed yet, and nodes that are about to
 /// join.
@@ -51,6 +51,7 @@ const RESETS_MAX: usize = 64;
 const RESETS_OWN_MAX: usize = 256;
 /// Silence after which a client is probed, and the time that it has to answer.
 const CLIENT_KEEP_ALIVE: Duration = Duration::from_secs(10);
+const OWN_DESCRIPTORS: &str = "the descriptors were made by our own build";
 
 /// The services that reflection and health report on.
 pub(super) const SERVICES: [&str; 6] = [
@@ -110,51 +111,42 @@ pub(super) struct Servers {
     pub(super) closing: CancellationToken,
     pub(super) peers_closing: CancellationToken,
     pub(super) open: [ConnectionTracker; 3],
-    pub(super) health: HealthReporter,
+    /// Makes the node report that it is not ready; first of all.
+    pub(super) stopping: CancellationToken,
 }
 
 /// Starts the servers; they stop when their token is cancelled and their calls have finished.
-pub(super) async fn spawn(context: &Arc<Context>, listeners: Listeners, log: &Log) -> Servers {
+pub(super) fn spawn(context: &Arc<Context>, listeners: Listeners, log: &Log) -> Servers {
     let (mut tasks, mut peer_task) = (JoinSet::new(), JoinSet::new());
     let (closing, peers_closing) = (CancellationToken::new(), CancellationToken::new());
     let Listeners { public, peer, http } = listeners;
-    let (public, health) = serve_clients(context, public, &closing, &mut tasks).await;
+    let stopping = context.stop.child_token();
+    let readiness = Readiness {
+        context: Arc::clone(context),
+        stopping: stopping.clone(),
+    };
+    let public = serve_clients(readiness.clone(), public, &closing, &mut tasks);
     let peer = serve_peers(context, peer, &peers_closing, &mut peer_task);
-    let http = serve_pages(context, log, http, &closing, &mut tasks);
+    let http = serve_pages(readiness, log, http, &closing, &mut tasks);
     Servers {
         tasks,
         peer_task,
         closing,
         peers_closing,
         open: [public, peer, http],
-        health,
+        stopping,
     }
 }
 
-/// Starts the server for clients, with the reporter of its health.
-async fn serve_clients(
-    context: &Arc<Context>,
+/// Starts the server for clients.
+fn serve_clients(
+    readiness: Readiness,
     listening: Listening,
     closing: &CancellationToken,
     tasks: &mut JoinSet<Result<(), ServeError>>,
-) -> (ConnectionTracker, HealthReporter) {
+) -> ConnectionTracker {
+    let context = Arc::clone(&readiness.context);
     let limits = &context.config.limits;
-    let (reporter, health) = tonic_health::server::health_reporter();
-    for service in SERVICES {
-        reporter
-            .set_service_status(service, ServingStatus::Serving)
-            .await;
-    }
-    let mut reflection = tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(ordo_wire::FILE_DESCRIPTOR_SET)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
-    // The peers' service is in the descriptors too, and not here.
-    for service in SERVICES.into_iter().chain(["grpc.health.v1.Health"]) {
-        reflection = reflection.with_service_name(service);
-    }
-    let reflection = reflection
-        .build_v1()
-        .expect("the descriptors were made by our own build");
     let connections = descriptors::connections(limits.connections, OTHER_CONNECTIONS);
     let partial = usize::try_from(limits.memory_bytes / PARTIAL_SHARE).unwrap_or(usize::MAX);
     let calls = connections as usize * CALLS_PER_CONNECTION;
@@ -170,9 +162,10 @@ async fn serve_clients(
         .http2_keepalive_interval(Some(CLIENT_KEEP_ALIVE))
         .http2_keepalive_timeout(Some(CLIENT_KEEP_ALIVE))
         .layer(limiter)
-        .add_routes(services::router(Arc::clone(context)))
-        .add_service(health)
-        .add_service(reflection);
+        .add_routes(services::router(Arc::clone(&context)))
+        .add_service(HealthServer::new(readiness))
+        .add_service(reflection().build_v1().expect(OWN_DESCRIPTORS))
+        .add_service(reflection().build_v1alpha().expect(OWN_DESCRIPTORS));
     let (incoming, open) = listening.bounded(connections, HTTP2_HELLO_BYTES);
     let closed = closing.clone().cancelled_owned();
     tasks.spawn(async move {
@@ -181,7 +174,19 @@ async fn serve_clients(
             server.serve_with_incoming_shutdown(incoming, closed).await,
         )
     });
-    (open, reporter)
+    open
+}
+
+/// Describes the public services for reflection. Many tools still speak only its version v1alpha.
+fn reflection() -> tonic_reflection::server::Builder<'static> {
+    let mut reflection = tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(ordo_wire::FILE_DESCRIPTOR_SET)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET);
+    // The peers' service is in the descriptors too, and not here.
+    for service in SERVICES.into_iter().chain(["grpc.health.v1.Health"]) {
+        reflection = reflection.with_service_name(service);
+    }
+    reflection
 }
 
 /// Starts the server for the other nodes.
@@ -228,13 +233,13 @@ fn serve_peers(
 
 /// Starts the server of health and metrics.
 fn serve_pages(
-    context: &Arc<Context>,
+    readiness: Readiness,
     log: &Log,
     listening: Listening,
     closing: &CancellationToken,
     tasks: &mut JoinSet<Result<(), ServeError>>,
 ) -> ConnectionTracker {
-    let router = pages::router(Arc::clone(context), log.clone());
+    let router = pages::router(readiness, log.clone());
     let (incoming, open) = listening.bounded(HTTP_CONNECTIONS, HTTP1_HELLO_BYTES);
     let closed = closing.clone().cancelled_owned();
     tasks.spawn(async move {

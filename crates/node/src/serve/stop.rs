@@ -1,6 +1,6 @@
 //! Stops a node.
 
-use super::servers::{SERVICES, Servers};
+use super::servers::Servers;
 use super::storage::Threads;
 use super::{ServeHandle, storage_failed};
 use crate::error::ServeError;
@@ -11,7 +11,6 @@ use std::pin::pin;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio::time::timeout;
-use tonic_health::ServingStatus;
 
 /// Time that another node has to take over leadership.
 const TRANSFER_WITHIN: Duration = Duration::from_secs(3);
@@ -86,12 +85,7 @@ impl ServeHandle {
     /// When the disk refuses at the end; nothing acknowledged is lost even then.
     pub async fn shutdown(mut self) -> Result<(), ServeError> {
         tracing::info!("this node stops");
-        for service in SERVICES.into_iter().chain([""]) {
-            self.servers
-                .health
-                .set_service_status(service, ServingStatus::NotServing)
-                .await;
-        }
+        self.servers.stopping.cancel();
         if self.context.raft.is_leader() {
             match timeout(TRANSFER_WITHIN, self.context.cluster.transfer(None)).await {
                 Ok(Ok(leader)) => tracing::info!(node_id = leader, "leadership was handed over"),

@@ -3,6 +3,7 @@
 mod answer;
 
 use super::outstanding::Outstanding;
+use super::response_size::{ResponseSize, Written};
 use super::stream::{ResponseStream, Responses, Stream, end, others_turn, received, spawn};
 use super::{
     EVENTS_AHEAD, FRAME_ITEMS, ITEM_BYTES, RESULTS, body_bytes, bytes_of, failed, with_body,
@@ -12,7 +13,7 @@ use crate::context::Context;
 use crate::leader::{
     Content, DeliverPush, Delivery, Event, LastSeen, SubscribeEvent, SubscriptionKey,
 };
-use crate::limits::{FRAME_BYTES, STREAM_QUORUM_RECHECK};
+use crate::limits::STREAM_QUORUM_RECHECK;
 use crate::proposer::Proposed;
 use answer::{Answers, Granted};
 use ordo_core::{Epoch, Header, InterfaceId, PayloadRow};
@@ -281,8 +282,15 @@ impl Pump {
     fn response(&mut self, may_deliver: bool) -> Result<Encoded, Failure> {
         let pushes = self.out.len().min(FRAME_ITEMS);
         let mut frame = Encoded(Vec::with_capacity(pushes * ITEM_BYTES));
-        let (mut bytes, mut items) = (0, 0);
-        while bytes < FRAME_BYTES && items < FRAME_ITEMS {
+        let mut size = ResponseSize::frame();
+        let mut response = v1::DeliverResponse {
+            states: size.take(&mut self.next.states),
+            results: size.take(&mut self.next.results),
+            heartbeat: std::mem::take(&mut self.next.heartbeat),
+            deliveries: Vec::new(),
+        };
+        let mut items = 0;
+        while !size.is_full() && items < FRAME_ITEMS {
             let Some(push) = self.out.front() else { break };
             // A client handles states before deliveries, so a state that came later than deliveries goes into the next
             // frame.
@@ -304,27 +312,28 @@ impl Pump {
                     deliveries,
                 } => {
                     let begin = frame.0.len();
-                    let (sent, rest, size) = frame.message(2, 0, |to| {
+                    let (sent, rest) = frame.message(2, 0, |to| {
                         to.number(1, number);
                         to.number(2, epoch.0);
-                        self.write(number, epoch, deliveries, FRAME_BYTES - bytes, to)
+                        self.write(number, epoch, deliveries, &mut size, to)
                     })?;
                     if sent == 0 {
                         frame.0.truncate(begin);
                     }
                     items += sent;
-                    bytes += size;
                     if !rest.is_empty() {
                         self.out.push_front(DeliverPush::Deliveries {
                             number,
                             epoch,
                             deliveries: rest,
                         });
+                        break;
                     }
                 }
                 state => {
                     let state = self.state_of(state);
-                    self.next.states.push(state);
+                    size.add(&state);
+                    response.states.push(state);
                 }
             }
         }
@@ -332,42 +341,47 @@ impl Pump {
             self.delivering.clear();
         }
         self.stream.context.metrics.sent.inc_by(items as u64);
-        frame.fields_of(&std::mem::take(&mut self.next));
+        frame.fields_of(&response);
         Ok(frame)
     }
 
-    /// Writes deliveries until `bytes_left` bytes are used up. Returns their number, the remaining ones, and the size of
-    /// the bodies.
+    /// Writes deliveries until the frame is full. Returns their number and the remaining ones.
     fn write(
         &mut self,
         number: u32,
         epoch: Epoch,
         deliveries: Vec<Delivery>,
-        bytes_left: usize,
+        size: &mut ResponseSize,
         to: &mut Encoded,
-    ) -> Result<(usize, Vec<Delivery>, usize), Failure> {
-        let (mut sent, mut size) = (0, 0);
+    ) -> Result<(usize, Vec<Delivery>), Failure> {
+        let mut sent = 0;
         let mut left = deliveries.into_iter();
         let granted = self.subscriptions.get_mut(&number).and_then(Option::as_mut);
         let Some(granted) = granted.filter(|granted| granted.epoch == epoch && !granted.broken)
         else {
-            return Ok((0, Vec::new(), 0));
+            return Ok((0, Vec::new()));
         };
-        while size < bytes_left {
-            let Some(next) = left.next() else { break };
-            let sequence = next.sequence;
-            let context = &self.stream.context;
-            let Some(bytes) = write_delivery(context, granted.interface, &next, to)? else {
-                // Acknowledged under another epoch in the meantime: nothing behind it may be sent under this one.
-                tracing::debug!(interface = %granted.interface, %sequence, %epoch, "a delivery was overtaken");
-                granted.broken = true;
-                return Ok((sent, Vec::new(), size));
+        while !size.is_full() {
+            let Some(next) = left.as_slice().first() else {
+                break;
             };
+            let (sequence, begin) = (next.sequence, to.0.len());
+            match write_delivery(&self.stream.context, granted.interface, next, size, to)? {
+                Written::Yes => {}
+                Written::NextFrame => break,
+                Written::Gone => {
+                    // Acknowledged under another epoch in the meantime: nothing behind it may be sent under this one.
+                    tracing::debug!(interface = %granted.interface, %sequence, %epoch, "a delivery was overtaken");
+                    granted.broken = true;
+                    return Ok((sent, Vec::new()));
+                }
+            }
+            left.next();
             granted.sent = sequence;
             sent += 1;
-            size += bytes;
+            size.add_bytes(to.0.len() - begin);
         }
-        Ok((sent, left.collect(), size))
+        Ok((sent, left.collect()))
     }
 
     fn state_of(&mut self, push: DeliverPush) -> v1::SubscriptionState {
@@ -430,30 +444,35 @@ const fn is_delivery(push: &DeliverPush) -> bool {
     matches!(push, DeliverPush::Deliveries { .. })
 }
 
-/// Adds a delivery to `Deliveries`, and returns the size of its body; `None` if that is gone.
+/// Adds a delivery to `Deliveries`, if the frame admits its body.
 fn write_delivery(
     context: &Context,
     interface: InterfaceId,
     delivery: &Delivery,
+    size: &ResponseSize,
     to: &mut Encoded,
-) -> Result<Option<usize>, Failure> {
+) -> Result<Written, Failure> {
     let Content::Message {
         body, header_rows, ..
     } = delivery.content
     else {
         encode(to, delivery, &[], &[]);
-        return Ok(Some(0));
+        return Ok(Written::Yes);
     };
     let read = |payload: &PayloadRow, headers: Vec<Header>| {
+        if !size.admits_body(body_bytes(&payload.payload, &headers)) {
+            return Written::NextFrame;
+        }
         encode(to, delivery, &payload.payload, &headers);
-        body_bytes(&payload.payload, &headers)
+        Written::Yes
     };
     let place = BodyLocation {
         interface,
         body,
         header_rows,
     };
-    with_body(context, delivery.sequence, place, read)
+    let written = with_body(context, delivery.sequence, place, read)?;
+    Ok(written.unwrap_or(Written::Gone))
 }
 
 /// Adds a `Delivery` to `Deliveries`.

@@ -5,6 +5,7 @@ mod accept;
 mod tests;
 
 use super::outstanding::Outstanding;
+use super::response_size::ResponseSize;
 use super::stream::{ResponseStream, Responses, Stream, broken, end, others_turn, spawn};
 use super::{ENDS_WITHIN, RESULTS, failed, run_ended, stopped};
 use crate::context::Context;
@@ -175,7 +176,7 @@ impl Pump {
 
     /// Takes the results for one response.
     fn next_results(&mut self) -> Vec<v1::IngestResult> {
-        let count = self.results.len().min(RESULTS);
+        let count = ResponseSize::frame().count(self.results.iter().take(RESULTS));
         self.results.drain(..count).collect()
     }
 }

@@ -5,9 +5,11 @@ use super::stream::{ResponseStream, Responses, end, others_turn, spawn};
 use super::{FRAME_ITEMS, READ_WITHIN, bytes_of, not_leader, stopped};
 use crate::context::Context;
 use openraft::async_runtime::WatchReceiver;
+use ordo_core::limits::{INTERFACE_NAME_BYTES_MAX, NAME_BYTES_MAX, WATCH_EVENTS_MAX};
 use ordo_core::{Status as Outcome, WatchEvent, WatchGroup, WatchKind, WatchRow};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::convert::skip_reason;
+use ordo_wire::limits::RECEIVE_BYTES_DEFAULT;
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::watch_service_server::WatchService;
@@ -24,6 +26,13 @@ const ROWS: usize = 16;
 const GATHERS: Duration = Duration::from_millis(10);
 /// Time after which a stream with nothing to tell says that it is alive.
 const SAYS_SO: Duration = Duration::from_secs(1);
+/// Upper bound for an encoded event: two names, and its id, cursor and numbers.
+const EVENT_BYTES_MAX: usize = INTERFACE_NAME_BYTES_MAX + NAME_BYTES_MAX + 256;
+
+const _: () = assert!(
+    (FRAME_ITEMS + WATCH_EVENTS_MAX) * EVENT_BYTES_MAX <= RECEIVE_BYTES_DEFAULT,
+    "a frame ends with the row that fills it, and every client can receive it"
+);
 
 /// Implements [`WatchService`].
 pub(super) struct Watch {

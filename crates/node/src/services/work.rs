@@ -3,11 +3,11 @@
 mod report;
 
 use super::outstanding::Outstanding;
+use super::response_size::{ResponseSize, Written};
 use super::stream::{ResponseStream, Responses, Stream, end, others_turn, received, spawn};
 use super::{FRAME_ITEMS, HOLDS_PER_EVENT, ITEM_BYTES, RESULTS, body_bytes, failed, with_body};
 use crate::context::Context;
 use crate::leader::{Assignment, Event, Freed, Hold, MessageRef, WorkPush, WorkerHello, WorkerId};
-use crate::limits::FRAME_BYTES;
 use crate::proposer::Proposed;
 use ordo_core::{Header, InterfaceId, PayloadRow, Sequence, Turn};
 use ordo_storage::BodyLocation;
@@ -256,32 +256,52 @@ impl Pump {
         let context = Arc::clone(&self.stream.context);
         let items = self.assignments.len().min(FRAME_ITEMS);
         let mut frame = Encoded(Vec::with_capacity(items * ITEM_BYTES));
-        let (mut bytes, mut assigned, mut gone) = (0, 0, Vec::new());
-        while bytes < FRAME_BYTES && assigned < FRAME_ITEMS {
+        let mut size = ResponseSize::frame();
+        let rest = v1::WorkResponse {
+            welcome: self
+                .next
+                .welcome
+                .take()
+                .inspect(|welcome| size.add(welcome)),
+            results: size.take(&mut self.next.results),
+            heartbeat: std::mem::take(&mut self.next.heartbeat),
+            assignments: Vec::new(),
+        };
+        let (mut assigned, mut gone) = (0, Vec::new());
+        while !size.is_full() && assigned < FRAME_ITEMS {
             let Some(assignment) = self.assignments.pop_front() else {
                 break;
             };
             let message = assignment.message;
             let write = |payload: &PayloadRow, headers: Vec<Header>| {
-                let enters = context.rules.entered(payload.row, assignment.stage_number);
-                if enters {
-                    bytes += body_bytes(&payload.payload, &headers);
-                    let origin = assignment.body.origin();
-                    let origin = context.rules.known_outside_as(origin, message.sequence);
-                    assign(&mut frame, &assignment, origin, &payload.payload, &headers);
+                if !context.rules.entered(payload.row, assignment.stage_number) {
+                    return Written::Gone;
                 }
-                enters
+                if !size.admits_body(body_bytes(&payload.payload, &headers)) {
+                    return Written::NextFrame;
+                }
+                let origin = assignment.body.origin();
+                let origin = context.rules.known_outside_as(origin, message.sequence);
+                let begin = frame.0.len();
+                assign(&mut frame, &assignment, origin, &payload.payload, &headers);
+                size.add_bytes(frame.0.len() - begin);
+                Written::Yes
             };
-            match with_body(&context, message.sequence, body_of(&assignment), write)? {
-                Some(true) => assigned += 1,
+            let written = with_body(&context, message.sequence, body_of(&assignment), write)?;
+            match written.unwrap_or(Written::Gone) {
+                Written::Yes => assigned += 1,
+                Written::NextFrame => {
+                    self.assignments.push_front(assignment);
+                    break;
+                }
                 // Finished by another worker in the meantime.
-                _ => gone.push(Freed {
+                Written::Gone => gone.push(Freed {
                     message,
                     turn: assignment.turn,
                 }),
             }
         }
-        frame.fields_of(&std::mem::take(&mut self.next));
+        frame.fields_of(&rest);
         self.results_due = None;
         context.metrics.assigned.inc_by(assigned as u64);
         if !gone.is_empty() {

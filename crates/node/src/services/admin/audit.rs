@@ -1,5 +1,6 @@
 //! Who asks for a change, and what operators did.
 
+use super::super::response_size::ResponseSize;
 use super::messages::store_failed;
 use super::{Admin, limit_of};
 use bytes::Bytes;
@@ -93,9 +94,11 @@ impl Admin {
         rows.retain(|(number, _)| *number <= chain.last);
         let more = rows.len() > limit;
         rows.truncate(limit);
+        let mut rows: Vec<_> = rows.into_iter().map(row_to_proto).collect();
+        let more = ResponseSize::page().truncate(&mut rows) || more;
         let (anchor_number, anchor_hash) = chain.anchor();
         Ok(v1::ListAuditRowsResponse {
-            rows: rows.into_iter().map(row_to_proto).collect(),
+            rows,
             more,
             anchor_number,
             anchor_hash: Bytes::copy_from_slice(&anchor_hash),

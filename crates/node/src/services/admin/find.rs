@@ -1,5 +1,6 @@
 //! Messages by what they have, or by when they came.
 
+use super::super::response_size::{ResponseSize, shorten_history};
 use super::letter_search::{LetterFilter, Search};
 use super::messages::{Stored, describe, known_at, store_failed};
 use super::{Admin, sequence_of, unknown_interface};
@@ -12,6 +13,7 @@ use ordo_wire::convert::key_to_proto;
 use ordo_wire::request::{message_key_of, quoted, uuid_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
+use prost::Message as _;
 use std::sync::Arc;
 
 /// Length of a list when the request does not set one, and the greatest one.
@@ -95,14 +97,19 @@ impl Admin {
         let mut found = self.read_store(find).await??;
         let more = found.len() > limit;
         found.truncate(limit);
-        let through = found.last().copied().unwrap_or(last);
+        let mut through = found.last().copied().unwrap_or(last);
         let mut messages = self.messages(&request.interface, found).await?;
         // All that came later is of a later time.
         let is_later = |message: &v1::Message| {
             message.origin == message.sequence && accepted_ms(message) >= accepted.end
         };
-        let more = more && !(is_by_time && messages.iter().any(is_later));
+        let mut more = more && !(is_by_time && messages.iter().any(is_later));
         messages.retain(|message| accepted.contains(&accepted_ms(message)));
+        if ResponseSize::page().truncate(&mut messages)
+            && let Some(last) = messages.last()
+        {
+            (more, through) = (true, Sequence(last.sequence));
+        }
         Ok(v1::FindMessagesResponse {
             messages,
             more,
@@ -159,7 +166,11 @@ impl Admin {
         let mut messages = Vec::new();
         for (known, stored) in stored.map_err(|error| store_failed(&error))? {
             match describe(&self.context, known, stored).await {
-                Ok(message) => messages.push(message),
+                Ok(mut message) => {
+                    let mut events = std::mem::take(&mut message.events);
+                    shorten_history(&mut events, message.encoded_len());
+                    messages.push(v1::Message { events, ..message });
+                }
                 Err(failure) if failure.reason == Reason::UnknownMessage => {}
                 Err(failure) => return Err(failure),
             }

@@ -1,0 +1,120 @@
+//! Whether a node is ready: one answer for `/readyz` and for `grpc.health.v1`.
+//!
+//! The reporter of `tonic-health` serves a stored status, which would lag behind `/readyz`. This service evaluates
+//! readiness for each call.
+
+use super::servers::SERVICES;
+use crate::context::Context;
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
+use openraft::async_runtime::WatchReceiver;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
+use tonic_health::pb::health_check_response::ServingStatus;
+use tonic_health::pb::health_server::Health;
+use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
+
+/// Interval at which a `Watch` call looks for a change. Readiness also depends on elapsed time, so no event marks one.
+const WATCH_EVERY: Duration = Duration::from_millis(250);
+
+/// Evaluates a node's readiness.
+#[derive(Clone)]
+pub(super) struct Readiness {
+    pub(super) context: Arc<Context>,
+    /// Cancelled when the node begins to stop, before it hands leadership over.
+    pub(super) stopping: CancellationToken,
+}
+
+impl Readiness {
+    /// Checks that this node takes part in a working cluster. An error says what is missing.
+    pub(super) fn ready(&self) -> Result<(), String> {
+        if self.stopping.is_cancelled() {
+            return Err("this node is stopping".to_owned());
+        }
+        let resources = &self.context.resources;
+        let is_apart = resources.is_apart(&self.context.raft);
+        let metrics = self.context.raft.metrics();
+        let metrics = metrics.borrow_watched();
+        if metrics.membership_config.nodes().next().is_none() {
+            return Err(
+                "this node is not a member of a cluster yet: run `ordo cluster init`".to_owned(),
+            );
+        }
+        if metrics.current_leader.is_none() {
+            return Err("no node is known to lead".to_owned());
+        }
+        let misplaced = resources.misplaced().filter(|misplaced| misplaced.cut_off);
+        if let Some(misplaced) = misplaced {
+            return Err(misplaced.text);
+        }
+        if is_apart {
+            let missing = match metrics.state.is_leader() {
+                true => "no quorum answers this node",
+                false => "no leader calls this node",
+            };
+            return Err(missing.to_owned());
+        }
+        Ok(())
+    }
+
+    fn response(&self) -> HealthCheckResponse {
+        let status = match self.ready() {
+            Ok(()) => ServingStatus::Serving,
+            Err(_) => ServingStatus::NotServing,
+        };
+        HealthCheckResponse {
+            status: status.into(),
+        }
+    }
+
+    /// Waits for a status other than `last`; `None` once the node stops and has said so.
+    async fn changed(&self, last: Option<HealthCheckResponse>) -> Option<HealthCheckResponse> {
+        loop {
+            let is_stopping = self.stopping.is_cancelled();
+            let response = self.response();
+            if last != Some(response) {
+                return Some(response);
+            }
+            if is_stopping {
+                return None;
+            }
+            self.stopping.run_until_cancelled(sleep(WATCH_EVERY)).await;
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Health for Readiness {
+    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
+
+    async fn check(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<HealthCheckResponse>, Status> {
+        check_service(request.get_ref())?;
+        Ok(Response::new(self.response()))
+    }
+
+    async fn watch(
+        &self,
+        request: Request<HealthCheckRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        check_service(request.get_ref())?;
+        let changes = stream::unfold((self.clone(), None), |(readiness, last)| async move {
+            let response = readiness.changed(last).await?;
+            Some((Ok(response), (readiness, Some(response))))
+        });
+        Ok(Response::new(changes.boxed()))
+    }
+}
+
+/// Accepts the name of a public service, or the empty name that stands for the whole node.
+fn check_service(request: &HealthCheckRequest) -> Result<(), Status> {
+    match request.service.is_empty() || SERVICES.contains(&request.service.as_str()) {
+        true => Ok(()),
+        false => Err(Status::not_found("service not registered")),
+    }
+}
