@@ -1,13 +1,13 @@
 //! Acknowledgements: built for what was received, read for what was sent.
 //!
 //! # Which one is sent
-//! MSH-15 decides. Empty: *original mode*, one AA, AE or AR for every message. Otherwise *enhanced mode*, one accept
-//! acknowledgement CA, CE or CR under the condition MSH-15 names:
+//! If MSH-15 and MSH-16 are both empty: *original mode*, one AA, AE or AR for every message. Otherwise *enhanced mode*,
+//! one accept acknowledgement CA, CE or CR under the condition MSH-15 names:
 //!
 //! | MSH-15 | sent |
 //! | --- | --- |
 //! | `AL` | always |
-//! | `NE` | never |
+//! | `NE`, empty | never |
 //! | `ER` | CE and CR only |
 //! | `SU` | CA only |
 //!
@@ -19,7 +19,7 @@
 //! sent.
 //!
 //! An acknowledgement (MSH-9.1 is ACK) is [not acknowledged](is_final): two systems would do so for ever. Any other
-//! reply (an MSA follows its header) is acknowledged as its MSH-15 says, and not at all where that is empty.
+//! reply (an MSA follows its header) is acknowledged as its MSH-15 and MSH-16 say, and not at all in original mode.
 //!
 //! # What it holds
 //! `MSH`, `MSA` and, where the message was not accepted and is of version 2.5 or later, `ERR`. Separators, encoding
@@ -40,6 +40,7 @@ use bytes::Bytes;
 pub use self::received::{AckError, ReceivedAck};
 
 use crate::charset::Charset;
+use crate::config::ReplyCodes;
 use crate::hl7::Message;
 use crate::msh::{EncodingCharacters, Msh, MshError, is_blank};
 use crate::time::Hl7Time;
@@ -92,7 +93,18 @@ impl AckCode {
             .find(|known| known.as_str().as_bytes() == code)
     }
 
-    /// Meaning of the code, the same in both modes.
+    /// The code that says the same in `codes`. The standard (version 2.5, section 2.9) reserves CR for an unacceptable
+    /// message type, version or processing id, none of which a gateway refuses.
+    fn written_in(self, codes: ReplyCodes) -> Self {
+        match (codes, self) {
+            (ReplyCodes::Standard, Self::ApplicationError) => Self::ApplicationReject,
+            (ReplyCodes::Standard, Self::ApplicationReject) => Self::ApplicationError,
+            (ReplyCodes::Standard, Self::CommitReject) => Self::CommitError,
+            _ => self,
+        }
+    }
+
+    /// Meaning of the code in common use, the same in both modes.
     pub fn verdict(self) -> Verdict {
         match self {
             Self::ApplicationAccept | Self::CommitAccept => Verdict::Accept,
@@ -122,11 +134,11 @@ pub enum Verdict {
 /// Acknowledgement that MSH-15 asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AckMode {
-    /// MSH-15 empty: AA, AE, AR.
+    /// MSH-15 and MSH-16 empty: AA, AE, AR.
     Original,
     /// `AL`: CA, CE, CR.
     Always,
-    /// `NE`: nothing.
+    /// `NE`, or empty while MSH-16 is set: nothing.
     Never,
     /// `ER`: CE, CR.
     OnError,
@@ -139,7 +151,11 @@ impl AckMode {
     pub fn of(msh: &Msh<'_>) -> Self {
         let asked = msh.accept_acknowledgement_type().trim_ascii();
         match asked {
-            _ if is_blank(asked) => Self::Original,
+            _ if is_blank(asked) => match msh.application_acknowledgement_type().trim_ascii() {
+                b"AL" | b"NE" | b"ER" | b"SU" => Self::Never,
+                // A value that HL7 does not know counts as `AL`, for which original mode gives the same replies.
+                _ => Self::Original,
+            },
             b"NE" => Self::Never,
             b"ER" => Self::OnError,
             b"SU" => Self::OnSuccess,
@@ -175,7 +191,11 @@ pub enum ErrorCondition {
     DuplicateKey,
     /// 102: a value of the wrong type.
     DataType,
-    /// 207: anything else.
+    /// 104: a value, or the message, is too long.
+    TooLong,
+    /// 204: something that the message names does not exist.
+    UnknownKey,
+    /// 207: a failure unrelated to the message. Never for a permanent refusal: senders take it for an outage.
     Internal,
 }
 
@@ -185,6 +205,8 @@ impl ErrorCondition {
             Self::SegmentSequence => ("100", "Segment sequence error"),
             Self::RequiredFieldMissing => ("101", "Required field missing"),
             Self::DataType => ("102", "Data type error"),
+            Self::TooLong => ("104", "Value too long"),
+            Self::UnknownKey => ("204", "Unknown key identifier"),
             Self::DuplicateKey => ("205", "Duplicate key identifier"),
             Self::Internal => ("207", "Application internal error"),
         }
@@ -225,6 +247,9 @@ impl From<MshError> for Refusal {
             | MshError::Batch
             | MshError::TooShort { .. }
             | MshError::FieldSeparator { .. } => ErrorCondition::SegmentSequence,
+            MshError::Shifted { .. } | MshError::ShiftedByCharset { .. } => {
+                ErrorCondition::DataType
+            }
         };
         Self {
             condition,
@@ -265,7 +290,7 @@ impl Outcome {
 }
 
 /// Returns true if the message is a reply that must not be acknowledged: MSH-9.1 is ACK, or an MSA follows its header
-/// and MSH-15 is empty.
+/// in original mode.
 pub fn is_final(message: &Message<'_>) -> bool {
     let (msh, follows) = (message.msh(), message.segments().nth(1));
     let is_reply = follows.is_some_and(|segment| segment.name() == b"MSA");
@@ -295,18 +320,20 @@ pub fn acknowledge(
     time: Hl7Time,
     control_id: &str,
 ) -> Option<Bytes> {
-    acknowledge_numbered(msh, outcome, None, time, control_id)
+    acknowledge_with(ReplyCodes::Common, msh, outcome, None, time, control_id)
 }
 
-/// As [`acknowledge`], with MSA-4: the `expected` sequence number, where sender and receiver have agreed on those.
-pub fn acknowledge_numbered(
+/// As [`acknowledge`], in the given `codes` and with MSA-4: the `expected` sequence number, where sender and receiver
+/// have agreed on those.
+pub fn acknowledge_with(
+    codes: ReplyCodes,
     msh: &Msh<'_>,
     outcome: &Outcome,
     expected: Option<i64>,
     time: Hl7Time,
     control_id: &str,
 ) -> Option<Bytes> {
-    let code = reply_code(msh, outcome.verdict())?;
+    let code = reply_code(msh, outcome.verdict())?.written_in(codes);
     let refusal = outcome.refusal();
     Some(build(msh, code, refusal, expected, time, control_id))
 }
@@ -314,11 +341,21 @@ pub fn acknowledge_numbered(
 /// Builds the reply to bytes without a readable header: an AR with an empty MSA-2, since whoever sent them is waiting
 /// for something. It uses the usual separators and is addressed to nobody.
 pub fn reject_unreadable(refusal: &Refusal, time: Hl7Time, control_id: &str) -> Bytes {
+    reject_unreadable_with(ReplyCodes::Common, refusal, time, control_id)
+}
+
+/// As [`reject_unreadable`], in the given `codes`.
+pub fn reject_unreadable_with(
+    codes: ReplyCodes,
+    refusal: &Refusal,
+    time: Hl7Time,
+    control_id: &str,
+) -> Bytes {
     let msh =
         Msh::scan(b"MSH|^~\\&|||||||ACK||P|2.5.1").expect("a constant that is an MSH segment");
     build(
         &msh,
-        AckCode::ApplicationReject,
+        AckCode::ApplicationReject.written_in(codes),
         Some(refusal),
         None,
         time,

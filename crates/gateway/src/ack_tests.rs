@@ -5,8 +5,13 @@ use proptest::prelude::*;
 use super::*;
 
 fn order(msh_15: &str) -> String {
+    let msh_16 = if is_blank(msh_15.as_bytes()) {
+        ""
+    } else {
+        "NE"
+    };
     format!(
-        "MSH|^~\\&|HIS^1.2^ISO|WARD|LIS|LAB|20240101||ORM^O01^ORM_O01|RAD-17|P|2.5.1|||{msh_15}|NE||8859/1\rPID|1||SECRET"
+        "MSH|^~\\&|HIS^1.2^ISO|WARD|LIS|LAB|20240101||ORM^O01^ORM_O01|RAD-17|P|2.5.1|||{msh_15}|{msh_16}||8859/1\rPID|1||SECRET"
     )
 }
 
@@ -103,7 +108,12 @@ fn where_msh_15_asks_for_silence_msh_16_may_ask_for_an_application_reply() {
         Outcome::Failed(refused("x")),
         Outcome::Rejected(refused("x")),
     ];
-    let table: [(&str, [Option<&str>; 3]); 8] = [
+    let table: [(&str, [Option<&str>; 3]); 13] = [
+        ("|AL", [Some("AA"), Some("AE"), Some("AR")]),
+        ("|ER", [None, Some("AE"), Some("AR")]),
+        ("|SU", [Some("AA"), None, None]),
+        ("|NE", [None, None, None]),
+        ("|??", [Some("AA"), Some("AE"), Some("AR")]),
         ("NE|AL", [Some("AA"), Some("AE"), Some("AR")]),
         ("NE|ER", [None, Some("AE"), Some("AR")]),
         ("NE|SU", [Some("AA"), None, None]),
@@ -120,6 +130,46 @@ fn where_msh_15_asks_for_silence_msh_16_may_ask_for_an_application_reply() {
             let read = ack.map(|ack| ReceivedAck::read(ack.as_bytes()).unwrap().code.as_str());
             assert_eq!(read, code, "MSH-15|MSH-16 {asked:?}");
         }
+    }
+}
+
+#[test]
+fn the_standard_codes_are_ar_for_a_failure_and_ae_for_an_error_in_the_message() {
+    let outcomes = [
+        Outcome::Accepted,
+        Outcome::Failed(refused("x")),
+        Outcome::Rejected(refused("x")),
+    ];
+    for (msh_15, expected) in [("", ["AA", "AR", "AE"]), ("AL", ["CA", "CE", "CE"])] {
+        let message = order(msh_15);
+        let msh = Msh::scan(message.as_bytes()).unwrap();
+        let code = |outcome| {
+            let ack = acknowledge_with(ReplyCodes::Standard, &msh, outcome, None, time(), "A1");
+            ReceivedAck::read(&ack.unwrap()).unwrap().code.as_str()
+        };
+        assert_eq!(outcomes.each_ref().map(code), expected);
+    }
+}
+
+#[test]
+fn an_outage_is_recognized_wherever_a_version_puts_the_error_code() {
+    for (rest, expected) in [
+        ("\rERR|||207^Application internal error^HL70357|E", true),
+        ("\rERR|||206", true),
+        ("\rERR|||207|W", true),
+        ("\rERR|||0|I\rERR|||207|F", true),
+        ("\rERR|^^^207&Application internal error&HL70357", true),
+        ("\rERR|PID^1^3^101~^^^206", true),
+        ("|down|||207^Application internal error", true),
+        ("", false),
+        ("|error 207", false),
+        ("\rERR|OBX^207^3^102", false),
+        ("\rERR||OBX^207|2070^x|E||||207", false),
+        ("\rERR|||207|W\rERR|||101|E", false),
+    ] {
+        let reply = format!("MSH|^~\\&|LIS\rMSA|AR|1{rest}\r");
+        let ack = ReceivedAck::read(reply.as_bytes()).unwrap();
+        assert_eq!(ack.is_outage, expected, "{rest:?}");
     }
 }
 

@@ -10,6 +10,7 @@
 //! identity = "control_id"          # what a repetition has in common with the first
 //! ignored = []                     # fields that may differ in a repetition, as "MSH-7"
 //! sequence_numbers = false         # MSH-13 is not looked at
+//! reply_codes = "common"           # AE: send it again, AR: change it; "standard": the other way round, as HL7 defines
 //! # headers = ["MSH-10"]            # fields that a message gets as headers, to be found by
 //! # key = "PID-3"                  # what messages of one patient or one order share; by default nothing
 //!
@@ -20,6 +21,8 @@
 //! match = "strict"                 # MSA-2 is MSH-10; "lenient": cut to 20 characters, blanks around it, empty where
 //!                                  # nothing else can be meant, MSA-1 in lower case; "any": MSA-1 alone counts
 //! # await = "commit"               # CA settles a message; "application": AA, AE or AR does. Else as MSH-15 and MSH-16 ask
+//! on_ae = "retry"                  # what AE and CE mean: "retry", "reject" or "unavailable"
+//! # on_ar = "reject"               # the same for AR and CR; by default "unavailable" with error 206 or 207, else "reject"
 //! connection = "keep"              # between messages; or "per_message"
 //! connections = "each"             # of several interfaces; or "shared": one for all, one message out at a time;
 //!                                  # while the receiver does not answer it, the other interfaces wait, too
@@ -43,6 +46,8 @@
 //! hold_after_repeats = false       # and is not sent again by itself: the destination is held until a person decides
 //! frame_end_ms = 250               # silence that ends a reply whose FS no CR follows
 //! ```
+//!
+//! Each `_ms` and `_bytes` key also takes a string with a unit: `ack_ms = "1m30s"`, `payload_bytes = "2MiB"`.
 //!
 //! One address may take messages for many interfaces; then each message says for which it is:
 //!
@@ -175,6 +180,19 @@ pub struct MessageConfig {
     pub key: Option<KeyField>,
     /// Fields whose values a message gets as headers.
     pub headers: Vec<KeyField>,
+    /// Codes in which refusals are written.
+    pub reply_codes: ReplyCodes,
+}
+
+/// Codes in which a listener writes its refusals.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ReplyCodes {
+    /// As many products use them: AE or CE if the message may be sent again, AR or CR if it has to be changed.
+    #[default]
+    Common,
+    /// As HL7 defines them: AR for a failure unrelated to the message, AE for an error in it, and CE for both.
+    Standard,
 }
 
 /// Treatment of several messages in one frame, in a batch (BHS, FHS) or one after the other.
@@ -299,6 +317,10 @@ pub struct SendConfig {
     pub matching: Match,
     /// Reply that settles a message; `None` for the one that its MSH-15 and MSH-16 ask for.
     pub awaits: Option<Await>,
+    /// Meaning of AE and CE.
+    pub on_ae: OnReply,
+    /// Meaning of AR and CR; `None` for unavailable if the error code is 206 or 207, and reject otherwise.
+    pub on_ar: Option<OnReply>,
     /// Lifetime of a connection.
     pub connection: ConnectionUse,
     /// Connections used for the messages of several interfaces.
@@ -335,6 +357,18 @@ pub enum Await {
     Commit,
     /// AA, AE or AR: the application has it. After a CA the message is not sent again.
     Application,
+}
+
+/// Answer to the cluster for a receiver's negative reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OnReply {
+    /// The message is sent again after a pause, and an attempt is counted.
+    Retry,
+    /// The message has failed for this destination.
+    Reject,
+    /// The receiver is down: the message is sent again after a pause, and no attempt is counted.
+    Unavailable,
 }
 
 /// Lifetime of a connection.
@@ -408,6 +442,8 @@ impl Default for SendConfig {
             charset: None,
             matching: Match::default(),
             awaits: None,
+            on_ae: OnReply::Retry,
+            on_ar: None,
             connection: ConnectionUse::default(),
             connections: Connections::default(),
         }

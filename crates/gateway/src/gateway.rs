@@ -259,14 +259,11 @@ impl Gateway {
                 config.outbound.clone(),
                 self.metrics.clone(),
                 self.stop.clone(),
+                self.abort.clone(),
             );
-            let (consumer, abort) = (Arc::clone(&consumer), self.abort.clone());
-            self.tasks.spawn(async move {
-                tokio::select! {
-                    () = abort.cancelled() => {}
-                    () = outbound.run(&consumer) => {}
-                }
-            });
+            let consumer = Arc::clone(&consumer);
+            self.tasks
+                .spawn(async move { outbound.run(&consumer).await });
         }
         self.consumer = Some(consumer);
         Ok(())

@@ -31,7 +31,6 @@
 //! where none of the others is idle.
 
 mod answer;
-mod batch;
 mod connection_limiter;
 mod identity;
 mod intake;

@@ -337,16 +337,17 @@ impl Shared {
         });
         let acknowledged =
             |outcome| acknowledge(&msh, &outcome, Hl7Time::now(), &self.acknowledgement_id());
-        let refusal = |text: &str| Refusal::new(ErrorCondition::Internal, text);
         let framed = |ack: Option<Bytes>| ack.map(Step::Frame).into_iter();
         let accepted = || framed(acknowledged(Outcome::Accepted));
         match answer {
             LabAnswer::Accept => accepted().collect(),
             LabAnswer::Error(text) => {
-                framed(acknowledged(Outcome::Failed(refusal(&text)))).collect()
+                let refusal = Refusal::new(ErrorCondition::Internal, text);
+                framed(acknowledged(Outcome::Failed(refusal))).collect()
             }
             LabAnswer::Reject(text) => {
-                framed(acknowledged(Outcome::Rejected(refusal(&text)))).collect()
+                let refusal = Refusal::new(ErrorCondition::UnknownKey, text);
+                framed(acknowledged(Outcome::Rejected(refusal))).collect()
             }
             LabAnswer::Silence | LabAnswer::FileSilently => Vec::new(),
             LabAnswer::FileAndClose | LabAnswer::Drop => vec![Step::Close],

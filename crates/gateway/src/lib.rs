@@ -14,6 +14,7 @@
 
 pub mod ack;
 mod backoff;
+pub mod batch;
 pub mod charset;
 mod cluster_health;
 pub mod config;

@@ -9,7 +9,9 @@
 //!
 //! MSH-2, MSH-9 and everything after the header are *not* required here. A message that lacks them is accepted, stored
 //! and then judged by the interface's stages, where a person sees it and can redrive it. Only a message that can't be
-//! identified or answered is refused at the door: one without MSH or without MSH-10.
+//! identified or answered is refused at the door: one without MSH or without MSH-10, or whose fields are shifted.
+
+mod alignment;
 
 use std::fmt;
 
@@ -70,6 +72,24 @@ pub enum MshError {
     /// MSH-10 is present but blank.
     #[error("MSH-10 message control id is missing")]
     ControlIdMissing,
+    /// The fields of a header in ASCII are not in their places.
+    #[error(
+        "the fields of MSH are shifted by {by:+}, so MSH-10 is not the control id; look for a missing or unescaped \
+         field separator"
+    )]
+    Shifted {
+        /// Number of fields by which they are late.
+        by: isize,
+    },
+    /// The fields of a header with other characters are not in their places.
+    #[error(
+        "the fields of MSH are shifted by {by:+}, so MSH-10 is not the control id; the likely cause is a double-byte \
+         character set that is undeclared or wrongly declared: name the set in MSH-18 or in the gateway's charset setting"
+    )]
+    ShiftedByCharset {
+        /// Number of fields by which they are late.
+        by: isize,
+    },
 }
 
 impl MshError {
@@ -83,7 +103,10 @@ impl MshError {
             | Self::TooShort { .. } => None,
             Self::FieldSeparator { .. } => Some(1),
             Self::EncodingCharactersMissing => Some(2),
-            Self::HeaderCutShort { .. } | Self::ControlIdMissing => Some(10),
+            Self::HeaderCutShort { .. }
+            | Self::ControlIdMissing
+            | Self::Shifted { .. }
+            | Self::ShiftedByCharset { .. } => Some(10),
         }
     }
 }

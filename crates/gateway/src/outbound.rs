@@ -9,8 +9,11 @@
 //! | AA, or CA where no AA is awaited | `ack` | the next sequence |
 //! | AE, CE | `retry` | an attempt is counted; again after a pause that doubles with each |
 //! | AR, CR | `reject` | a dead letter for this destination, then the next sequence |
+//! | AR, CR with error code 206 or 207 | `unavailable` | no attempt is counted; again after a pause that doubles with each failure |
 //! | CA where AA is awaited, and nothing more in time | `unavailable` with a hold, *committed, unanswered* | it is sent again only when a person says so; a reply that comes late settles it |
 //! | no connection, no reply in time, none that can be taken | `unavailable` | no attempt is counted; again after a pause that doubles with each failure |
+//!
+//! `on_ae` and `on_ar` choose other answers for AE and CE, and for AR and CR.
 //!
 //! What a receiver is expected to reply is for [`expect`] to say, which message a reply means for [`sent_messages`],
 //! and for how long it is listened to for [`receiver_client`]. What is held, here or where `hold_after_repeats` is set,
@@ -28,6 +31,7 @@ mod inbox;
 mod prefix_sender;
 mod receiver_client;
 mod sent_messages;
+mod shared_pause;
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -47,7 +51,7 @@ use self::receiver_client::{ReceiverClient, SendOutcome};
 use self::sent_messages::{Acknowledgement, Message, Note};
 use crate::ack::{AckCode, Verdict};
 use crate::backoff::Backoff;
-use crate::config::{OutboundConfig, SendConfig};
+use crate::config::{OnReply, OutboundConfig, SendConfig};
 use crate::metrics::{ConnectionGauge, Direction, Metrics, Waiting};
 
 /// Deliveries requested at once: enough that the next is at hand, few enough that their payloads take little memory.
@@ -66,6 +70,17 @@ const NOTE_PAUSE_MAX: Duration = Duration::from_secs(5);
 const NOTES_END_MAX: Duration = Duration::from_secs(1);
 /// Reason given when the cluster has been silent for so long that another consumer may hold the grant.
 const REVOKED: &str = "given up: the grant may be another consumer's by now";
+/// Reason given when the gateway has stopped and its time for messages in flight is over.
+const CUT_OFF: &str = "given up: the gateway stopped before the receiver answered";
+
+/// What a try showed about the receiver.
+#[derive(Debug, PartialEq, Eq)]
+enum Contact {
+    /// It is up.
+    Answered,
+    /// It is unavailable. The reason has none of the receiver's words, which are about one interface's message.
+    Failed(String),
+}
 
 /// A message that was sent and is not settled.
 struct Unsettled {
@@ -105,7 +120,11 @@ pub(crate) struct Outbound {
     /// Label for its connections, and the one that is open.
     name: String,
     open: Option<ConnectionGauge>,
+    /// Result of the last try, until a shared connection takes it.
+    contact: Option<Contact>,
     stop: CancellationToken,
+    /// Ends the wait for the message in flight, after `stop`.
+    abort: CancellationToken,
 }
 
 impl Outbound {
@@ -114,6 +133,7 @@ impl Outbound {
         limits: OutboundConfig,
         metrics: Metrics,
         stop: CancellationToken,
+        abort: CancellationToken,
     ) -> Self {
         Self {
             metrics,
@@ -129,7 +149,9 @@ impl Outbound {
             notes: None,
             client: ReceiverClient::to(&to, limits).until(stop.clone()),
             to,
+            contact: None,
             stop,
+            abort,
         }
     }
 
@@ -257,19 +279,45 @@ impl Outbound {
         };
         let outcome = tokio::select! {
             biased;
-            outcome = self.client.deliver(outgoing, &message.payload, delivery.begin()) => Some(outcome),
+            outcome = self.client.deliver(outgoing, &message.payload, delivery.begin()) => Ok(outcome),
             // The delivery is dropped, and its connection with it.
-            () = delivery.revoked() => None,
+            () = delivery.revoked() => Err(REVOKED),
+            // It is still answered, so that the cluster knows that it may have arrived, and the grant is given back.
+            () = self.abort.cancelled() => Err(CUT_OFF),
         };
-        let outcome = outcome.unwrap_or_else(|| self.client.given_up(position, REVOKED));
+        let is_given_up = outcome.is_err();
+        let outcome = outcome.unwrap_or_else(|reason| self.client.given_up(position, reason));
         if matches!(outcome, SendOutcome::Unanswered { .. }) {
             self.client.held(position, delivery.repeats());
         }
         self.tell_late();
         self.count(&outcome, begin.elapsed());
+        let is_answered = matches!(outcome, SendOutcome::Acknowledged(_));
         let answer = self.judge(outcome, position, delivery.attempts(), delivery.repeats());
-        self.end(delivery, &answer);
+        if is_given_up {
+            self.contact = None;
+        }
+        self.end(delivery, &answer, is_answered);
         answer
+    }
+
+    /// Answers a delivery that is not tried because the shared connection is paused.
+    fn postpone(&mut self, delivery: &Delivery, after: Duration, reason: String) -> Answer {
+        let (interface, position) = (self.to.interface.as_str(), delivery.position());
+        self.metrics.unavailable(interface);
+        let is_known = |known: &Unsettled| known.sequence == position.sequence;
+        if !self
+            .unsettled
+            .get(&position.interface_id)
+            .is_some_and(is_known)
+        {
+            self.begin(position);
+        }
+        if let Some(unsettled) = self.unsettled.get_mut(&position.interface_id) {
+            unsettled.held = None;
+            unsettled.waiting.ends_after(after + COMES_AGAIN_WITHIN);
+        }
+        Answer::unavailable(after, reason)
     }
 
     /// Records that a message is being sent, perhaps not for the first time.
@@ -312,18 +360,18 @@ impl Outbound {
 
     /// Records the result of sending a message. One that comes again does so after a pause; if it does not, another
     /// gateway has it by then.
-    fn end(&mut self, delivery: &Delivery, answer: &Answer) {
+    fn end(&mut self, delivery: &Delivery, answer: &Answer, is_answered: bool) {
         let of = delivery.position().interface_id;
-        let (after, unanswered, hold) = match answer {
+        let (after, hold) = match answer {
             Answer::Ack | Answer::Reject { .. } => {
                 self.unsettled.remove(&of);
                 return;
             }
-            Answer::Retry { after, .. } => (*after, false, false),
-            Answer::Unavailable { after, hold, .. } => (*after, true, *hold),
+            Answer::Retry { after, .. } => (*after, false),
+            Answer::Unavailable { after, hold, .. } => (*after, *hold),
         };
         if let Some(unsettled) = self.unsettled.get_mut(&of) {
-            unsettled.unanswered = unanswered;
+            unsettled.unanswered = !is_answered;
             unsettled.held = hold.then(|| delivery.held());
             unsettled.waiting.ends_after(after + COMES_AGAIN_WITHIN);
         }
@@ -354,9 +402,6 @@ impl Outbound {
         repeats: u32,
     ) -> Answer {
         let sequence = position.sequence;
-        if matches!(outcome, SendOutcome::Acknowledged(_)) {
-            self.answers_again();
-        }
         let SendConfig {
             interface,
             destination,
@@ -366,16 +411,19 @@ impl Outbound {
         match outcome {
             SendOutcome::Acknowledged(Acknowledgement::Accepted) => {
                 tracing::debug!(interface, destination, sequence, "delivered");
+                self.answers_again();
                 Answer::Ack
             }
             SendOutcome::Acknowledged(Acknowledgement::Error { code, text }) => {
-                let after = self.unavailable.after(attempts);
-                tracing::warn!(interface, destination, sequence, attempts, %code, ?after, "the receiver answered with an error");
-                Answer::retry(after, told(code, &text))
+                self.refused(self.to.on_ae, code, &text, sequence, attempts)
             }
             SendOutcome::Acknowledged(Acknowledgement::Rejected { code, text }) => {
-                tracing::warn!(interface, destination, sequence, %code, "the receiver rejected the message");
-                Answer::reject(told(code, &text))
+                let meaning = self.to.on_ar.unwrap_or(OnReply::Reject);
+                self.refused(meaning, code, &text, sequence, attempts)
+            }
+            SendOutcome::Acknowledged(Acknowledgement::Outage { code, text }) => {
+                let meaning = self.to.on_ar.unwrap_or(OnReply::Unavailable);
+                self.refused(meaning, code, &text, sequence, attempts)
             }
             SendOutcome::Unsendable { reason } => {
                 tracing::warn!(
@@ -389,6 +437,7 @@ impl Outbound {
             }
             SendOutcome::Nothing { reason, sent } => {
                 let after = self.unavailable.next();
+                self.contact = Some(Contact::Failed(reason.clone()));
                 tracing::warn!(
                     interface,
                     destination,
@@ -408,7 +457,7 @@ impl Outbound {
                 }
             }
             SendOutcome::Unanswered { reason } => {
-                // Of what comes next on a shared connection: where that is open nothing is gained by a longer one.
+                // The hold has no end; this only bounds how long the message counts as waiting here.
                 let after = match self.client.is_open() {
                     true => self.pause_min,
                     false => self.unavailable.next(),
@@ -435,7 +484,47 @@ impl Outbound {
         }
     }
 
+    /// Turns a negative reply into the answer that the configuration maps it to.
+    fn refused(
+        &mut self,
+        meaning: OnReply,
+        code: AckCode,
+        text: &str,
+        sequence: u64,
+        attempts: u32,
+    ) -> Answer {
+        if meaning != OnReply::Unavailable {
+            self.answers_again();
+        }
+        let SendConfig {
+            interface,
+            destination,
+            address,
+            ..
+        } = &self.to;
+        match meaning {
+            OnReply::Retry => {
+                let after = self.unavailable.after(attempts);
+                tracing::warn!(interface, destination, sequence, attempts, %code, ?after, "the receiver answered with an error");
+                Answer::retry(after, told(code, text))
+            }
+            OnReply::Reject => {
+                tracing::warn!(interface, destination, sequence, %code, "the receiver rejected the message");
+                Answer::reject(told(code, text))
+            }
+            OnReply::Unavailable => {
+                let after = self.unavailable.next();
+                tracing::warn!(interface, destination, address, sequence, %code, ?after, "the receiver answered that it is unavailable");
+                self.metrics.unavailable(interface);
+                self.contact = Some(Contact::Failed(format!("the receiver answered {code}")));
+                // It has said that it did not take the message, so sending it again is no repeat.
+                Answer::unavailable(after, told(code, text))
+            }
+        }
+    }
+
     fn answers_again(&mut self) {
+        self.contact = Some(Contact::Answered);
         if self.unavailable.reset() {
             let SendConfig {
                 interface,

@@ -184,7 +184,7 @@ impl Template {
             }
             if value.iter().any(|byte| self.separators.contains(byte)) {
                 let why = "holds a character that separates it from another field there";
-                return Err(field.refusal(ErrorCondition::Internal, why));
+                return Err(field.refusal(ErrorCondition::DataType, why));
             }
             made.extend_from_slice(value);
         }
@@ -196,7 +196,7 @@ impl Template {
         for field in self.values() {
             if !field.value(msh).iter().copied().all(is_name_byte) {
                 let why = "holds a character that is none of A-Z a-z 0-9 . _ / -";
-                return Err(field.refusal(ErrorCondition::Internal, why));
+                return Err(field.refusal(ErrorCondition::DataType, why));
             }
         }
         if made.len() > NAME_BYTES_MAX {
@@ -207,7 +207,7 @@ impl Template {
             );
             return Err(Refusal {
                 msh_field: self.first_field(),
-                ..Refusal::new(ErrorCondition::Internal, text)
+                ..Refusal::new(ErrorCondition::TooLong, text)
             });
         }
         Ok(())

@@ -617,3 +617,24 @@ async fn a_shutdown_finishes_the_delivery_in_flight_and_begins_no_other() {
         .0
         .unwrap();
 }
+
+#[tokio::test]
+async fn a_shutdown_that_cuts_a_delivery_off_reports_it_and_gives_the_grant_back() {
+    let mut node = Node::start().await;
+    let receiver = TcpListener::bind(FREE).await.unwrap();
+    let mut config = sending(receiver.local_addr().unwrap());
+    config.shutdown = Duration::ZERO;
+    config.outbound.ack = config.outbound.ack_max;
+    let gateway = start(config, &node).await;
+    let mut side = Side::open(&mut node).await;
+    side.deliver(1, 0, messages(&orders(1)));
+    let (stream, _) = within(receiver.accept()).await.unwrap();
+    let mut receiver = Framed::new(stream, MllpCodec::default());
+    within(receiver.next()).await.unwrap().unwrap();
+    within(async { tokio::join!(gateway.shutdown(), side.until_end()) }).await;
+    let [(1, 1, Kind::Unavailable(answer))] = &side.answers[..] else {
+        panic!("{:?}", side.answers)
+    };
+    assert!(answer.sent && answer.reason.contains("the gateway stopped"));
+    assert_eq!(side.unsubscribed, [side.subscription]);
+}

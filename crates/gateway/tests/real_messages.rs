@@ -45,6 +45,7 @@ fn every_header_is_read_and_21_messages_are_new() {
             "{name}: {message_type}"
         );
         assert!(msh.version_number().is_some(), "{name}");
+        assert_eq!(msh.check_alignment(), Ok(()), "{name}");
         match msh.message_id() {
             Ok(id) if ids.insert(id) => {}
             Ok(_) => conflicts += 1,

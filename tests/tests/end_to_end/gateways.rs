@@ -1,13 +1,14 @@
 //! Gateways in operation: two for the same interfaces, one address for many, and their health and metrics.
 
 use bytes::Bytes;
+use ordo_client::Message;
 use ordo_gateway::config::{
     Connections, GatewayConfig, InboundConfig, ListenConfig, OutboundConfig, SendConfig, Unknown,
 };
 use ordo_gateway::gateway::Gateway;
-use ordo_gateway::lab::{Lab, LabConfig};
+use ordo_gateway::lab::{Lab, LabAnswer, LabConfig};
 use ordo_tests::load::staged;
-use ordo_tests::mllp::Sender;
+use ordo_tests::mllp::{Sender, gateway};
 use ordo_tests::{Nodes, PATIENCE, eventually, free_addresses, get, ordo};
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
@@ -334,4 +335,91 @@ async fn the_next_sender_is_not_kept_waiting_by_a_hundred_that_say_nothing() {
     })
     .await;
     assert_eq!(code, "AA");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_interface_shows_that_a_shared_receiver_is_down_and_one_resume_ends_the_pause() {
+    const SITES: [&str; 4] = ["A", "B", "C", "D"];
+    let nodes = Nodes::running(1, "").await.unwrap();
+    let cluster = nodes.cluster().unwrap();
+    let (admin, producer) = (cluster.admin(), cluster.producer().start().unwrap());
+    for site in SITES {
+        let interface = format!("in/{site}");
+        let created = admin.create_interface(&interface, staged(&[]));
+        created.await.unwrap();
+        let sent = producer.send(&interface, Message::new(order(site, 1)));
+        sent.await.unwrap();
+    }
+    let mut lab = Lab::start(LabConfig::default()).await.unwrap();
+    lab.down().await;
+    // The pause outlasts the test.
+    let settings = format!(
+        "[[send]]\ninterface = 'in/*'\naddress = '{}'\nconnections = 'shared'\n\
+         [outbound]\npause_ms_min = 600000\npause_ms_max = 600000",
+        lab.address()
+    );
+    let gateway = gateway(&nodes, &settings).await.unwrap();
+    let states = async || {
+        let all = admin.all_interfaces("in/").await.unwrap().into_iter();
+        Vec::from_iter(all.flat_map(|interface| interface.destinations))
+    };
+    let suspended = eventually("every interface to be suspended", async || {
+        Some(states().await).filter(|all| all.iter().all(|state| state.suspended_ms > 0))
+    });
+    for state in suspended.await {
+        assert!(state.reason.contains("no connection to"), "{state:?}");
+        assert_eq!((state.attempts, state.repeats), (0, 0));
+    }
+    lab.up().await.unwrap();
+    admin.resume_delivery("in/C", "", None).await.unwrap();
+    eventually("every order", async || {
+        let is_done = states().await.iter().all(|state| state.checkpoint == 1);
+        is_done.then_some(())
+    })
+    .await;
+    for site in SITES {
+        assert_eq!(filed(&lab, site, site), [1]);
+    }
+    gateway.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_outage_that_a_receiver_reports_as_ar_207_costs_no_order() {
+    const ORDERS: usize = 5;
+    /// More than the attempts of a message.
+    const REFUSED: usize = 6;
+    let nodes = Nodes::running(1, "").await.unwrap();
+    let cluster = nodes.cluster().unwrap();
+    let (admin, producer) = (cluster.admin(), cluster.producer().start().unwrap());
+    admin.create_interface("RAD", staged(&[])).await.unwrap();
+    for n in 1..=ORDERS {
+        let sent = producer.send("RAD", Message::new(order("A", n)));
+        sent.await.unwrap();
+    }
+    let lab = Lab::start(LabConfig::default()).await.unwrap();
+    let tries = AtomicUsize::new(0);
+    lab.answer_with(move |message| {
+        if tries.fetch_add(1, Ordering::Relaxed) >= REFUSED {
+            return LabAnswer::Accept;
+        }
+        let id = message.control_id;
+        let reply = format!("\x0bMSH|^~\\&|LIS\rMSA|AR|{id}\rERR|||207^down|E\r\x1c\r");
+        LabAnswer::Bytes(reply.into())
+    });
+    let settings = format!(
+        "[[send]]\ninterface = 'RAD'\naddress = '{}'\n[outbound]\npause_ms_min = 5",
+        lab.address()
+    );
+    let gateway = gateway(&nodes, &settings).await.unwrap();
+    let done = eventually("every order", async || {
+        let interface = admin.get_interface("RAD").await.unwrap();
+        (interface.destinations[0].checkpoint == ORDERS as u64).then_some(interface)
+    })
+    .await;
+    assert_eq!(
+        (done.dead_letters, done.destinations[0].delivered),
+        (0, ORDERS as u64)
+    );
+    assert_eq!(filed(&lab, "A", "A"), [1, 2, 3, 4, 5]);
+    gateway.shutdown().await;
 }

@@ -7,7 +7,7 @@ use encoding_rs::{Encoding, ISO_2022_JP};
 
 use super::{AckCode, REASON_CHARACTERS_MAX};
 use crate::charset::{Charset, Reading};
-use crate::hl7::Message;
+use crate::hl7::{Message, Segment};
 use crate::msh::{EncodingCharacters, Msh, MshError, is_blank};
 
 /// Reasons why a reply is not an acknowledgement.
@@ -38,6 +38,8 @@ pub struct ReceivedAck {
     /// Read in the character set that MSH-18 of the reply names, without control characters, 250 characters at most. It
     /// is the receiver's own wording, so keep it with the message (its dead letter) and out of logs.
     pub text: String,
+    /// The reply has error code 206 (application record locked) or 207 (application internal error) of table 0357.
+    pub is_outage: bool,
 }
 
 impl fmt::Debug for ReceivedAck {
@@ -90,6 +92,7 @@ impl ReceivedAck {
             code,
             control_id: msa.field(2).raw().to_vec(),
             text: readable(reason, &message.msh()),
+            is_outage: is_outage(&message, &msa),
         })
     }
 
@@ -97,6 +100,29 @@ impl ReceivedAck {
     pub fn answers(&self, msh: &Msh<'_>) -> bool {
         self.control_id == msh.field(10)
     }
+}
+
+/// Looks for error code 206 or 207 wherever a version of HL7 puts it: ERR-3 from 2.5 on, and ERR-1.4 or MSA-6 before.
+/// Warnings and information (ERR-4) count only in a reply without any other ERR segment.
+fn is_outage(message: &Message<'_>, msa: &Segment<'_>) -> bool {
+    let subcomponent = message.msh().encoding_characters().subcomponent;
+    let is_code = |value: &[u8]| {
+        let code = value.split(|byte| *byte == subcomponent).next();
+        matches!(code.unwrap_or_default().trim_ascii(), b"206" | b"207")
+    };
+    let is_error = |err: &Segment<'_>| !matches!(err.field(4).raw().trim_ascii(), b"W" | b"I");
+    let has_errors = message.named("ERR").any(|err| is_error(&err));
+    let mut errors = message
+        .named("ERR")
+        .filter(|err| !has_errors || is_error(err));
+    is_code(msa.field(6).component(1))
+        || errors.any(|err| {
+            is_code(err.field(3).component(1))
+                || err
+                    .field(1)
+                    .repetitions()
+                    .any(|old| is_code(old.component(4)))
+        })
 }
 
 /// Makes a reason readable for people: decoded, unescaped, on one line, bounded.

@@ -18,6 +18,7 @@ use crate::charset::Charset;
 const ADDRESS_ALLOWED: &str = "an IP address and port, as \"127.0.0.1:2575\"";
 const MATCH_ALLOWED: &str = "\"strict\", \"lenient\" or \"any\"";
 const AWAIT_ALLOWED: &str = "\"commit\" or \"application\"";
+const ON_REPLY_ALLOWED: &str = "\"retry\", \"reject\" or \"unavailable\"";
 const CONNECTION_ALLOWED: &str = "\"keep\" or \"per_message\"";
 const UNKNOWN_ALLOWED: &str =
     "\"refuse\" or { template = \"the name of an interface\", cap = a number }";
@@ -89,6 +90,8 @@ pub(super) fn read(text: &str) -> Result<(GatewayConfig, Vec<Problem>), ConfigEr
         send.charset = read_charset(&mut table);
         table.set("match", &mut send.matching, MATCH_ALLOWED);
         table.set("await", &mut send.awaits, AWAIT_ALLOWED);
+        table.set("on_ae", &mut send.on_ae, ON_REPLY_ALLOWED);
+        table.set("on_ar", &mut send.on_ar, ON_REPLY_ALLOWED);
         table.set("connection", &mut send.connection, CONNECTION_ALLOWED);
         let connections_allowed = "\"each\" or \"shared\"";
         table.set("connections", &mut send.connections, connections_allowed);
@@ -148,6 +151,8 @@ fn read_messages(table: &mut Table<'_>) -> MessageConfig {
     };
     table.set("batch", &mut messages.batch, "\"refuse\" or \"split\"");
     table.set("identity", &mut messages.identity, IDENTITY_ALLOWED);
+    let reply_codes = &mut messages.reply_codes;
+    table.set("reply_codes", reply_codes, "\"common\" or \"standard\"");
     let sequence_numbers = &mut messages.sequence_numbers;
     table.set("sequence_numbers", sequence_numbers, "true or false");
     let key: Option<String> = table.take_as("key", KEY_ALLOWED);

@@ -17,6 +17,7 @@ batch = "split"
 identity = "control_id_and_time"
 ignored = ["MSH-7", "NTE-3"]
 sequence_numbers = true
+reply_codes = "standard"
 headers = ["MSH-10"]
 key = "PID-3.1"
 
@@ -43,6 +44,8 @@ address = "[::1]:2578"
 charset = "Shift_JIS"
 match = "lenient"
 await = "application"
+on_ae = "reject"
+on_ar = "unavailable"
 connection = "per_message"
 
 [[send]]
@@ -82,6 +85,7 @@ fn every_key_is_read() {
     assert_eq!(config.listen[0].address.port(), 2575);
     let names = ["MSH-7", "NTE-3"].map(|name| FieldName::parse(name).unwrap());
     let messages = MessageConfig {
+        reply_codes: ReplyCodes::Standard,
         charset: Charset::named(b"ISO IR87"),
         batch: Batch::Split,
         identity: Identity::ControlIdAndTime,
@@ -95,6 +99,8 @@ fn every_key_is_read() {
     assert_eq!(config.state, Some("/var/lib/ordo-gateway".into()));
     assert_eq!(config.send[0].destination, "default");
     let archive = SendConfig {
+        on_ae: OnReply::Reject,
+        on_ar: Some(OnReply::Unavailable),
         interface: "RAD".to_owned(),
         destination: "archive".to_owned(),
         address: "[::1]:2578".to_owned(),
@@ -240,7 +246,7 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
         format!("listen[1].ignored is \"MSH-2\"; allowed: {fields}"),
         format!("listen[1].ignored is \"PID\"; allowed: {fields}"),
         "send[0].address is missing; allowed: \"host:port\"".to_owned(),
-        "send[0].adress is not a key that exists; allowed: interface, destination, address, charset, match, await, connection, connections".to_owned(),
+        "send[0].adress is not a key that exists; allowed: interface, destination, address, charset, match, await, on_ae, on_ar, connection, connections".to_owned(),
         "send[2].match is \"loose\"; allowed: \"strict\", \"lenient\" or \"any\"".to_owned(),
         "send[2].await is \"CA\"; allowed: \"commit\" or \"application\"".to_owned(),
         "send[2].connection is 1; allowed: \"keep\" or \"per_message\"".to_owned(),

@@ -8,19 +8,20 @@ use ordo_client::{Accepted, Reason, SendError};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::batch::{Frame, MESSAGES_MAX};
 use super::identity::{canonical, message_id};
 use super::key::{headers_of, key_of};
 use super::{Inbound, Sink, replies};
 use crate::ack::{
-    ErrorCondition, Outcome, Refusal, Verdict, acknowledge_numbered, is_final, reject_unreadable,
+    ErrorCondition, Outcome, Refusal, Verdict, acknowledge_with, is_final, reject_unreadable_with,
 };
+use crate::batch::{Frame, MESSAGES_MAX};
+use crate::charset::Reading;
 use crate::config::Batch;
 use crate::connection::ReadError;
 use crate::hl7::Message;
 use crate::metrics::{Direction, reason};
 use crate::mllp::FrameError;
-use crate::msh::{Msh, from_header, is_segment_end, printable};
+use crate::msh::{Msh, MshError, from_header, is_segment_end, printable};
 use crate::refusals::Refused;
 use crate::time::Hl7Time;
 
@@ -41,30 +42,42 @@ impl<K: Sink> Inbound<K> {
                 .into_iter()
                 .collect();
         };
-        let count = frame.messages.len();
-        let refusal = match self.messages.batch {
-            Batch::Refuse => Some(frame.refusal()),
-            Batch::Split if count == 0 => Some(frame.refusal()),
-            Batch::Split if count > MESSAGES_MAX => Some(format!(
-                "the frame holds {count} messages; at most {MESSAGES_MAX} are taken out of one"
-            )),
-            Batch::Split => None,
+        let Some(text) = frame.refusal(self.messages.batch) else {
+            let mut replies = Vec::with_capacity(frame.messages.len());
+            for message in &frame.messages {
+                replies.extend(self.answer_message(message, peer).await);
+            }
+            return self.enveloped(&frame, replies);
         };
-        if let Some(text) = refusal {
-            self.metrics.frame(&self.interface);
-            self.metrics.refused(&self.interface, "BATCH");
-            let outcome = Outcome::Rejected(Refusal::new(ErrorCondition::SegmentSequence, text));
-            let first = frame.messages.first().unwrap_or(payload);
-            self.note(&self.interface, first, &outcome, peer);
-            // Their numbers are not used up: they may come one by one.
-            return self.reply(first, &outcome, None).into_iter().collect();
+        self.metrics.frame(&self.interface);
+        self.metrics.refused(&self.interface, "BATCH");
+        let outcome = Outcome::Rejected(Refusal::new(ErrorCondition::SegmentSequence, text));
+        let is_identified = |message: &&Bytes| self.identified(message).is_some();
+        let mut identified = frame.messages.iter().filter(is_identified).peekable();
+        let first = identified.peek().copied();
+        // The reply to the first message, or to nobody if the frame was cut within its header.
+        let addressed = first.map_or(&[][..], |first| first);
+        self.note(&self.interface, addressed, &outcome, peer);
+        // Their numbers are not used up: they may come again, or one by one.
+        let reply = |message: &[u8]| self.reply(message, &outcome, None);
+        let splits = self.messages.batch == Batch::Split && frame.messages.len() <= MESSAGES_MAX;
+        if !splits || first.is_none() {
+            return reply(addressed).into_iter().collect();
         }
-        let mut replies = Vec::with_capacity(count);
-        for message in &frame.messages {
-            replies.extend(self.answer_message(message, peer).await);
-        }
+        // The sender expects a reply to each message.
+        let replies = identified.filter_map(|message| reply(message));
+        self.enveloped(&frame, replies.collect())
+    }
+
+    /// Puts the replies to a frame's messages into an envelope, if the frame had one.
+    fn enveloped(&self, frame: &Frame, replies: Vec<Bytes>) -> Vec<Bytes> {
+        let first = frame
+            .messages
+            .first()
+            .and_then(|first| self.addressed(first).ok());
+        let reading = first.map_or(Reading::Bytes, |first| first.msh().reading());
         let time = Hl7Time::now().to_string();
-        match frame.reply(&replies, &time, &self.reply_ids.next()) {
+        match frame.reply(&replies, reading, &time, &self.reply_ids.next()) {
             // No message asks for a reply.
             Some(_) if replies.is_empty() => Vec::new(),
             Some(reply) => vec![reply],
@@ -140,6 +153,7 @@ impl<K: Sink> Inbound<K> {
     /// Reads a message into the form in which the cluster gets it.
     fn read<'a>(&self, payload: &'a Bytes) -> Result<Read<'a>, Refusal> {
         let read = Message::read_in(payload, self.messages.charset)?;
+        read.msh().check_alignment()?;
         check_controls(payload)?;
         let known_by = canonical(payload, &read, &self.messages.ignored);
         let id = message_id(self.messages.identity, &read.msh(), &known_by)?;
@@ -153,6 +167,17 @@ impl<K: Sink> Inbound<K> {
         Ok(Read { msh, id, message })
     }
 
+    /// Reads a message in order to reply to it or to name it. A shifted header is read in a character set that puts its
+    /// fields in place, or not at all: a reply must never name a wrong control id.
+    pub(super) fn addressed<'a>(&self, payload: &'a [u8]) -> Result<Message<'a>, MshError> {
+        let message = Message::read_in(payload, self.messages.charset)?;
+        if message.msh().check_alignment().is_ok() {
+            return Ok(message);
+        }
+        let message = Message::read_in(payload, message.msh().aligning_charset())?;
+        message.msh().check_alignment().map(|()| message)
+    }
+
     /// The reply, where the message asks for one. Bytes without a header get one all the same: whoever sent them waits.
     /// `expected` is the sequence number that it names.
     pub(super) fn reply(
@@ -162,13 +187,14 @@ impl<K: Sink> Inbound<K> {
         expected: Option<i64>,
     ) -> Option<Bytes> {
         let (time, id) = (Hl7Time::now(), self.reply_ids.next());
-        match Message::read_in(payload, self.messages.charset) {
+        let codes = self.messages.reply_codes;
+        match self.addressed(payload) {
             Ok(message) if is_final(&message) => None,
-            Ok(message) => acknowledge_numbered(&message.msh(), outcome, expected, time, &id),
+            Ok(message) => acknowledge_with(codes, &message.msh(), outcome, expected, time, &id),
             Err(error) => {
                 let refusal = outcome.refusal().cloned();
                 let refusal = refusal.unwrap_or_else(|| Refusal::from(error));
-                Some(reject_unreadable(&refusal, time, &id))
+                Some(reject_unreadable_with(codes, &refusal, time, &id))
             }
         }
     }
@@ -222,7 +248,7 @@ impl<K: Sink> Inbound<K> {
     /// Header of a broken frame, if it is complete and names its message. A header cut within MSH-10 would name
     /// another.
     fn identified<'a>(&self, broken: &'a [u8]) -> Option<Msh<'a>> {
-        let msh = Msh::scan_in(broken, self.messages.charset).ok()?;
+        let msh = self.addressed(broken).ok()?.msh();
         let header = from_header(broken);
         let is_whole = header.iter().any(|byte| is_segment_end(*byte));
         (is_whole && msh.control_id().is_ok()).then_some(msh)
@@ -234,8 +260,9 @@ impl<K: Sink> Inbound<K> {
             return;
         };
         let reason = refusal.text.as_str();
-        let control_id = Msh::scan_in(payload, self.messages.charset)
-            .map(|msh| printable(msh.field(10), CONTROL_ID_SHOWN))
+        let control_id = self
+            .addressed(payload)
+            .map(|message| printable(message.msh().field(10), CONTROL_ID_SHOWN))
             .unwrap_or_default();
         if self.warnings.may_warn(interface) {
             tracing::warn!(interface, %peer, control_id, reason, "a message was refused");

@@ -136,7 +136,7 @@ impl<K: Sink> Inbound<K> {
     /// MSA-4 of the reply to a message that ended so.
     pub(super) async fn expected(&self, payload: &[u8], verdict: Verdict) -> Option<i64> {
         self.numbers.as_ref()?;
-        let msh = Msh::scan_in(payload, self.messages.charset).ok()?;
+        let msh = self.addressed(payload).ok()?.msh();
         let target = self.router.of(&msh).await.ok()?;
         let link = self.link(&msh, &target)?;
         link.expected(verdict).await.ok()

@@ -51,12 +51,8 @@ pub(super) fn outcome(interface: &str, identity: Identity, error: &SendError) ->
                     ..Refusal::new(ErrorCondition::Internal, number(refusal))
                 });
             }
-            Reason::TooLarge | Reason::InvalidField => {
-                return Outcome::Rejected(Refusal::new(
-                    ErrorCondition::Internal,
-                    refusal.text.clone(),
-                ));
-            }
+            Reason::TooLarge => return rejected(ErrorCondition::TooLong, &refusal.text),
+            Reason::InvalidField => return rejected(ErrorCondition::DataType, &refusal.text),
             Reason::UnknownInterface => {
                 format!(
                     "interface {interface} does not exist yet; it has to be created before it takes messages"
@@ -65,7 +61,7 @@ pub(super) fn outcome(interface: &str, identity: Identity, error: &SendError) ->
             _ => refusal.text.clone(),
         },
         SendError::Invalid { .. } => {
-            return Outcome::Rejected(Refusal::new(ErrorCondition::Internal, error.to_string()));
+            return rejected(ErrorCondition::DataType, &error.to_string());
         }
         SendError::OutcomeUnknown(_) if identity == Identity::None => {
             "it is not known whether the message was accepted; sent again it is a new one"
@@ -80,6 +76,10 @@ pub(super) fn outcome(interface: &str, identity: Identity, error: &SendError) ->
         _ => error.to_string(),
     };
     Outcome::Failed(Refusal::new(ErrorCondition::Internal, text))
+}
+
+fn rejected(condition: ErrorCondition, text: &str) -> Outcome {
+    Outcome::Rejected(Refusal::new(condition, text))
 }
 
 fn number(refusal: &ordo_client::Refusal) -> String {
@@ -111,7 +111,7 @@ pub(super) fn of_broken_frame(error: &ReadError) -> Outcome {
     let refusal = Refusal::new(ErrorCondition::SegmentSequence, error.to_string());
     match error {
         ReadError::Frame(FrameError::Oversized { .. }) => Outcome::Rejected(Refusal {
-            condition: ErrorCondition::Internal,
+            condition: ErrorCondition::TooLong,
             ..refusal
         }),
         ReadError::Frame(FrameError::Truncated { .. }) => Outcome::Failed(refusal),

@@ -96,15 +96,16 @@ impl Route {
     /// Refusal of a message whose interface does not exist. It names the fields that were used to look for it.
     fn unknown(&self) -> Refusal {
         let fields = self.template.fields();
-        self.refusal(format!(
-            "{fields} name an interface that does not exist and is not created here"
-        ))
+        self.refusal(
+            ErrorCondition::UnknownKey,
+            format!("{fields} name an interface that does not exist and is not created here"),
+        )
     }
 
-    fn refusal(&self, text: String) -> Refusal {
+    fn refusal(&self, condition: ErrorCondition, text: String) -> Refusal {
         Refusal {
             msh_field: self.template.first_field(),
-            ..Refusal::new(ErrorCondition::Internal, text)
+            ..Refusal::new(condition, text)
         }
     }
 }
@@ -181,7 +182,9 @@ impl<K: Sink> RoutedInterfaces<K> {
                 Ok(found) => break found,
                 Err(CallError::Refused(refusal)) if !refusal.is_transient() => {
                     let text = refusal.text.clone();
-                    return Err(Outcome::Failed(self.route.refusal(text)));
+                    return Err(Outcome::Failed(
+                        self.route.refusal(ErrorCondition::Internal, text),
+                    ));
                 }
                 // The reply is delayed, like that of every message without a leader.
                 Err(_) => sleep(ASKED_EVERY).await,
@@ -195,11 +198,16 @@ impl<K: Sink> RoutedInterfaces<K> {
                 let text = format!(
                     "{fields} name an interface that does not exist, and no more are created: there are {cap} already"
                 );
-                Err(Outcome::Rejected(self.route.refusal(text)))
+                Err(Outcome::Rejected(
+                    self.route.refusal(ErrorCondition::UnknownKey, text),
+                ))
             }
             Found::NoTemplate => {
                 let text = "the interface that new ones are made like does not exist";
-                Err(Outcome::Failed(self.route.refusal(text.to_owned())))
+                Err(Outcome::Failed(
+                    self.route
+                        .refusal(ErrorCondition::Internal, text.to_owned()),
+                ))
             }
         }
     }

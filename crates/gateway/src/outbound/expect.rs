@@ -2,7 +2,7 @@
 //!
 //! | setting | MSH-15 | MSH-16 | settled by | silence means |
 //! | --- | --- | --- | --- | --- |
-//! | none | empty | any | AA, AE, AR; a CA that none of them follows | unavailable |
+//! | none | empty | empty | AA, AE, AR; a CA that none of them follows | unavailable |
 //! | none | `AL`, `SU`, unknown | any | CA, CE, CR | unavailable |
 //! | none | `NE`, `ER` | `AL`, `SU` | AA, AE, AR; a CA that none of them follows | unavailable |
 //! | none | `NE`, `ER` | other | any of the six | accepted |
@@ -11,12 +11,15 @@
 //! | `application` | any | empty, `AL`, `SU`, unknown | AA, AE, AR | unavailable; after CA: committed, unanswered |
 //! | `application` | any | `NE`, `ER` | AA, AE, AR; a CA that none of them follows | accepted where MSH-15 says so too |
 //!
+//! An empty MSH-15 counts as `NE` if MSH-16 is set, except that silence is then never taken for consent where MSH-16 asks
+//! for a reply on success.
+//!
 //! An AA, AE or AR settles the message in any case, and so do CE and CR: nothing more comes after them. Under `SU` a
 //! refusal and an unreachable receiver look the same, and an attempt is counted only if the receiver has answered.
 
 use crate::ack::AckMode;
 use crate::config::Await;
-use crate::msh::Msh;
+use crate::msh::{Msh, is_blank};
 
 /// Conditions that settle one message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -42,9 +45,12 @@ pub(super) enum Commit {
 
 impl Expect {
     pub(super) fn of(msh: &Msh<'_>, awaits: Option<Await>) -> Self {
-        let accept = AckMode::of(msh);
-        let no_commit = matches!(accept, AckMode::Never | AckMode::OnError);
         let application = msh.application_acknowledgement_type().trim_ascii();
+        let accept = match application {
+            b"AL" | b"SU" if is_blank(msh.accept_acknowledgement_type()) => AckMode::Original,
+            _ => AckMode::of(msh),
+        };
+        let no_commit = matches!(accept, AckMode::Never | AckMode::OnError);
         let no_application = matches!(application, b"NE" | b"ER");
         let (consents, commit) = match awaits {
             None if accept == AckMode::Original => (false, Commit::SettlesAlone),
@@ -80,6 +86,10 @@ mod tests {
         use Commit::{Settles, SettlesAlone, Waits};
         for (msh_15, msh_16, expected) in [
             ("", "", (false, SettlesAlone)),
+            ("", "AL", (false, SettlesAlone)),
+            ("", "SU", (false, SettlesAlone)),
+            ("", "NE", (true, Settles)),
+            ("", "ER", (true, Settles)),
             ("AL", "", (false, Settles)),
             ("AL", "AL", (false, Settles)),
             ("??", "NE", (false, Settles)),
@@ -91,7 +101,7 @@ mod tests {
         ] {
             assert_eq!(expect(None, msh_15, msh_16), expected, "{msh_15}/{msh_16}");
         }
-        for (msh_15, msh_16) in [("", ""), ("AL", "AL"), ("NE", "AL"), ("AL", "")] {
+        for (msh_15, msh_16) in [("", ""), ("", "AL"), ("AL", "AL"), ("NE", "AL"), ("AL", "")] {
             let application = expect(Some(Await::Application), msh_15, msh_16);
             assert_eq!(application, (false, Waits), "{msh_15}/{msh_16}");
             let commit = expect(Some(Await::Commit), msh_15, msh_16);

@@ -3,15 +3,15 @@
 //! The cluster is asked every 10 s which interfaces exist. Either each has a connection and a sender of its own, or all
 //! share one: then one message is out at a time, whatever its interface, so the receiver sees each interface's messages
 //! in order and never two at once. A receiver that does not answer is left alone for the pause, whichever interface
-//! comes next.
+//! comes next (see [`shared_pause`](super::shared_pause)).
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use ordo_client::proto::Interface;
+use futures_util::{StreamExt, TryStreamExt};
+use ordo_client::proto::{DeliveryTryKind, DestinationState, Interface};
 use ordo_client::{
     Admin, Answer, CallError, ConsumeError, Consumer, Delivery, SubscribeTo, Subscription,
 };
@@ -20,7 +20,8 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::{Outbound, keeping_notes};
+use super::shared_pause::SharedPause;
+use super::{Contact, Outbound, keeping_notes};
 use crate::config::{Connections, OutboundConfig, SendConfig};
 use crate::metrics::Metrics;
 
@@ -28,6 +29,8 @@ use crate::metrics::Metrics;
 const ASKED_EVERY: Duration = Duration::from_secs(10);
 /// Deliveries requested at once if all interfaces share a connection: the next, while one is out.
 const CREDITS_SHARED: u32 = 2;
+/// Interfaces that are resumed at once when the receiver is back before the end of a pause.
+const RESUMED_AT_ONCE: usize = 16;
 
 type Names = BTreeSet<String>;
 
@@ -54,7 +57,6 @@ impl PrefixSender {
             }
         };
         tokio::select! {
-            () = self.abort.cancelled() => {}
             () = deliver => {}
             () = follow => {}
         }
@@ -100,7 +102,13 @@ impl PrefixSender {
             interface: interface.to_owned(),
             ..self.to.clone()
         };
-        Outbound::new(to, self.limits.clone(), self.metrics.clone(), stop)
+        Outbound::new(
+            to,
+            self.limits.clone(),
+            self.metrics.clone(),
+            stop,
+            self.abort.clone(),
+        )
     }
 
     /// Delivers each interface's messages on a connection of its own.
@@ -121,13 +129,9 @@ impl PrefixSender {
                 }
                 let stop = self.stop.child_token();
                 let outbound = self.outbound(&name, stop.clone());
-                let (consumer, abort) = (Arc::clone(consumer), self.abort.clone());
-                self.tasks.spawn(async move {
-                    tokio::select! {
-                        () = abort.cancelled() => {}
-                        () = outbound.run(&consumer) => {}
-                    }
-                });
+                let consumer = Arc::clone(consumer);
+                self.tasks
+                    .spawn(async move { outbound.run(&consumer).await });
                 running.insert(name, stop);
             }
             tokio::select! {
@@ -155,6 +159,7 @@ impl PrefixSender {
         let mut ended: HashSet<String> = HashSet::new();
         let mut again = interval(ASKED_EVERY);
         again.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut pause = SharedPause::default();
         let mut subscriptions = FuturesUnordered::new();
         loop {
             let delivered = tokio::select! {
@@ -188,6 +193,10 @@ impl PrefixSender {
                     continue;
                 }
                 Some(delivered) = subscriptions.next(), if !subscriptions.is_empty() => delivered,
+                () = std::future::ready(()), if pause.is_draining() => {
+                    pause.drained();
+                    continue;
+                }
             };
             let (name, subscription, delivery) = delivered;
             match delivery {
@@ -200,23 +209,94 @@ impl PrefixSender {
                 }
                 Some(Ok(delivery)) => {
                     outbound.to.interface.clone_from(&name);
-                    let answer = outbound.deliver(&delivery).await;
-                    let pause = match &answer {
-                        Answer::Unavailable { after, .. } => Some(*after),
-                        _ => None,
-                    };
+                    let answer = self.deliver_or_postpone(&mut outbound, &mut pause, &delivery);
+                    let answer = answer.await;
                     outbound.answer(&delivery, answer);
                     subscriptions.push(next(name, subscription));
-                    if let Some(pause) = pause {
-                        tokio::select! {
-                            () = self.stop.cancelled() => return,
-                            () = sleep(pause) => {}
-                        }
-                    }
                 }
             }
         }
     }
+
+    /// Sends a delivery on the shared connection, unless that is paused.
+    async fn deliver_or_postpone(
+        &self,
+        outbound: &mut Outbound,
+        pause: &mut SharedPause,
+        delivery: &Delivery,
+    ) -> Answer {
+        let interface = delivery.interface();
+        // A skip marker needs no receiver.
+        if delivery.message().is_some()
+            && let Some((wait, reason)) = pause.wait_of(interface)
+        {
+            return outbound.postpone(delivery, wait, reason);
+        }
+        let mut answer = outbound.deliver(delivery).await;
+        match (outbound.contact.take(), &mut answer) {
+            (Some(Contact::Failed(reason)), Answer::Unavailable { after, .. }) => {
+                *after = pause.failed(interface, *after, &reason);
+            }
+            (Some(Contact::Answered), _) => self.resume(pause.answered()),
+            _ => {}
+        }
+        answer
+    }
+
+    /// Ends, in the background, the suspensions of interfaces that wait for a pause that is over.
+    fn resume(&self, interfaces: HashSet<String>) {
+        if interfaces.is_empty() {
+            return;
+        }
+        let why = "the receiver of the shared connection answers again";
+        let admin = self.admin.clone().on_behalf_of("gateway", why);
+        let (to, stop) = (self.to.clone(), self.stop.clone());
+        self.tasks.spawn(async move {
+            let resumed = resume_suspended(&admin, &to, &interfaces);
+            if let Some(Err(error)) = stop.run_until_cancelled(resumed).await {
+                tracing::warn!(interfaces = to.interface, %error, "suspended interfaces could not be resumed; they wait for the end of their pause");
+            }
+        });
+    }
+}
+
+/// Resumes those of `interfaces` that are suspended without having been sent anything. Each call names the turn that
+/// was read, so that it can't end a hold that began since.
+async fn resume_suspended(
+    admin: &Admin,
+    to: &SendConfig,
+    interfaces: &HashSet<String>,
+) -> Result<(), CallError> {
+    let is_suspended = |state: &&DestinationState| {
+        let last = state.tries.last().map(|tried| tried.kind());
+        state.name == to.destination
+            && state.suspended_ms > 0
+            && last == Some(DeliveryTryKind::Unavailable)
+    };
+    let mut suspended = Vec::new();
+    for interface in admin
+        .all_interfaces(to.prefix().unwrap_or_default())
+        .await?
+    {
+        let state = interface.destinations.iter().find(is_suspended);
+        if let Some(state) = state.filter(|_| interfaces.contains(&interface.name)) {
+            suspended.push((interface.name, state.turn));
+        }
+    }
+    let resume = |(interface, turn): (String, u32)| async move {
+        match admin
+            .resume_delivery(&interface, &to.destination, Some(turn))
+            .await
+        {
+            // It was resumed, answered or deleted meanwhile.
+            Ok(_) | Err(CallError::Refused(_)) => Ok(()),
+            Err(error) => Err(error),
+        }
+    };
+    let suspended = futures_util::stream::iter(suspended).map(Ok);
+    suspended
+        .try_for_each_concurrent(RESUMED_AT_ONCE, resume)
+        .await
 }
 
 /// Waits for the next delivery of a subscription, and returns it with everything needed to wait for the one after.

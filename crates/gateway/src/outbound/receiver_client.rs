@@ -552,7 +552,7 @@ fn closed(unrecognized: Option<String>) -> String {
 fn readable<'a>(payload: &'a [u8], to: &SendConfig) -> Result<Msh<'a>, MshError> {
     let msh = Msh::scan_in(payload, to.charset)?;
     match to.matching {
-        Match::Strict => msh.control_id().map(|_| msh),
+        Match::Strict => msh.check_alignment().and(msh.control_id()).map(|_| msh),
         Match::Lenient | Match::Any => Ok(msh),
     }
 }

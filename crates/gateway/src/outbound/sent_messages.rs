@@ -36,6 +36,8 @@ pub(super) enum Acknowledgement {
     Error { code: AckCode, text: String },
     /// AR or CR.
     Rejected { code: AckCode, text: String },
+    /// AR or CR with error code 206 or 207.
+    Outage { code: AckCode, text: String },
 }
 
 impl From<ReceivedAck> for Acknowledgement {
@@ -44,6 +46,7 @@ impl From<ReceivedAck> for Acknowledgement {
         match code.verdict() {
             Verdict::Accept => Self::Accepted,
             Verdict::Error => Self::Error { code, text },
+            Verdict::Reject if ack.is_outage => Self::Outage { code, text },
             Verdict::Reject => Self::Rejected { code, text },
         }
     }

@@ -14,7 +14,13 @@ fn outbound() -> Outbound {
         pause_max: Duration::from_secs(5),
         ..OutboundConfig::default()
     };
-    Outbound::new(to, limits, Metrics::new(), CancellationToken::new())
+    Outbound::new(
+        to,
+        limits,
+        Metrics::new(),
+        CancellationToken::new(),
+        CancellationToken::new(),
+    )
 }
 
 /// Returns true if the metric has this count.
@@ -155,4 +161,65 @@ fn a_destination_is_held_after_many_repeats_only_where_that_is_configured() {
         assert!(!holds(unsent, 5));
         assert_eq!(holds(nothing(""), 5), hold_after_repeats);
     }
+}
+
+/// The result of a try that a receiver answered with this code and error code.
+fn replied(code: &str, error: u16) -> SendOutcome {
+    let reply = format!("MSH|^~\\&|LIS\rMSA|{code}|1|why\rERR|||{error}|E\r");
+    let ack = crate::ack::ReceivedAck::read(reply.as_bytes());
+    SendOutcome::Acknowledged(ack.unwrap().into())
+}
+
+#[test]
+fn negative_replies_mean_what_the_configuration_says() {
+    use OnReply::{Reject, Retry, Unavailable};
+    for (on_ae, on_ar, expected) in [
+        (
+            Retry,
+            None,
+            [Retry, Retry, Reject, Unavailable, Unavailable],
+        ),
+        (Retry, Some(Reject), [Retry, Retry, Reject, Reject, Reject]),
+        (
+            Reject,
+            Some(Unavailable),
+            [Reject, Reject, Unavailable, Unavailable, Unavailable],
+        ),
+        (
+            Unavailable,
+            Some(Retry),
+            [Unavailable, Unavailable, Retry, Retry, Retry],
+        ),
+    ] {
+        let mut outbound = outbound();
+        (outbound.to.on_ae, outbound.to.on_ar) = (on_ae, on_ar);
+        let replies = [
+            ("AE", 207),
+            ("CE", 101),
+            ("AR", 101),
+            ("AR", 207),
+            ("CR", 206),
+        ];
+        let meaning = |(code, error)| match outbound.judge(replied(code, error), at(1), 0, 0) {
+            Answer::Ack => panic!("{code} was acknowledged"),
+            Answer::Retry { .. } => Retry,
+            Answer::Reject { .. } => Reject,
+            Answer::Unavailable { .. } => Unavailable,
+        };
+        assert_eq!(replies.map(meaning), expected, "{on_ae:?} {on_ar:?}");
+    }
+}
+
+#[test]
+fn an_outage_that_the_receiver_reports_lengthens_the_pause_and_is_no_repeat() {
+    let mut outbound = outbound();
+    outbound.hold_after_repeats = true;
+    for seconds in [1, 2, 4, 5] {
+        let after = Duration::from_secs(seconds);
+        assert_eq!(
+            outbound.judge(replied("AR", 207), at(1), 0, 9),
+            Answer::unavailable(after, "the receiver answered AR: why")
+        );
+    }
+    assert!(counts(&outbound, "unavailable", 4));
 }

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::*;
-use crate::config::{Batch, FieldName, Identity, KeyField};
+use crate::config::{Batch, FieldName, Identity, KeyField, ReplyCodes};
 
 /// The bytes of an input; `None`, with a message, where the folder is missing.
 fn case(name: &str) -> Option<Vec<u8>> {
@@ -185,6 +185,102 @@ async fn a_batch_is_answered_by_a_batch_and_each_of_its_messages_by_itself() {
         .collect();
     assert_eq!(msas.len(), 120);
     assert_eq!((*msas[6], *msas[7]), ("MSA|AA|RAD-6", "MSA|AR|RAD-7|no"));
+}
+
+#[tokio::test]
+async fn no_part_of_a_batch_that_is_cut_off_or_miscounted_is_accepted() {
+    let (first, second) = (message("B1"), message("B22"));
+    let within_control_id = second.windows(3).position(|id| id == b"B22").unwrap() + 2;
+    let cases = [
+        (&second[..], "BTS|5\r", "BTS-1 counts 5", &["B1", "B22"][..]),
+        (&second[..100], "", "BHS has no BTS", &["B1", "B22"]),
+        (&second[..within_control_id], "", "BHS has no BTS", &["B1"]),
+    ];
+    for (second, trailer, reason, ids) in cases {
+        let bench = Bench::reading(InboundConfig::default(), splitting());
+        let (mut bench, address) = bench.open().await;
+        let mut sender = connect(address).await;
+        let batch = [b"BHS|^~\\&|HIS\r", &first[..], second, trailer.as_bytes()].concat();
+        sender.send(Bytes::from(batch)).await.unwrap();
+        let reply = timeout(LIMIT, sender.next()).await.unwrap();
+        let reply = String::from_utf8(reply.unwrap().unwrap().to_vec()).unwrap();
+        let msas = reply.split('\r').filter(|line| line.starts_with("MSA"));
+        let msas: Vec<_> = msas.collect();
+        assert_eq!(msas.len(), ids.len(), "{reply}");
+        for (msa, id) in msas.into_iter().zip(ids) {
+            assert!(msa.starts_with(&format!("MSA|AR|{id}|{reason}")), "{msa}");
+            assert!(msa.ends_with("send the complete batch, with the same control ids"));
+        }
+        assert!(bench.is_quiet().await);
+        assert_eq!(bench.inbound.refusals.list().len(), 1);
+    }
+}
+
+#[tokio::test]
+async fn a_shifted_header_is_refused_with_a_hint_and_never_under_a_wrong_control_id() {
+    let cases: [(&[u8], &str, &str); 3] = [
+        (b"\x83\x7c", "V1", "or in the gateway's charset setting"),
+        (
+            b"\x1b$BK|\x1b(B",
+            "V1",
+            "or in the gateway's charset setting",
+        ),
+        (b"WARD|3", "", "unescaped field separator"),
+    ];
+    for (facility, id, hint) in cases {
+        let rest = b"|LIS|LAB|20240101||ORM^O01|V1|P|2.5\rPID|1\r";
+        let order = [b"MSH|^~\\&|HIS|", facility, rest].concat();
+        let exchange = Exchange::of(&framed(&order), MessageConfig::default(), 1).await;
+        assert_eq!(exchange.codes(), [(AckCode::ApplicationReject, id)]);
+        assert!(
+            exchange.replies[0].2.ends_with(hint),
+            "{:?}",
+            exchange.replies
+        );
+        assert!(exchange.payloads.is_empty());
+        assert_eq!(exchange.refusals[0].control_id, id);
+    }
+}
+
+#[tokio::test]
+async fn a_listener_refuses_in_its_codes_and_calls_no_permanent_refusal_an_outage() {
+    for (reply_codes, expected) in [
+        (ReplyCodes::Common, ["AR", "AR", "AE", "AR"]),
+        (ReplyCodes::Standard, ["AE", "AE", "AR", "AE"]),
+    ] {
+        let messages = MessageConfig {
+            reply_codes,
+            ..MessageConfig::default()
+        };
+        let bench = Bench::reading(InboundConfig::default(), messages);
+        let (mut bench, address) = bench.open().await;
+        let mut sender = connect(address).await;
+        let mut replies = Vec::new();
+        for reason in [
+            Reason::TooLarge,
+            Reason::InvalidField,
+            Reason::UnknownInterface,
+        ] {
+            sender.send(message("R1")).await.unwrap();
+            bench.request().await.answer(refused(reason, "no"));
+            replies.push(reply(&mut sender).await.unwrap());
+        }
+        sender.send("not HL7").await.unwrap();
+        replies.push(reply(&mut sender).await.unwrap());
+        let codes: Vec<_> = replies.iter().map(|ack| ack.code.as_str()).collect();
+        assert_eq!(codes, expected);
+        let outages: Vec<_> = replies.iter().map(|ack| ack.is_outage).collect();
+        assert_eq!(outages, [false, false, true, false]);
+    }
+}
+
+#[tokio::test]
+async fn control_characters_of_a_sender_reach_no_list_of_refusals() {
+    let order = message("R\u{1b}[2J\u{7}\u{9b}1");
+    let exchange = Exchange::of(&framed(&order), MessageConfig::default(), 1).await;
+    let row = &exchange.refusals[0];
+    assert_eq!(row.control_id, "R?[2J???1");
+    assert!(!row.reason.contains(char::is_control), "{:?}", row.reason);
 }
 
 #[tokio::test]

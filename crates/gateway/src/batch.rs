@@ -1,0 +1,358 @@
+//! Several messages in one frame: an envelope (FHS, BHS), or one message after the other without any.
+
+mod envelope;
+
+use bytes::Bytes;
+
+pub use self::envelope::EnvelopeError;
+
+use self::envelope::Envelope;
+use crate::charset::Reading;
+use crate::config::Batch;
+use crate::msh::{from_header, is_segment_end};
+
+/// Most messages taken out of one frame.
+pub(crate) const MESSAGES_MAX: usize = 10_000;
+
+/// The messages of a frame, or of a file.
+pub struct Frame {
+    /// The messages, each as it stands in the frame up to the next or to the end of the batch.
+    pub messages: Vec<Bytes>,
+    /// The first defect of the envelope. If there is one, none of the messages may be accepted.
+    pub fault: Option<EnvelopeError>,
+    /// Segments of the envelope, if there is one.
+    file: Option<Bytes>,
+    batch: Option<Bytes>,
+}
+
+/// Kinds of segment that divide a frame.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Message,
+    File,
+    Batch,
+    BatchEnd,
+    FileEnd,
+}
+
+impl Kind {
+    /// Kind of a line; `None` if it belongs to the message before it. Only a header at the very start of its line may
+    /// have another field separator than the frame's first segment: free text with line breaks must not divide it.
+    fn of(line: &[u8], separator: Option<&u8>) -> Option<Self> {
+        // Files that were joined may each begin with a byte order mark.
+        let segment = from_header(line);
+        let is_trailer = segment.get(3).is_none_or(|byte| Some(byte) == separator);
+        let is_header =
+            is_trailer || segment.len() == line.len() && segment[3].is_ascii_punctuation();
+        match segment.get(..3)? {
+            b"MSH" if is_header => Some(Self::Message),
+            b"FHS" if is_header => Some(Self::File),
+            b"BHS" if is_header => Some(Self::Batch),
+            b"BTS" if is_trailer => Some(Self::BatchEnd),
+            b"FTS" if is_trailer => Some(Self::FileEnd),
+            _ => None,
+        }
+    }
+}
+
+impl Frame {
+    /// Finds the messages of a frame without copying them; `None` if it contains a single message, or none.
+    pub fn open(payload: &Bytes) -> Option<Self> {
+        let header = from_header(payload);
+        let separator = header.get(3);
+        let first = Kind::of(header, separator)?;
+        let mut frame = Self {
+            messages: Vec::new(),
+            fault: None,
+            file: None,
+            batch: None,
+        };
+        let mut envelope = Envelope::default();
+        // Start of the message being read.
+        let mut message = None;
+        let mut at = payload.len() - header.len();
+        for line in header.split(|byte| is_segment_end(*byte)) {
+            let text = without_padding(line);
+            let segment = from_header(text);
+            let checked = match Kind::of(text, separator) {
+                Some(kind) => {
+                    if let Some(begin) = message.take() {
+                        frame.messages.push(payload.slice(begin..at));
+                    }
+                    match kind {
+                        Kind::Message => message = Some(at),
+                        Kind::File => frame.file = Some(payload.slice_ref(segment)),
+                        Kind::Batch => frame.batch = Some(payload.slice_ref(segment)),
+                        Kind::BatchEnd | Kind::FileEnd => {}
+                    }
+                    envelope.take(kind, segment)
+                }
+                None if message.is_some() || segment.is_empty() => Ok(()),
+                None => Err(EnvelopeError::SegmentOutside { at }),
+            };
+            frame.fault = frame.fault.or(checked.err());
+            at += line.len() + 1;
+        }
+        if let Some(begin) = message {
+            frame.messages.push(payload.slice(begin..));
+        }
+        frame.fault = frame.fault.or(envelope.finish().err());
+        let is_single = first == Kind::Message && frame.messages.len() == 1;
+        (!is_single || frame.fault.is_some()).then_some(frame)
+    }
+
+    /// Says why none of the messages is accepted, and what would help; `None` if a listener with this setting takes
+    /// them one by one.
+    pub(crate) fn refusal(&self, setting: Batch) -> Option<String> {
+        let count = self.messages.len();
+        let is_bare = self.file.is_none() && self.batch.is_none();
+        Some(match (self.fault, setting) {
+            (Some(fault), Batch::Split) => format!(
+                "{fault}; none of its messages was stored: send the complete batch, with the same control ids"
+            ),
+            (Some(fault), Batch::Refuse) => format!(
+                "the message is an HL7 batch or file in which {fault}; nothing was stored: send its messages one by one"
+            ),
+            _ if count == 0 => {
+                "the message is an HL7 batch or file of 0 messages; there is nothing to store"
+                    .to_owned()
+            }
+            _ if count > MESSAGES_MAX => format!(
+                "the frame holds {count} messages; at most {MESSAGES_MAX} are taken out of one, with batch = \"split\""
+            ),
+            (None, Batch::Split) => return None,
+            (None, Batch::Refuse) if is_bare => format!(
+                "the frame holds {count} messages (MSH segments); send each in a frame of its own, or let this listener \
+                 split them (batch = \"split\")"
+            ),
+            (None, Batch::Refuse) => format!(
+                "the message is an HL7 batch or file (FHS or BHS segment) of {count} messages; send them one by one, or \
+                 let this listener split it (batch = \"split\")"
+            ),
+        })
+    }
+
+    /// Builds the reply to an envelope: its replies in an envelope of the same kind, in the other direction. `None` if
+    /// the frame had no envelope. An envelope declares no character set, so `reading` is that of its messages.
+    pub(crate) fn reply(
+        &self,
+        replies: &[Bytes],
+        reading: Reading,
+        time: &str,
+        control_id: &str,
+    ) -> Option<Bytes> {
+        if self.batch.is_none() && self.file.is_none() {
+            return None;
+        }
+        let separator = |line: &Bytes| line.get(3).copied().unwrap_or(b'|');
+        let mut out = Vec::new();
+        if let Some(file) = &self.file {
+            out.extend(header(b"FHS", file, reading, time, control_id));
+        }
+        if let Some(batch) = &self.batch {
+            out.extend(header(b"BHS", batch, reading, time, control_id));
+        }
+        out.extend(replies.concat());
+        let mut end = |name: &[u8], line: &Bytes, count: usize| {
+            out.extend_from_slice(name);
+            out.push(separator(line));
+            out.extend_from_slice(count.to_string().as_bytes());
+            out.push(b'\r');
+        };
+        if let Some(batch) = &self.batch {
+            end(b"BTS", batch, replies.len());
+        }
+        if let Some(file) = &self.file {
+            end(b"FTS", file, usize::from(self.batch.is_some()));
+        }
+        Some(out.into())
+    }
+}
+
+/// A line without the blanks, NUL or end-of-file mark (0x1a) with which some senders end a file.
+fn without_padding(line: &[u8]) -> &[u8] {
+    let is_text = |byte: &u8| !matches!(byte, b' ' | b'\t' | 0x00 | 0x1a);
+    &line[..line.iter().rposition(is_text).map_or(0, |last| last + 1)]
+}
+
+/// Builds the header that answers `line`: sender and receiver change places, and field 12 names its control id.
+fn header(name: &[u8], line: &[u8], reading: Reading, time: &str, control_id: &str) -> Vec<u8> {
+    let separator = line.get(3).copied().unwrap_or(b'|');
+    let fields: Vec<_> = reading.split(line, separator).collect();
+    // The first is the name; field 1 is the separator itself, as in MSH.
+    let field = |number: usize| fields.get(number - 1).copied().unwrap_or_default();
+    let declared = match field(2) {
+        b"" => b"^~\\&",
+        declared => declared,
+    };
+    let mut answer: [&[u8]; 11] = [b""; 11];
+    answer[0] = declared;
+    (answer[1], answer[2]) = (field(5), field(6));
+    (answer[3], answer[4]) = (field(3), field(4));
+    answer[5] = time.as_bytes();
+    answer[9] = control_id.as_bytes();
+    answer[10] = field(11);
+    let mut out = name.to_vec();
+    for value in answer {
+        out.push(separator);
+        out.extend_from_slice(value);
+    }
+    out.push(b'\r');
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    const ONE: &str = "MSH|^~\\&|A|B|C|D|||ORM^O01|1|P|2.5\rPID|1\r";
+    const TWO: &str = "MSH|^~\\&|A|B|C|D|||ORM^O01|2|P|2.5\rNTE|1||MSHORT\r";
+
+    fn open(text: &str) -> Option<Frame> {
+        Frame::open(&Bytes::copy_from_slice(text.as_bytes()))
+    }
+
+    #[test]
+    fn one_message_is_no_batch() {
+        for text in [ONE, TWO, "", "hello", "MSH", "\u{feff}MSH|^~\\&|A\r\r\r"] {
+            assert!(open(text).is_none(), "{text}");
+        }
+    }
+
+    #[test]
+    fn messages_are_found_as_they_stand_whatever_ends_their_segments() {
+        for end in ["\r", "\n", "\r\n"] {
+            let (one, two) = (ONE.replace('\r', end), TWO.replace('\r', end));
+            let bare = open(&[&one[..], &two].concat()).unwrap();
+            assert_eq!(bare.messages, [one.clone(), two.clone()]);
+            assert!(bare.reply(&[], Reading::Bytes, "T", "C").is_none());
+            let text = format!(
+                "\u{feff}FHS|^~\\&|F{end}BHS|^~\\&|S|SF|R|RF|||||B7{end}{one}{two}BTS|2{end}FTS|1{end}"
+            );
+            let enveloped = open(&text).unwrap();
+            assert_eq!(enveloped.messages, [one, two]);
+            assert_eq!(enveloped.refusal(Batch::Split), None);
+            assert!(
+                enveloped
+                    .refusal(Batch::Refuse)
+                    .unwrap()
+                    .contains("2 messages")
+            );
+            let reply = enveloped.reply(
+                &["MSA|1\r".into(), "MSA|2\r".into()],
+                Reading::Bytes,
+                "T",
+                "C",
+            );
+            assert_eq!(
+                String::from_utf8(reply.unwrap().to_vec()).unwrap(),
+                "FHS|^~\\&|||F||T||||C|\rBHS|^~\\&|R|RF|S|SF|T||||C|B7\rMSA|1\rMSA|2\rBTS|2\rFTS|1\r"
+            );
+        }
+    }
+
+    #[test]
+    fn an_envelope_of_nothing_is_one() {
+        let frame = open("BHS|^~\\&|A\rBTS|0").unwrap();
+        assert!(frame.messages.is_empty());
+        for setting in [Batch::Refuse, Batch::Split] {
+            let text = frame.refusal(setting).unwrap();
+            assert!(
+                text.contains("of 0 messages") && !text.contains("split"),
+                "{text}"
+            );
+        }
+    }
+
+    /// The fault of a frame written in short: `M` is a message, and segments are separated by blanks.
+    fn fault(short: &str) -> Option<String> {
+        let segment = |word: &str| match word {
+            "M" => ONE.to_owned(),
+            "FHS" | "BHS" => format!("{word}|^~\\&|A\r"),
+            _ => format!("{word}\r"),
+        };
+        let frame = open(&short.split(' ').map(segment).collect::<String>());
+        frame.unwrap().fault.map(|fault| fault.to_string())
+    }
+
+    #[test]
+    fn every_complete_envelope_passes() {
+        for short in [
+            "BHS M M BTS|2",
+            "BHS M M BTS|002|comment",
+            "BHS M M BTS",
+            "BHS M M BTS||comment",
+            "BHS M BTS|1 BHS M M BTS|2",
+            "BHS  M BTS|1\u{1a} \u{1a}",
+            "FHS BHS M BTS|1 BHS BTS|0 FTS|2",
+            "FHS BHS M BTS|1 FTS|1 FHS BHS M BTS|1 FTS|1",
+            "FHS M M FTS|1",
+            "FHS M M FTS|0",
+            "M M BTS|2",
+        ] {
+            assert_eq!(fault(short), None, "{short}");
+        }
+    }
+
+    #[test]
+    fn every_defect_of_an_envelope_is_named() {
+        for (short, expected) in [
+            ("BHS M M", "BHS has no BTS"),
+            ("BHS M BHS M BTS|1", "BHS has no BTS"),
+            ("FHS BHS M FTS|1", "BHS has no BTS"),
+            ("FHS BHS M BTS|1", "FHS has no FTS"),
+            ("FHS FHS FTS", "FHS has no FTS"),
+            (
+                "BHS M M BTS|5",
+                "BTS-1 counts 5 messages, but the batch has 2",
+            ),
+            (
+                "BHS M M BTS|1",
+                "BTS-1 counts 1 messages, but the batch has 2",
+            ),
+            ("BHS M BTS|2 BHS M M BTS|1", "BTS-1 counts 2"),
+            ("M BTS|2", "BTS-1 counts 2"),
+            ("BHS M BTS|one", "BTS-1 is not a count"),
+            (
+                "FHS BHS M BTS|1 FTS|2",
+                "FTS-1 counts 2 batches, but the file has 1",
+            ),
+            ("BHS M BTS|1 M", "a message is outside"),
+            ("M BHS M BTS|1", "a message is outside"),
+            ("FHS M FTS M", "a message is outside"),
+            (
+                "BHS PID|1 M BTS|1",
+                "the segment at byte 11 belongs to no message",
+            ),
+            ("BHS M BTS|1 OBR|1", "belongs to no message"),
+        ] {
+            let found = fault(short).unwrap_or_default();
+            assert!(found.contains(expected), "{short}: {found}");
+        }
+    }
+
+    #[test]
+    fn a_file_that_is_cut_anywhere_before_its_last_trailer_is_refused() {
+        let whole = format!("FHS|^~\\&|A\rBHS|^~\\&|A\r{ONE}{TWO}BTS|2\rFTS");
+        for length in 3..whole.len() {
+            assert!(open(&whole[..length]).unwrap().fault.is_some(), "{length}");
+        }
+    }
+
+    #[test]
+    fn joined_files_are_told_apart_and_free_text_is_no_trailer() {
+        let second = format!("\u{feff}{TWO}");
+        assert_eq!(
+            open(&[ONE, &second].concat()).unwrap().messages,
+            [ONE, &second]
+        );
+        assert!(
+            open(&format!(
+                "{ONE}NTE|1||see\nBTS: guideline\nFTS-2\n  MSH: 12\r"
+            ))
+            .is_none()
+        );
+    }
+}
