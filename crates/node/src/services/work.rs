@@ -105,7 +105,7 @@ impl Pump {
         responses: &Responses<Encoded>,
     ) -> Result<(), Failure> {
         let (push, mut pushes) = mpsc::unbounded_channel();
-        self.greet(incoming, push).await?;
+        self.greet(incoming, push, responses).await?;
         loop {
             // Results that the client does not read would pile up without limit if its reports were still read.
             let reads = self.pending.has_capacity() && self.next.results.len() < RESULTS;
@@ -142,7 +142,7 @@ impl Pump {
                 }
                 frame = incoming.message(), if reads => {
                     let Some(frame) = received(frame, responses).await else { return Ok(()) };
-                    self.frame(frame).await?;
+                    self.frame(frame, responses).await?;
                     others_turn().await;
                 }
                 () = tokio::time::sleep_until(read_by), if writes => return Err(self.stream.unread()),
@@ -155,6 +155,7 @@ impl Pump {
         &mut self,
         incoming: &mut Streaming<v1::WorkRequest>,
         push: mpsc::UnboundedSender<WorkPush>,
+        responses: &Responses<Encoded>,
     ) -> Result<(), Failure> {
         let first = tokio::time::timeout(HELLO_WITHIN, incoming.message()).await;
         let no_hello =
@@ -182,11 +183,15 @@ impl Pump {
             push,
         };
         self.stream.context.machine.send(Event::WorkerJoined(hello));
-        self.frame(frame).await
+        self.frame(frame, responses).await
     }
 
     /// Handles one frame of the client.
-    async fn frame(&mut self, frame: v1::WorkRequest) -> Result<(), Failure> {
+    async fn frame(
+        &mut self,
+        frame: v1::WorkRequest,
+        responses: &Responses<Encoded>,
+    ) -> Result<(), Failure> {
         let bytes = frame.encoded_len();
         let session = self.stream.session;
         if frame.hello.is_some() {
@@ -218,12 +223,34 @@ impl Pump {
             self.next.heartbeat = frame.heartbeat;
         }
         if !frame.reports.is_empty() {
+            self.wait_for_disk(&frame.reports, responses).await?;
             let (reports, commands) = Reports::check(&self.stream.context, frame.reports).await?;
             let proposer = &self.stream.context.proposer;
             let proposed = (!commands.is_empty()).then(|| proposer.propose(commands));
             self.pending.push(reports, proposed, bytes);
         }
         Ok(())
+    }
+
+    /// Waits until the disk has space for the payloads that these reports replace, which admission does not see.
+    async fn wait_for_disk(
+        &mut self,
+        reports: &[v1::WorkReport],
+        responses: &Responses<Encoded>,
+    ) -> Result<(), Failure> {
+        let replaced = reports.iter().filter_map(|report| match &report.outcome {
+            Some(v1::work_report::Outcome::Complete(complete)) => complete.payload.as_ref(),
+            _ => None,
+        });
+        let bytes = replaced.map(|payload| payload.len() as u64).sum();
+        let context = Arc::clone(&self.stream.context);
+        tokio::select! {
+            biased;
+            () = context.resources.disk.wait_for_payloads(bytes) => Ok(()),
+            failure = self.stream.lost() => Err(failure),
+            // A worker that has reconnected sends these reports again.
+            () = responses.closed() => Err(Failure::new(Reason::Superseded, "the worker has left")),
+        }
     }
 
     /// Handles the replies to the oldest frame of reports.
