@@ -1,0 +1,93 @@
+//! Lists what Ordo offers its users, one item a line, and checks that nothing released has disappeared.
+//!
+//! Commands, flags and configuration keys are asked of the program. The rest is read from the source, since no single
+//! run shows every JSON field or metric. `buf breaking` covers the protocol.
+
+mod client_api;
+mod command_line;
+mod configuration;
+mod json_fields;
+mod services;
+mod source;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use clap::{Parser, ValueEnum};
+
+use source::Crate;
+
+/// Items of the surface. The first word of each is its kind.
+type Items = BTreeSet<String>;
+
+#[derive(Parser)]
+struct Args {
+    action: Action,
+    /// The list of released items.
+    list: PathBuf,
+    /// The `ordo` program.
+    #[arg(long)]
+    ordo: PathBuf,
+    /// The checkout from which it was built.
+    #[arg(long, default_value = ".")]
+    source: PathBuf,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Action {
+    /// Fail if an item of the list is no longer offered.
+    Check,
+    /// Add all that is offered to the list.
+    Extend,
+}
+
+fn main() -> Result<()> {
+    let args = Args::parse();
+    let name = args.list.display();
+    let text = fs::read_to_string(&args.list).with_context(|| format!("reading {name}"))?;
+    let released: Items = text.lines().map(str::to_owned).collect();
+    let offered = offered(&args.source, &args.ordo)?;
+    match args.action {
+        Action::Check => check(&released, &offered, &args.ordo),
+        Action::Extend => {
+            let all = released.union(&offered).map(|item| format!("{item}\n"));
+            fs::write(&args.list, all.collect::<String>())
+                .with_context(|| format!("writing {name}"))?;
+            println!("{} items added", offered.difference(&released).count());
+            Ok(())
+        }
+    }
+}
+
+fn offered(source: &Path, ordo: &Path) -> Result<Items> {
+    let read = |name| Crate::read(source, name);
+    let (cli, node, gateway) = (read("cli")?, read("node")?, read("gateway")?);
+    let mut items = command_line::list(ordo)?;
+    items.extend(configuration::list(ordo, &node, &gateway)?);
+    items.extend(client_api::list(&read("client")?));
+    for program in [&cli, &node, &gateway] {
+        items.extend(json_fields::list(program));
+        items.extend(services::list(program));
+    }
+    Ok(items)
+}
+
+fn check(released: &Items, offered: &Items, ordo: &Path) -> Result<()> {
+    ensure!(!released.is_empty(), "the list of released items is empty");
+    let mut missing = Vec::new();
+    for item in released.difference(offered) {
+        if !command_line::accepts_hidden(ordo, item)? {
+            missing.push(item.as_str());
+        }
+    }
+    ensure!(
+        missing.is_empty(),
+        "released, and no longer offered:\n  {}\nRestore these items, if need be as aliases. docs/testing.md says \
+         when a line of the list may be edited instead.",
+        missing.join("\n  ")
+    );
+    println!("all {} released items are offered", released.len());
+    Ok(())
+}
