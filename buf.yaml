@@ -1,4 +1,4 @@
-# `buf lint`, run by tests/run. `buf breaking --against '.git#branch=main'` compares with what is committed.
+# `tests/run protos` lints, and runs `buf breaking` against the descriptor sets in tests/surface/released.
 version: v2
 modules:
   - path: proto
