@@ -10,6 +10,8 @@ pub mod lease;
 pub mod limits;
 pub mod request;
 pub mod status;
+pub mod text;
+pub mod units;
 
 /// The public protocol, `ordo.v1`.
 #[allow(missing_docs, clippy::all, reason = "generated; documented in proto/")]
