@@ -11,9 +11,11 @@ use crate::proposer::{Proposer, WallClock};
 use crate::raft::{Peers, Raft};
 use ordo_core::Rules;
 use ordo_storage::{Driver, MachineHandle, StateStore};
+use ordo_wire::lease::BEGIN_WITHIN;
 use rand::rngs::StdRng;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{Semaphore, oneshot};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -99,6 +101,20 @@ impl Context {
             answer
         };
         tokio::task::spawn_blocking(read).await.ok()
+    }
+
+    /// Waits until a quorum has confirmed that no other leader was elected before `at`. Never returns on a node that
+    /// no longer leads.
+    pub(crate) async fn confirmed_since(&self, at: Instant) {
+        self.peers.confirmations.wait(&self.raft, at).await;
+    }
+
+    /// Returns true if deliveries may be sent now. However long the quorum lease is, they stop when a consumer would
+    /// begin none of them any more.
+    pub(crate) fn may_deliver(&self) -> bool {
+        let since = Instant::now().checked_sub(BEGIN_WITHIN);
+        self.proposer.has_quorum()
+            && since.is_none_or(|since| self.peers.confirmations.reach(&self.raft, since))
     }
 
     /// A random id.

@@ -248,7 +248,7 @@ impl Proposer {
         &self.shared.clock
     }
 
-    /// Returns true if a quorum acknowledged this leader so recently that no other can have been elected.
+    /// Returns true if a quorum acknowledged this leader so recently that its quorum lease is valid.
     #[must_use]
     pub fn has_quorum(&self) -> bool {
         self.shared.quorum.is_valid()

@@ -4,7 +4,8 @@
 //! A holder that falls silent is replaced by another one. If a receiver can't fence, nothing of the first holder may be
 //! in progress when the second begins. So a holder starts nothing later than [`BEGIN_WITHIN`] after it sent the last
 //! heartbeat that was answered, and has aborted everything in progress by [`ABORT_WITHIN`]. The node heard that
-//! heartbeat later than it was sent, and ends the grant after [`SILENCE_MAX`].
+//! heartbeat later than it was sent, and ends the grant after [`SILENCE_MAX`]. A new leader counts that time from its
+//! election, which is later, too: a heartbeat is answered only after a quorum has confirmed the leader since it arrived.
 
 use std::fmt;
 use std::ops::Add;

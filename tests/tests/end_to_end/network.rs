@@ -1,10 +1,18 @@
 //! Links that are cut, or swallow data, in both directions or only in one.
 
+use ordo_tests::load::{consume, send, staged};
 use ordo_tests::namespaces::Namespaces;
 use ordo_tests::proxy::{End, Net, Way};
 use ordo_tests::traffic::Traffic;
-use ordo_tests::{Nodes, eventually};
+use ordo_tests::{Node, Nodes, PATIENCE, eventually};
+use ordo_wire::v1::delivery_service_client::DeliveryServiceClient;
+use ordo_wire::v1::{DeliverRequest, DeliverResponse, Subscribe};
 use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
+use tonic::transport::Endpoint;
 
 const INTERFACES: [&str; 2] = ["lab/a", "lab/b"];
 
@@ -184,4 +192,114 @@ async fn a_leader_whose_network_interface_goes_down_is_replaced() {
     // The processes must end before their namespaces are removed.
     drop(nodes);
     drop(namespaces);
+}
+
+/// The leader reaches one follower only, which reaches two more: those three are a quorum, if the one in the middle
+/// stops following the leader.
+#[tokio::test(flavor = "multi_thread")]
+async fn five_voters_replace_a_leader_that_reaches_only_one_of_them() {
+    let mut nodes = Nodes::configure(5, "").unwrap();
+    let net = Net::between(&nodes).await.unwrap();
+    for node in &mut nodes.nodes {
+        node.start().unwrap();
+    }
+    nodes.init().await.unwrap();
+    let leader = nodes.leader().await;
+    let term = nodes.status(leader).await.unwrap().term;
+    let [middle, one, other, away] = [1, 2, 3, 4].map(|after| (leader + after) % 5);
+    nodes.nodes[away].kill().unwrap();
+    net.set_peers(leader, &[one, other], Way::Hole, Way::Hole);
+    another_leads(&nodes, &[middle, one, other], term).await;
+    let admin = net.cluster().unwrap().admin().timeout(PATIENCE);
+    admin.create_interface("lab", staged(&[])).await.unwrap();
+}
+
+/// A consumer's stream to one node.
+struct Holder {
+    requests: mpsc::Sender<DeliverRequest>,
+    responses: Streaming<DeliverResponse>,
+}
+
+impl Holder {
+    /// Subscribes to "lab", and waits for the grant and the answer to the first heartbeat.
+    async fn granted(node: &Node) -> Self {
+        let (requests, sent) = mpsc::channel(8);
+        let subscribe = Subscribe {
+            subscription: 1,
+            interface: "lab".to_owned(),
+            consumer_id: vec![7; 16].into(),
+            ..Subscribe::default()
+        };
+        let first = DeliverRequest {
+            subscribe: vec![subscribe],
+            heartbeat: 1,
+            ..DeliverRequest::default()
+        };
+        requests.send(first).await.unwrap();
+        let endpoint = Endpoint::from_shared(format!("http://{}", node.public)).unwrap();
+        let mut client = DeliveryServiceClient::new(endpoint.connect().await.unwrap());
+        let responses = client.deliver(ReceiverStream::new(sent)).await;
+        let mut responses = responses.unwrap().into_inner();
+        let (mut granted, mut answered) = (false, false);
+        while !(granted && answered) {
+            let response = timeout(PATIENCE, responses.message()).await;
+            let response = response.unwrap().unwrap().unwrap();
+            granted |= !response.states.is_empty();
+            answered |= response.heartbeat == 1;
+        }
+        Self {
+            requests,
+            responses,
+        }
+    }
+}
+
+/// Restarted followers vote at once, so another node leads while the first one's lease has minutes left.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_leader_answers_no_holder_however_long_its_lease_is() {
+    const SLOW: &str = "[raft]\nheartbeat_ms = 10000\nelection_ms_min = 60000\nelection_ms_max = 120000\n";
+    let mut nodes = Nodes::configure(3, SLOW).unwrap();
+    let net = Net::between(&nodes).await.unwrap();
+    for place in 0..3 {
+        nodes.nodes[place].start().unwrap();
+        nodes.wait_up(place).await;
+    }
+    nodes.init().await.unwrap();
+    let leader = nodes.leader().await;
+    let others = [(leader + 1) % 3, (leader + 2) % 3];
+    let admin = net.cluster().unwrap().admin().timeout(PATIENCE);
+    admin.create_interface("lab", staged(&[])).await.unwrap();
+    let mut holder = Holder::granted(&nodes.nodes[leader]).await;
+
+    let term = nodes.status(leader).await.unwrap().term;
+    for place in others {
+        nodes.nodes[place].kill().unwrap();
+    }
+    net.set_peers(leader, &others, Way::Cut, Way::Cut);
+    net.set(End::Clients, End::Node(leader), Way::Cut);
+    for place in others {
+        let node = &mut nodes.nodes[place];
+        let config = std::fs::read_to_string(&node.config).unwrap();
+        std::fs::write(&node.config, config.replace(SLOW, "")).unwrap();
+        node.start().unwrap();
+    }
+    another_leads(&nodes, &others, term).await;
+    let heartbeat = DeliverRequest {
+        heartbeat: 2,
+        ..DeliverRequest::default()
+    };
+    holder.requests.send(heartbeat).await.unwrap();
+
+    let cluster = net.cluster().unwrap();
+    send(&cluster, 1, 1).await.unwrap();
+    let (_successor, arrivals) = consume(&cluster, &["lab"]).unwrap();
+    eventually("the next holder's first message", async || {
+        (arrivals.count("lab") == 1).then_some(())
+    })
+    .await;
+    // That ends the stream, behind all that it has answered.
+    nodes.nodes[leader].kill().unwrap();
+    while let Ok(Some(response)) = timeout(PATIENCE, holder.responses.message()).await.unwrap() {
+        assert_eq!(response.heartbeat, 0, "the first holder would have gone on");
+    }
 }

@@ -75,7 +75,7 @@ impl Replicate for RaftConsensus {
 
     fn quorum_lease(&self) -> (Duration, QuorumAge) {
         let (data, server) = (self.data.clone(), self.server.clone());
-        // openraft's followers grant no vote for the longest election time-out after they heard of a leader.
+        // openraft accepts proposals for the longest election time-out after a quorum's acknowledgement.
         let lease = Duration::from_millis(self.raft.config().election_timeout_max);
         let age = move || {
             let single_voter = server

@@ -121,8 +121,8 @@ impl Leadership {
 /// Returns the age of a quorum's last acknowledgement; `None` if there was none.
 pub type QuorumAge = Box<dyn Fn() -> Option<Duration> + Send + Sync>;
 
-/// Time for which no other leader can have been elected: followers grant no vote for a lease after they heard of this
-/// leader, so a quorum's acknowledgement is good for that long after the request was *sent*.
+/// Time in which this node acts as the leader after a quorum's acknowledgement: followers normally grant no vote for
+/// that long. A restarted follower does, so no guarantee rests on it; see `raft/confirmations.rs`.
 pub struct QuorumLease {
     term: OnceLock<(Duration, QuorumAge)>,
     awake: Awake,

@@ -1,5 +1,6 @@
 //! Channels to the other nodes: one for each purpose, kept over changes of term.
 
+use super::confirmations::Confirmations;
 use super::fence::Fences;
 use super::handshake::NodeName;
 use crate::config::PeerConfig;
@@ -54,6 +55,7 @@ pub(crate) struct Peers {
     pub(crate) identity: Arc<Identity>,
     /// Log positions that the other nodes have shown.
     pub(crate) fences: Fences,
+    pub(crate) confirmations: Confirmations,
     pub(crate) cut: LogCut,
     channels: Arc<Mutex<BTreeMap<ChannelKey, Channel>>>,
     /// Current addresses of the nodes, from the membership.
@@ -76,6 +78,7 @@ impl Peers {
             dial,
             identity,
             fences: Fences::default(),
+            confirmations: Confirmations::default(),
             cut: LogCut::default(),
             channels: Arc::default(),
             places: Arc::default(),

@@ -1,6 +1,7 @@
 //! openraft's calls to the other nodes.
 
 use super::calls::{Peers, Purpose, within};
+use super::confirmations::Confirmations;
 use super::convert;
 use super::fence::Fence;
 use super::handshake::{NodeName, addressed, as_member};
@@ -24,9 +25,10 @@ use ordo_wire::internal::v1 as proto;
 use proto::peer_service_client::PeerServiceClient;
 use std::collections::BTreeMap;
 use std::future::ready;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::Channel;
@@ -190,7 +192,8 @@ impl PeerLink {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        let sent = Arc::new(AtomicU64::new(0));
+        // As long as the requests in flight, which HTTP/2's window bounds.
+        let (sent, unanswered) = mpsc::unbounded_channel();
         // openraft waits its back-off within this stream, so a first request must be taken before anything can fail.
         let Some(first) = input.next().await else {
             return Ok(Box::pin(stream::empty()));
@@ -211,12 +214,13 @@ impl PeerLink {
         // All requests of one stream are of one leader in one term.
         let vote = first.vote.leader_id;
         let requests = {
-            let (sent, log, cut) = (Arc::clone(&sent), self.log.clone(), self.peers.cut.clone());
+            let (log, cut) = (self.log.clone(), self.peers.cut.clone());
             stream::once(async { first })
                 .chain(LateCommits::stream(input))
                 .take_while(move |request| ready(!cut.has(request)))
                 .map(move |request| {
-                    sent.fetch_add(1, Ordering::AcqRel);
+                    // Without a session nobody waits for the answer.
+                    let _ = sent.send(Instant::now());
                     convert::append_to_proto(request, log.last_synced_index().unwrap_or(0))
                 })
         };
@@ -237,8 +241,8 @@ impl PeerLink {
             .into_inner();
         let session = Session {
             answers,
-            sent,
-            received: 0,
+            unanswered,
+            confirmations: self.peers.confirmations.clone(),
             vote,
             fence: Arc::clone(&self.fence),
             reach: Arc::clone(&self.reach),
@@ -341,8 +345,9 @@ where
 /// One stream of appends and what came back so far.
 struct Session {
     answers: Streaming<proto::AppendResponse>,
-    sent: Arc<AtomicU64>,
-    received: u64,
+    /// When each unanswered request was sent. They are answered in order.
+    unanswered: mpsc::UnboundedReceiver<Instant>,
+    confirmations: Confirmations,
     vote: LeaderId,
     fence: Arc<Fence>,
     reach: Arc<Reach>,
@@ -355,11 +360,11 @@ struct Session {
 impl Session {
     async fn next(&mut self) -> Option<AppendResult> {
         let answer = loop {
-            let sent = self.sent.load(Ordering::Acquire);
+            let is_due = !self.unanswered.is_empty();
             match tokio::time::timeout(STALL, self.answers.message()).await {
                 Ok(answer) => break answer,
                 // An answer to something sent before this wait began is still missing.
-                Err(_) if self.received < sent => {
+                Err(_) if is_due => {
                     return Some(Err(RPCError::Timeout(Timeout {
                         action: RPCTypes::AppendEntries,
                         id: self.from,
@@ -388,10 +393,17 @@ impl Session {
                 }));
             }
         };
-        self.received += 1;
+        let sent = self.unanswered.try_recv();
         self.reach.found(self.to.node_id);
         Some(match convert::appended(answer) {
-            Ok(result) => self.fenced(result),
+            Ok(result) => {
+                let follows = !matches!(result, Err(StreamAppendError::HigherVote(_)));
+                let result = self.fenced(result);
+                if let (Ok(sent), true) = (sent, follows && result.is_ok()) {
+                    self.confirmations.record(self.to.node_id, self.vote, sent);
+                }
+                result
+            }
             Err(error) => Err(RPCError::Unreachable(Unreachable::new(&error))),
         })
     }

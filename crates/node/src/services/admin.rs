@@ -125,7 +125,15 @@ impl Admin {
     /// Makes sure that this node leads and has applied every change acknowledged before.
     async fn confirm(&self) -> Result<(), Failure> {
         lead(&self.context).await?;
-        let confirmed = self.context.raft.ensure_linearizable(ReadPolicy::ReadIndex);
+        let (context, asked) = (&self.context, tokio::time::Instant::now());
+        let confirmed = async {
+            let read = context.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
+            if read.is_ok() {
+                // openraft may have counted the answer to an earlier request.
+                context.confirmed_since(asked).await;
+            }
+            read
+        };
         match tokio::time::timeout(CONFIRMED_WITHIN, confirmed).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => {

@@ -1,6 +1,7 @@
 //! The Delivery service: sends what the releaser releases and takes answers, one proposal per frame.
 
 mod answer;
+mod heartbeats;
 
 use super::outstanding::Outstanding;
 use super::response_size::{ResponseSize, Written};
@@ -16,6 +17,7 @@ use crate::leader::{
 use crate::limits::STREAM_QUORUM_RECHECK;
 use crate::proposer::Proposed;
 use answer::{Answers, Granted};
+use heartbeats::Heartbeats;
 use ordo_core::{Epoch, Header, InterfaceId, PayloadRow};
 use ordo_storage::BodyLocation;
 use ordo_wire::encoded::Encoded;
@@ -58,6 +60,7 @@ impl DeliveryService for Deliver {
             stream,
             push,
             last_seen: LastSeen::now(),
+            heartbeats: Heartbeats::default(),
             subscriptions: BTreeMap::new(),
             out: VecDeque::new(),
             delivering: BTreeSet::new(),
@@ -76,6 +79,7 @@ struct Pump {
     permits: SubscriptionPermits,
     push: mpsc::UnboundedSender<DeliverPush>,
     last_seen: Arc<LastSeen>,
+    heartbeats: Heartbeats,
     /// Grant and progress of each subscription; `None` until it is granted.
     subscriptions: BTreeMap<u32, Option<Granted>>,
     /// Pushes from the releaser that are not written yet.
@@ -125,7 +129,7 @@ impl Pump {
             // Results that the client does not read would pile up without limit if its answers were still read.
             let waits = self.next.results.len() + self.next.states.len() + self.out.len();
             let reads = self.pending.has_capacity() && waits < RESULTS;
-            let may_deliver = context.proposer.has_quorum();
+            let may_deliver = context.may_deliver();
             let delivers = self
                 .out
                 .front()
@@ -137,6 +141,7 @@ impl Pump {
                 biased;
                 failure = self.stream.lost() => return Err(failure),
                 (answers, proposed) = self.pending.next() => self.answered(answers, proposed)?,
+                number = self.heartbeats.next(&context) => self.next.heartbeat = number,
                 Some(push) = pushes.recv() => {
                     self.queue(push);
                     // One turn for all: with many interfaces they come with a delivery each, which costs less than a turn.
@@ -148,7 +153,7 @@ impl Pump {
                     let Ok(permit) = permit else { return Ok(()) };
                     self.stream.renew_patience();
                     self.read_ahead().await;
-                    let response = self.response(context.proposer.has_quorum())?;
+                    let response = self.response(context.may_deliver())?;
                     permit.send(Ok(response));
                 }
                 frame = incoming.message(), if reads => {
@@ -202,9 +207,8 @@ impl Pump {
             let event = Event::Unsubscribe(SubscriptionKey { session, number });
             self.stream.tell(event, 1).await?;
         }
-        // Only a leader with a valid quorum lease answers: a consumer that hears nothing starts no delivery.
-        if frame.heartbeat != 0 && context.proposer.has_quorum() {
-            self.next.heartbeat = frame.heartbeat;
+        if frame.heartbeat != 0 {
+            self.heartbeats.arrived(frame.heartbeat);
         }
         Ok(())
     }

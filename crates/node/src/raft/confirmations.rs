@@ -1,0 +1,105 @@
+//! Tracks up to which moment a quorum has confirmed that this node leads.
+//!
+//! A quorum lease does not show that. openraft lets a follower vote at once after a restart, or for a transfer of
+//! leadership, and each node has its own `election_ms_max`. openraft may also take the answer to one request for the
+//! answer to a later one. So the network records here when each acknowledged request was sent, and no time-out is
+//! involved: if a quorum acknowledges requests that were sent after some moment, no other leader was elected before it.
+
+use super::Raft;
+use openraft::async_runtime::WatchReceiver;
+use ordo_storage::LeaderId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+/// Time to wait for a request that goes out anyway, before a heartbeat is sent for the purpose.
+const ASK_AFTER: Duration = Duration::from_millis(10);
+/// Pause between further heartbeats for the same purpose.
+const ASK_EVERY: Duration = Duration::from_millis(500);
+
+/// The other nodes' acknowledgements of this one as their leader.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Confirmations {
+    /// For each node the latest request that it acknowledged: as which leader this node sent it, and when.
+    latest: watch::Sender<BTreeMap<u64, (LeaderId, Instant)>>,
+    /// When a heartbeat was last sent for the purpose. One serves all who wait.
+    asked: watch::Sender<Option<Instant>>,
+}
+
+impl Confirmations {
+    /// Records that a node acknowledged a request that `leader` sent at `sent`.
+    pub(super) fn record(&self, node_id: u64, leader: LeaderId, sent: Instant) {
+        self.latest.send_modify(|latest| {
+            let latest = latest.entry(node_id).or_insert((leader, sent));
+            *latest = (*latest).max((leader, sent));
+        });
+    }
+
+    /// Returns true if this node leads, and no other leader can have been elected before `at`.
+    pub(crate) fn reach(&self, raft: &Raft, at: Instant) -> bool {
+        let metrics = raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let voters = metrics.membership_config.membership().get_joint_config();
+        metrics.state.is_leader() && self.form_quorums(metrics.vote.leader_id, voters, at)
+    }
+
+    /// Waits until [`Self::reach`] is true. That is never on a node that no longer leads. Cancel safe.
+    pub(crate) async fn wait(&self, raft: &Raft, at: Instant) {
+        let mut changes = self.latest.subscribe();
+        while !self.reach(raft, at) {
+            let asked = *self.asked.borrow();
+            let since = asked.filter(|asked| *asked > at);
+            let ask_at = since.map_or(at + ASK_AFTER, |asked| asked + ASK_EVERY);
+            if Instant::now() < ask_at {
+                // Either way there is something new to look at.
+                let _ = timeout_at(ask_at, changes.changed()).await;
+                continue;
+            }
+            // Fails only if consensus has stopped.
+            let _ = raft.trigger().heartbeat().await;
+            self.asked.send_replace(Some(Instant::now()));
+        }
+    }
+
+    fn form_quorums(&self, leader: LeaderId, voters: &[BTreeSet<u64>], at: Instant) -> bool {
+        let latest = self.latest.borrow();
+        let confirms = |node_id: &&u64| {
+            let latest = latest.get(node_id);
+            **node_id == leader.node_id
+                || latest.is_some_and(|(sender, sent)| *sender == leader && *sent >= at)
+        };
+        let is_quorum = |set: &BTreeSet<u64>| set.iter().filter(confirms).count() > set.len() / 2;
+        voters.iter().all(is_quorum)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use openraft::vote::RaftLeaderId;
+
+    #[test]
+    fn only_requests_of_this_leader_that_were_sent_late_enough_count_in_every_set_of_voters() {
+        let (leader, earlier_leader) = (LeaderId::new(5, 1), LeaderId::new(4, 1));
+        let before = Instant::now();
+        let at = before + Duration::from_millis(1);
+        let old = [BTreeSet::from([1, 2, 3])];
+        let joint = [BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 3, 4])];
+        let confirmations = Confirmations::default();
+        let confirmed = |voters: &[_]| confirmations.form_quorums(leader, voters, at);
+        assert!(confirmed(&[BTreeSet::from([1])]));
+
+        confirmations.record(2, leader, before);
+        confirmations.record(3, earlier_leader, at);
+        confirmations.record(5, leader, at);
+        assert!(!confirmed(&old), "too early, an earlier term, a learner");
+
+        confirmations.record(2, leader, at);
+        // A late answer on another connection takes nothing back.
+        confirmations.record(2, leader, before);
+        assert!(confirmed(&old) && !confirmed(&joint));
+        confirmations.record(4, leader, at);
+        assert!(confirmed(&joint));
+    }
+}
