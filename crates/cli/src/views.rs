@@ -13,7 +13,7 @@ mod refusal;
 mod watch;
 
 pub use audit::{Account, AuditRow};
-pub use cluster::{Answers, Status};
+pub use cluster::{Answers, Reclaimed, Status};
 pub use dead_letter::{DeadLetter, DeadLetterRow, Payload, RedriveRow};
 pub use explanation::Explanation;
 pub use held::HeldRow;

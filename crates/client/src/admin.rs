@@ -1,5 +1,7 @@
 //! Typed calls for interfaces, messages, dead letters and the cluster. Each follows the leader.
 
+mod cluster_admin;
+
 use crate::cluster::Cluster;
 use crate::error::{CallError, Refusal};
 use crate::leader_finder::LeaderFinder;

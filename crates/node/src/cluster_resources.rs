@@ -5,8 +5,6 @@
 //! capacity, the leader refuses ingest unless the voters that answer and have some form a quorum. A node counts as
 //! having capacity while nothing recent is known about it. A leader that lacks capacity itself refuses ingest, too, and
 //! hands leadership to a voter that has some.
-//!
-//! With its capacity a node reports which log entries it can apply: during an upgrade not all of them can apply all.
 
 mod exchange;
 #[cfg(test)]
@@ -226,8 +224,6 @@ struct PeerReport {
     at: Instant,
     /// `None` where it does not report any, as an older version doesn't.
     resources: Option<(NodeResources, Instant)>,
-    /// The latest rules for log entries that it knows; `None` before its first answer.
-    rules: Option<u32>,
 }
 
 /// A node that is not where the membership says.
@@ -330,15 +326,6 @@ impl ClusterResources {
     pub(crate) fn is_ample(&self, node_id: u64) -> bool {
         self.of(node_id)
             .is_some_and(|resources| resources.is_ample())
-    }
-
-    /// A member that would stop at a log entry with these rules, as far as is known.
-    pub(crate) fn stops_at(&self, rules: u32) -> Option<u64> {
-        let state = self.lock();
-        let stops = |rules_known: Option<u32>| rules_known.is_some_and(|known| known < rules);
-        let mut others = state.others.iter();
-        let earlier = others.find(|(_, report)| stops(report.rules));
-        earlier.map(|(node_id, _)| *node_id)
     }
 
     /// Reason to refuse ingest for lack of capacity.

@@ -14,6 +14,7 @@ mod disk_space;
 pub mod error;
 pub mod identity;
 pub mod leader;
+pub mod level;
 mod limits;
 pub mod membership;
 mod memory;

@@ -2,14 +2,14 @@
 
 mod cluster_status;
 mod initialize;
+mod raise;
 mod transfer;
 
 use crate::cluster_resources::ClusterResources;
 use crate::config::{Config, PeerConfig};
-use crate::context::draw_uuid;
 use crate::identity::Identity;
 use crate::leader::Event;
-use crate::raft::{Identified, Peers, Raft};
+use crate::raft::{Identified, Peers, Raft, Unsupported, check_level};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, RaftMetrics, ReadPolicy, ServerState};
@@ -68,18 +68,22 @@ impl Membership {
                 "the configuration of this node names no [[peers]] to begin a cluster with",
             ));
         }
-        let (members, earlier) = self.find_members().await?;
-        let cluster_id = earlier.unwrap_or_else(|| draw_uuid(&self.rng));
+        let (members, cluster_id) = self.find_members().await?;
         // In the order of their numbers: of two attempts at once one loses at its first step, with nothing done.
         for (node_id, member) in &members {
             self.adopt(*node_id, member, cluster_id).await?;
+        }
+        for (node_id, member) in &members {
+            self.check_adopted(*node_id, member).await?;
         }
         let initialized = self.raft.initialize(members).await;
         initialized
             .map_err(|error| refused(format!("the cluster was not initialized: {error}")))?;
         tracing::info!(%cluster_id, "the cluster is initialized");
         // For the operator's next command; without a leader within that time the cluster is there all the same.
-        self.wait(|metrics| metrics.current_leader.is_some()).await;
+        let level = &self.peers.levels.cluster;
+        self.wait(|metrics| metrics.current_leader.is_some() && level.unapplied().is_none())
+            .await;
         Ok(cluster_id)
     }
 
@@ -123,6 +127,8 @@ impl Membership {
                 node.node_id, node.peer
             )));
         }
+        let level = self.peers.levels.cluster.get();
+        check_level(node.node_id, found.level_max, level.0).map_err(unsupported)?;
         let public = if node.public.is_empty() {
             found.public
         } else {
@@ -133,10 +139,11 @@ impl Membership {
             public,
             storage_id: found.name.storage_id,
         };
+        self.adopt(node.node_id, &member, own).await?;
+        self.check_adopted(node.node_id, &member).await?;
         if replaced {
             self.take_out(&metrics, node.node_id).await?;
         }
-        self.adopt(node.node_id, &member, own).await?;
         match timeout(
             CHANGE_WITHIN,
             self.raft.add_learner(node.node_id, member, false),
@@ -221,6 +228,7 @@ impl Membership {
         if let Err(status) = found {
             return Err(unreachable(node_id, &member.peer, &status));
         }
+        self.peers.levels.check(node_id).map_err(unsupported)?;
         let (has, last) = (
             matched(&metrics, node_id).unwrap_or(0),
             metrics.last_log_index.unwrap_or(0),
@@ -270,6 +278,7 @@ impl Membership {
                 )));
             }
             Some(node_id) => {
+                self.peers.levels.check(node_id).map_err(unsupported)?;
                 // It would hand leadership on at once.
                 if let Some(lacks) = self.resources.lacks(node_id) {
                     return Err(refused(format!("node {node_id} lacks room: {lacks}")));
@@ -516,6 +525,10 @@ impl Membership {
 
 fn refused(text: impl Into<String>) -> Failure {
     Failure::new(Reason::Membership, text)
+}
+
+fn unsupported(error: Unsupported) -> Failure {
+    refused(error.to_string())
 }
 
 fn unreachable(node_id: u64, address: &str, status: &Status) -> Failure {

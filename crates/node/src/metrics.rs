@@ -12,7 +12,7 @@ use ordo_wire::v1::Reason;
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use std::sync::Arc;
@@ -91,6 +91,8 @@ pub struct RaftMetrics {
     pub applied_index: Gauge,
     /// The last index in a snapshot.
     pub snapshot_index: Gauge,
+    /// The feature level of this node's state; updated by apply.
+    pub feature_level: Gauge,
 }
 
 /// Disk and memory used by storage; updated when the metrics are read.
@@ -340,6 +342,16 @@ impl Metrics {
 
 impl RaftMetrics {
     fn register(&self, r: &mut Registry) {
+        r.register(
+            "feature_level",
+            "Feature level of the cluster, as this node has applied it",
+            self.feature_level.clone(),
+        );
+        r.register(
+            "feature_level_max",
+            "Highest feature level that this node supports",
+            ConstGauge::new(i64::from(crate::level::SUPPORTED)),
+        );
         r.register("raft_term", "Raft term", self.term.clone());
         r.register(
             "raft_leader",

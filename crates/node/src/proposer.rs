@@ -21,8 +21,11 @@ pub use task::{LeaderId, LoopsLink, ProposerTask, Replicate, SubmitError, Submit
 
 use crate::admission::AdmissionPermit;
 use crate::leader::Tag;
+use crate::level::ClusterLevel;
 use crate::metrics::Metrics;
-use ordo_core::{Command, Decision, Outcome, RedriveDeadLetter, Reply, Resolve, ResolveKey};
+use ordo_core::{
+    Command, Decision, FeatureLevel, Outcome, RedriveDeadLetter, Reply, Resolve, ResolveKey,
+};
 use ordo_wire::lease::BootClock;
 use std::future::Future;
 use std::pin::Pin;
@@ -119,6 +122,7 @@ pub(crate) struct SharedProposer {
     pub(crate) leadership: watch::Sender<LeadershipStatus>,
     pub(crate) clock: ClusterClock,
     pub(crate) quorum: QuorumLease,
+    pub(crate) level: Arc<ClusterLevel>,
     pub(crate) period_runs: AtomicBool,
     pub(crate) wall: WallClock,
     pub(crate) metrics: Arc<Metrics>,
@@ -133,6 +137,7 @@ impl Proposer {
         ingest_bytes_max: usize,
         wall: WallClock,
         boot: BootClock,
+        level: Arc<ClusterLevel>,
         metrics: Arc<Metrics>,
     ) -> (Self, ProposerTask) {
         let (urgent, urgent_rx) = mpsc::unbounded_channel();
@@ -145,6 +150,7 @@ impl Proposer {
             leadership: watch::Sender::new(LeadershipStatus::Following),
             clock: ClusterClock::default(),
             quorum: QuorumLease::new(boot),
+            level,
             period_runs: AtomicBool::new(false),
             wall,
             metrics,
@@ -246,6 +252,13 @@ impl Proposer {
     #[must_use]
     pub fn clock(&self) -> &ClusterClock {
         &self.shared.clock
+    }
+
+    /// Notes the feature level of this node's state, with which entries are stamped.
+    pub(crate) fn level_applied(&self, level: FeatureLevel) {
+        self.shared.level.applied(level);
+        let gauges = &self.shared.metrics.raft;
+        gauges.feature_level.set(level.0.into());
     }
 
     /// Returns true if a quorum acknowledged this leader so recently that its quorum lease is valid.

@@ -6,6 +6,7 @@ mod confirmations;
 mod convert;
 mod fence;
 mod handshake;
+mod levels;
 mod network;
 mod peer_service;
 mod recall;
@@ -17,6 +18,7 @@ pub(crate) use calls::{Identified, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, Peers, WINDOW
 pub(crate) use convert::bytes_of;
 pub use fence::LogPosition;
 pub(crate) use handshake::NodeName;
+pub(crate) use levels::{Unsupported, check_level};
 pub(crate) use network::PeerNetwork;
 pub(crate) use peer_service::PeerService;
 pub(crate) use recall::recall;

@@ -122,7 +122,8 @@ pub async fn start_with<P: Components>(
     let basis = Basis::new(config, &seams)?;
     let (config, peers) = (Arc::clone(&basis.config), basis.peers.clone());
     let mut storage = open_storage(&config, &basis.identity, seams.storage.take()).await?;
-    let mut started = start_machine(&config, &seams, &components, &mut storage)?;
+    let level = Arc::clone(&peers.levels.cluster);
+    let mut started = start_machine(&config, &seams, &components, level, &mut storage)?;
     started
         .machine
         .snapshot_if_ahead_of_log(storage.last_log_id)

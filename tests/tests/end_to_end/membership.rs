@@ -366,3 +366,25 @@ async fn a_leader_that_is_asked_to_stop_hands_over_first() {
     assert_eq!(status.term, before + 1);
     send(&nodes, 11, 20).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_is_at_the_highest_level_even_if_its_first_leader_dies() {
+    let mut nodes = Nodes::configure(3, "").unwrap();
+    for node in &mut nodes.nodes {
+        node.start().unwrap();
+    }
+    succeeds(&nodes, &["cluster", "init", "--timeout", "45"]).await;
+    nodes.nodes[0].kill().unwrap();
+    let leader = nodes.leader().await;
+    assert_eq!(nodes.status(leader).await.unwrap().feature_level, 3);
+    let raised = succeeds(&nodes, &["cluster", "level", "raise", "--timeout", "45"]).await;
+    assert_eq!(raised, "the feature level is 3 already\n");
+    // The metric shows the level of the state.
+    eventually("the level to be applied", async || {
+        let page = ordo_tests::get(nodes.nodes[leader].http, "/metrics").await;
+        page.unwrap()
+            .contains("\nordo_feature_level 3\n")
+            .then_some(())
+    })
+    .await;
+}

@@ -257,7 +257,8 @@ impl Holder {
 /// Restarted followers vote at once, so another node leads while the first one's lease has minutes left.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replaced_leader_answers_no_holder_however_long_its_lease_is() {
-    const SLOW: &str = "[raft]\nheartbeat_ms = 10000\nelection_ms_min = 60000\nelection_ms_max = 120000\n";
+    const SLOW: &str =
+        "[raft]\nheartbeat_ms = 10000\nelection_ms_min = 60000\nelection_ms_max = 120000\n";
     let mut nodes = Nodes::configure(3, SLOW).unwrap();
     let net = Net::between(&nodes).await.unwrap();
     for place in 0..3 {

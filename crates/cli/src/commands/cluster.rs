@@ -2,20 +2,23 @@
 
 use std::time::Duration;
 
-use anyhow::{Error, Result};
+use anyhow::{Error, Result, anyhow};
 use futures_util::future::join_all;
 use ordo_client::proto::{AddNodeRequest, MoveNodeRequest};
 use ordo_client::{Admin, CallError, Uuid};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
+use tonic::Code;
 
 use crate::args::Global;
-use crate::exit::Exit;
+use crate::exit::{Conflict, Exit, NotFound};
 use crate::output::Output;
-use crate::views::{Answers, Status};
+use crate::views::{Answers, Reclaimed, Status};
 
 /// Pause before nodes that are not there yet are asked again.
 const AGAIN: Duration = Duration::from_millis(200);
+/// Time that a node has to reclaim its disk space, unless --timeout is longer: it may rewrite its whole state.
+const RECLAIM_WITHIN: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -36,6 +39,35 @@ pub enum Command {
     Remove(Node),
     /// Hand leadership to another node.
     Transfer(Transfer),
+    /// Show the cluster's feature level and the highest that each node supports, or raise it.
+    Level(Level),
+    /// Free disk space that is no longer needed, now; nodes also do that by themselves.
+    ///
+    /// One node after the other flushes and compacts its state, takes a snapshot and truncates its log. Each is waited
+    /// for up to an hour, or as long as --timeout says if that is longer.
+    Reclaim(Reclaim),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Level {
+    #[command(subcommand)]
+    change: Option<LevelChange>,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum LevelChange {
+    /// Enable the features of the version that the nodes run. This cannot be undone.
+    ///
+    /// Every member, learners included, must be running and upgraded. Afterwards no node can be rolled back to an
+    /// earlier version.
+    Raise,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Reclaim {
+    /// Number of the only node to do it on; all members if not given.
+    #[arg(long, value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..))]
+    node: Option<u64>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -94,7 +126,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
     match command {
         Command::Init => {
             let address = global.cluster.first().map_or("", String::as_str);
-            let id = init(&admin, address, Duration::from_secs(global.timeout)).await?;
+            let id = init(&admin, address, global.call_timeout()).await?;
             let object = json!({ "cluster_id": id.to_string() });
             output.done(&format!("cluster {id} initialized"), &object)
         }
@@ -152,7 +184,82 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 &json!({ "leader_id": leader }),
             )
         }
+        Command::Level(Level { change: None }) => {
+            output.card(&initialized(&admin, &global.cluster).await?.levels())
+        }
+        Command::Level(Level {
+            change: Some(LevelChange::Raise),
+        }) => raise(&admin, output).await,
+        Command::Reclaim(Reclaim { node }) => {
+            let status = initialized(&admin, &global.cluster).await?;
+            let admin = admin.timeout(global.call_timeout().max(RECLAIM_WITHIN));
+            reclaim(&admin, &status, node, output).await
+        }
     }
+}
+
+async fn raise(admin: &Admin, output: Output) -> Result<()> {
+    let raised = admin.raise_feature_level().await.map_err(|error| {
+        let text =
+            "the feature level stays as it is: a node runs version 0.1, upgrade all nodes first";
+        of_version_0_1(error, text)
+    })?;
+    let (previous, level) = (raised.previous_level, raised.level);
+    let sentence = match previous == level {
+        true => format!("the feature level is {level} already"),
+        false => format!("the feature level is raised from {previous} to {level}"),
+    };
+    let object = json!({ "previous_level": previous, "feature_level": level });
+    output.done(&sentence, &object)
+}
+
+/// Has one member or all of them reclaim disk space; in turn, so that a quorum is never slow at once.
+async fn reclaim(admin: &Admin, status: &Status, only: Option<u64>, output: Output) -> Result<()> {
+    let (mut done, mut failed) = (Vec::new(), Vec::new());
+    for (node_id, address) in status.members() {
+        if only.is_some_and(|only| only != node_id) {
+            continue;
+        }
+        let reclaimed = match address {
+            Ok(address) => admin.reclaim_disk(address).await.map_err(|error| {
+                of_version_0_1(
+                    error,
+                    "it runs version 0.1, which cannot do that: upgrade it",
+                )
+            }),
+            Err(why) => Err(anyhow!("{why}")),
+        };
+        match reclaimed {
+            Ok(sizes) => done.push(Reclaimed::new(node_id, &sizes)),
+            Err(error) => failed.push(format!("node {node_id}: {error:#}")),
+        }
+    }
+    if let Some(node_id) = only.filter(|_| done.is_empty() && failed.is_empty()) {
+        return Err(NotFound(format!("node {node_id} is not a member of this cluster")).into());
+    }
+    output.rows(&done, "no node has reclaimed disk space")?;
+    match failed.is_empty() {
+        true => Ok(()),
+        false => Err(anyhow!("reclaiming failed on {}", failed.join("; on "))),
+    }
+}
+
+/// Replaces the error of a node that does not know the call with `text`.
+fn of_version_0_1(error: CallError, text: &str) -> Error {
+    match error.refusal().code {
+        Code::Unimplemented => Conflict(text.to_owned()).into(),
+        _ => error.into(),
+    }
+}
+
+/// The status of a cluster that has members.
+async fn initialized(admin: &Admin, named: &[String]) -> Result<Status> {
+    let status = status(admin, named, false).await?;
+    if status.members().next().is_none() {
+        let text = "no node that answers is a member of a cluster: see `ordo cluster status`";
+        return Err(Conflict(text.to_owned()).into());
+    }
+    Ok(status)
 }
 
 /// Has the node at `address` form a cluster, and says which node it waits for meanwhile.

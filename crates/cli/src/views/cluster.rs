@@ -1,7 +1,13 @@
 //! The cluster and its nodes.
 
+mod level;
+mod reclaimed;
+
+pub use reclaimed::Reclaimed;
+
 use std::collections::BTreeMap;
 
+use level::{LEVEL_OF_0_1, Level};
 use ordo_client::proto::{self, NodeRole};
 use serde::Serialize;
 
@@ -24,6 +30,8 @@ pub struct Status {
     term: u64,
     last_log_index: u64,
     committed_index: u64,
+    #[serde(flatten)]
+    level: Level,
     nodes: Vec<Member>,
     /// Problems that a person should look at, with what to do.
     problems: Vec<String>,
@@ -39,6 +47,8 @@ pub struct Member {
     storage_id: String,
     /// Last index that the leader knows to be on the node's disk.
     matched_index: u64,
+    /// The highest feature level that it supports, if that is known.
+    feature_level_max: Option<u32>,
     /// Memory and disk, and their limits.
     #[serde(skip_serializing_if = "Option::is_none")]
     room: Option<Room>,
@@ -56,6 +66,9 @@ struct Own {
     snapshot_index: u64,
     state_hash: String,
     version: String,
+    /// The cluster's level as this node has applied it; 0 from version 0.1.
+    #[serde(skip)]
+    applied_level: u32,
 }
 
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -64,6 +77,9 @@ struct Room {
     memory_bytes_max: u64,
     disk_free_bytes: Option<u64>,
     disk_free_bytes_min: u64,
+    disk_live_bytes: Option<u64>,
+    disk_reclaimable_bytes: Option<u64>,
+    disk_log_bytes: Option<u64>,
 }
 
 impl Status {
@@ -101,6 +117,10 @@ impl Status {
         problems.extend(whole.problems);
         problems.sort();
         problems.dedup();
+        let applied = nodes.iter().filter_map(|node| node.own.as_ref());
+        let level = applied.fold(whole.feature_level, |level, own| {
+            level.max(own.applied_level)
+        });
         Self {
             cluster_id: uuid(&whole.cluster_id),
             confirmed: confirmed.is_some(),
@@ -109,9 +129,22 @@ impl Status {
             term: whole.term,
             last_log_index: whole.last_log_index,
             committed_index: whole.committed_index,
+            level: Level::new(level, &nodes),
             nodes,
             problems,
         }
+    }
+
+    /// The members' numbers and client addresses; an error for one that does not answer at its address.
+    pub fn members(&self) -> impl Iterator<Item = (u64, Result<&str, &str>)> {
+        self.nodes.iter().map(|node| {
+            let address = match (&node.own, &node.unreachable) {
+                (Some(_), _) => Ok(node.public_address.as_str()),
+                (None, Some(why)) => Err(why.as_str()),
+                (None, None) => Err("another node answers at its address"),
+            };
+            (node.node_id, address)
+        })
     }
 
     /// Status if no node that answers is a member of a cluster.
@@ -128,6 +161,7 @@ impl Status {
             term: 0,
             last_log_index: 0,
             committed_index: 0,
+            level: Level::default(),
             nodes: Vec::new(),
             problems: silent.collect(),
         }
@@ -147,7 +181,7 @@ impl Member {
         if !confirmed && matches!(node.role(), NodeRole::Leader | NodeRole::Candidate) {
             role = "follower".to_owned();
         }
-        let mut room = node.room;
+        let (mut room, mut level_max) = (node.room, node.feature_level_max);
         let (own, unreachable) = match own {
             Ok(own) if own.node_id != id => {
                 let other = own.node_id;
@@ -172,6 +206,12 @@ impl Member {
                 // The node's own answer is newer than what others heard of it.
                 let itself = own.nodes.iter().find(|node| node.node_id == id);
                 room = itself.and_then(|node| node.room).or(room);
+                level_max = match (own.feature_level_max, level_max) {
+                    // Only other nodes can tell the first release from the later ones of version 0.1.
+                    (0, 1) => 1,
+                    (0, _) => LEVEL_OF_0_1,
+                    (reported, _) => reported,
+                };
                 (Some(Own::from(own)), None)
             }
             Err(error) => (None, Some(error)),
@@ -183,6 +223,7 @@ impl Member {
             public_address: public.clone(),
             peer_address: peer.clone(),
             matched_index: node.matched_index,
+            feature_level_max: (level_max > 0).then_some(level_max),
             room: room.as_ref().map(Room::from),
             own,
             unreachable,
@@ -197,6 +238,9 @@ impl From<&proto::NodeRoom> for Room {
             memory_bytes_max: wire.memory_bytes_max,
             disk_free_bytes: wire.disk_free_bytes,
             disk_free_bytes_min: wire.disk_free_bytes_min,
+            disk_live_bytes: wire.disk_live_bytes,
+            disk_reclaimable_bytes: wire.disk_reclaimable_bytes,
+            disk_log_bytes: wire.disk_log_bytes,
         }
     }
 }
@@ -249,6 +293,7 @@ impl From<proto::GetClusterStatusResponse> for Own {
             snapshot_index: wire.snapshot_index,
             state_hash: hash,
             version: wire.version,
+            applied_level: wire.feature_level,
         }
     }
 }
@@ -264,6 +309,9 @@ impl Row for Member {
         ">snapshot",
         "state hash",
         "version",
+        ">live",
+        ">reclaimable",
+        ">log",
         "room",
     ];
 
@@ -275,6 +323,11 @@ impl Row for Member {
                 .map(value)
                 .filter(|text| !text.is_empty())
                 .unwrap_or_else(|| "–".to_owned())
+        };
+        let size = |value: fn(Room) -> Option<u64>| {
+            self.room
+                .and_then(value)
+                .map_or_else(|| "–".to_owned(), bytes)
         };
         let role = match (&self.unreachable, self.role.as_str()) {
             (Some(_), _) => "unreachable".to_owned(),
@@ -295,6 +348,9 @@ impl Row for Member {
             own(|own| own.snapshot_index.to_string()),
             own(|own| own.state_hash.chars().take(16).collect()),
             own(|own| own.version.clone()),
+            size(|room| room.disk_live_bytes),
+            size(|room| room.disk_reclaimable_bytes),
+            size(|room| room.disk_log_bytes),
             self.room
                 .as_ref()
                 .map(Room::sentence)
@@ -332,6 +388,7 @@ impl Card for Status {
                     self.last_log_index, self.committed_index
                 ),
             ),
+            ("feature level", self.level.sentence()),
         ]
     }
 
@@ -464,14 +521,46 @@ mod tests {
             memory_bytes_max: 2 << 30,
             disk_free_bytes: Some(5 << 20),
             disk_free_bytes_min: 256 << 20,
-            disk_live_bytes: None,
-            disk_log_bytes: None,
-            disk_reclaimable_bytes: None,
+            disk_live_bytes: Some(1 << 20),
+            disk_reclaimable_bytes: Some(2 << 20),
+            disk_log_bytes: Some(3 << 20),
         });
-        let (_, text) = status([("n1", Ok(leader)), ("n2", Ok(answer(2, false)))]);
+        let (status, text) = status([("n1", Ok(leader)), ("n2", Ok(answer(2, false)))]);
         assert!(
             text.contains("LACKS DISK: 5.0 MiB left, 256.0 MiB needed"),
             "{text}"
         );
+        let sizes = ["1.0 MiB", "2.0 MiB", "3.0 MiB"];
+        assert_eq!(status.nodes[1].cells()[9..12], sizes);
+    }
+
+    #[test]
+    fn a_raise_is_due_when_all_members_answer_and_support_a_higher_level() {
+        let at = |node_id, feature_level, feature_level_max| {
+            Ok(proto::GetClusterStatusResponse {
+                feature_level,
+                feature_level_max,
+                ..answer(node_id, node_id == 1)
+            })
+        };
+        let silent = Err("connection refused".to_owned());
+        let cases = [
+            (at(1, 0, 0), at(2, 0, 0), None, "2 at most"),
+            (at(1, 0, 0), at(2, 2, 3), Some(2), "once node 1 is upgraded"),
+            (at(1, 2, 3), silent, Some(2), "once node 2 answers"),
+            (at(1, 2, 3), at(2, 2, 3), Some(2), "cluster level raise"),
+            (at(1, 3, 3), at(2, 2, 3), Some(3), "feature level  3\n"),
+        ];
+        for (one, two, level, says) in cases {
+            let (status, text) = status([("n1", one), ("n2", two)]);
+            let json = serde_json::to_value(&status).unwrap();
+            let due = says.contains("raise");
+            assert_eq!(json["feature_level"].as_u64(), level, "{text}");
+            assert_eq!(json["feature_level_raise_due"], due, "{text}");
+            assert!(
+                text.contains(says) && text.contains("raise") == due,
+                "{text}"
+            );
+        }
     }
 }

@@ -177,14 +177,11 @@ impl ClusterResources {
         let report = state.others.entry(node_id).or_insert(PeerReport {
             at: now,
             resources: None,
-            rules: None,
         });
         if let Some(answer) = answer {
             report.at = now;
             let resources = answer.room.as_ref().map(NodeResources::from_proto);
             report.resources = resources.map(|resources| (resources, now));
-            // A version that does not say which rules it knows knows the first ones.
-            report.rules = Some(answer.rules.max(1));
         }
     }
 

@@ -321,6 +321,7 @@ impl Observer for Loops {
     type Event = Event;
 
     fn applied(&mut self, view: View<'_>, batch: &ApplyBatch) {
+        self.proposer.level_applied(view.state.level());
         self.quarantined
             .follow(view.state, &batch.effects, &self.metrics);
         if self.leading.is_none() {
@@ -387,12 +388,14 @@ impl Observer for Loops {
     }
 
     fn installed(&mut self, view: View<'_>) {
+        self.proposer.level_applied(view.state.level());
         self.quarantined.look(view.state, &self.metrics);
         // A leader installs no snapshots: whoever sent this one leads, and the end of this one's lead is on its way.
         self.follow(view.store);
     }
 
     fn loaded(&mut self, view: View<'_>) {
+        self.proposer.level_applied(view.state.level());
         self.follow(view.store);
         self.quarantined.look(view.state, &self.metrics);
     }

@@ -2,6 +2,7 @@
 
 use super::{Membership, matched};
 use crate::cluster_resources::NodeResources;
+use crate::level::SUPPORTED;
 use crate::raft::bytes_of;
 use openraft::{RaftMetrics, ServerState};
 use ordo_storage::TypeConfig;
@@ -24,6 +25,11 @@ impl Membership {
         let leads = metrics.state == ServerState::Leader;
         let leader_confirmed = leads && self.is_confirmed().await;
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
+        let levels = &self.peers.levels;
+        let members = metrics.membership_config.nodes();
+        let unsupported = members.filter_map(|(node_id, _)| levels.check(*node_id).err());
+        let mut problems = self.resources.problems();
+        problems.extend(unsupported.map(|error| error.to_string()));
         let nodes = metrics.membership_config.nodes().map(|(node_id, member)| {
             let role = if metrics.current_leader == Some(*node_id) {
                 v1::NodeRole::Leader
@@ -46,7 +52,10 @@ impl Membership {
                 role: role.into(),
                 matched_index: known.unwrap_or(0),
                 room: self.resources.of(*node_id).map(NodeResources::to_proto),
-                feature_level_max: 0,
+                feature_level_max: match *node_id == self.own_id() {
+                    true => SUPPORTED,
+                    false => levels.supported(*node_id).unwrap_or(0),
+                },
             }
         });
         let index = |id: &Option<ordo_storage::LogId>| id.map_or(0, |id| id.index);
@@ -67,9 +76,9 @@ impl Membership {
             leader_confirmed,
             storage_id: bytes_of(self.identity.storage_id()),
             configured_addresses: self.configured_addresses(&metrics),
-            problems: self.resources.problems(),
-            feature_level: 0,
-            feature_level_max: 0,
+            problems,
+            feature_level: levels.cluster.get().0,
+            feature_level_max: SUPPORTED,
         }
     }
 

@@ -1,7 +1,9 @@
 //! Initialization of a cluster: finds its first members and the id that they are given.
 
-use super::{Membership, refused};
-use crate::raft::NodeName;
+use super::{Membership, refused, unreachable, unsupported};
+use crate::context::draw_uuid;
+use crate::level::{self, SUPPORTED};
+use crate::raft::{NodeName, ask_resources, check_level};
 use ordo_storage::Member;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
@@ -9,12 +11,12 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 impl Membership {
-    /// Identifies the node at each configured address. Returns them with the cluster id that an earlier attempt gave to
-    /// some of them.
-    pub(super) async fn find_members(
-        &self,
-    ) -> Result<(BTreeMap<u64, Member>, Option<Uuid>), Failure> {
+    /// Identifies the node at each configured address. Returns them with the cluster's id: the one that an earlier
+    /// attempt gave to some of them, or a new one for the highest feature level that all of them support.
+    pub(super) async fn find_members(&self) -> Result<(BTreeMap<u64, Member>, Uuid), Failure> {
         let (mut members, mut cluster_id) = (BTreeMap::new(), self.identity.cluster_id());
+        // The lowest of the nodes' highest levels, and whose it is.
+        let mut lowest = (SUPPORTED, self.own_id());
         for peer in &self.config.peers {
             let at = format!("node {} at {}", peer.node_id, peer.peer);
             let (name, found) = if peer.node_id == self.own_id() {
@@ -25,6 +27,7 @@ impl Membership {
                     let text = format!("{at} has data of a cluster already");
                     return Err(Failure::new(Reason::AlreadyInitialized, text));
                 }
+                lowest = lowest.min((found.level_max, peer.node_id));
                 (found.name, found.cluster_id)
             };
             match (cluster_id, found) {
@@ -44,7 +47,22 @@ impl Membership {
             };
             members.insert(peer.node_id, member);
         }
+        let (supported, node_id) = lowest;
+        let cluster_id =
+            cluster_id.unwrap_or_else(|| level::cluster_id(draw_uuid(&self.rng), supported));
+        check_level(node_id, supported, level::first_level(cluster_id)).map_err(unsupported)?;
         Ok((members, cluster_id))
+    }
+
+    /// Refuses a node that does not support the cluster's feature level. The first release can be told from later ones
+    /// only by a call that needs the cluster's id.
+    pub(super) async fn check_adopted(&self, node_id: u64, member: &Member) -> Result<(), Failure> {
+        if node_id == self.own_id() {
+            return Ok(());
+        }
+        let answer = ask_resources(&self.peers, node_id, member).await;
+        answer.map_err(|status| unreachable(node_id, &member.peer, &status))?;
+        self.peers.levels.check(node_id).map_err(unsupported)
     }
 
     pub(super) async fn adopt(

@@ -11,7 +11,9 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use openraft::vote::RaftLeaderId;
-use ordo_core::{ClusterTime, Command, Entry, Reply, RunPosition, WallTime};
+use ordo_core::{
+    ClusterTime, Command, Entry, FeatureLevel, RaiseLevel, Reply, RunPosition, WallTime,
+};
 use ordo_storage::Driver;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -348,7 +350,10 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
                 if self.shared.quorum.is_valid() || now >= opens_by =>
             {
                 self.leadership = Leadership::Opening { lead, opens_by };
-                self.submit(Vec::new(), Vec::new(), 0).await;
+                // A new cluster gets its feature level before anything else.
+                let level = self.shared.level.unapplied();
+                let raise = level.map(|level| Command::RaiseLevel(RaiseLevel { level }));
+                self.submit(Vec::from_iter(raise), Vec::new(), 0).await;
             }
             Leadership::Elected { .. } | Leadership::Opening { .. } | Leadership::Leading(_) => {}
         }
@@ -432,8 +437,8 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
                 run: run.run,
                 n,
             },
+            level: level_of(&commands, self.shared.level.get()),
             commands,
-            level: ordo_core::FeatureLevel::BASE,
         };
         let sent = InFlightEntry {
             run,
@@ -608,6 +613,15 @@ impl Queue {
         self.bytes = 0;
         std::mem::take(&mut self.proposals).into_iter()
     }
+}
+
+/// The level that a node must support to apply these commands in a cluster that is at `level`.
+fn level_of(commands: &[Command], level: FeatureLevel) -> FeatureLevel {
+    commands.iter().fold(level, |level, command| match command {
+        Command::RaiseLevel(raise) => level.max(raise.level),
+        Command::Operate(operated) => level_of(std::slice::from_ref(&operated.command), level),
+        _ => level,
+    })
 }
 
 /// Creates the span of a proposal, from its submission until it is applied or lost. Its commands may be about many

@@ -144,6 +144,7 @@ async fn started() -> Node {
         Arc::new(|| 77),
         ordo_wire::lease::BootClock::default(),
         Arc::default(),
+        Arc::default(),
     );
     let (raft, stop) = (Fake::default(), CancellationToken::new());
     tokio::spawn(task.run(raft.clone(), raft.clone(), Driver::Tasks, stop.clone()));
@@ -442,4 +443,23 @@ async fn a_leader_that_no_quorum_hears_lets_go_of_its_streams_and_leads_again_in
     };
     let leads = leadership.wait_for(|leadership| leadership.run() == Some(later));
     assert_eq!(leads.await.unwrap().first_run(), Some(later));
+}
+
+#[tokio::test(start_paused = true)]
+async fn entries_have_the_clusters_level_and_one_with_a_raise_has_the_new_one() {
+    let (node, _) = leading().await;
+    let _before = node.proposer.propose(vec![command(1)]);
+    assert_eq!(node.raft.apply().await.level, FeatureLevel::V2);
+    let level = FeatureLevel::V3;
+    let _raise = node
+        .proposer
+        .propose(vec![Command::Operate(ordo_core::Operate {
+            actor: String::new(),
+            why: String::new(),
+            command: Box::new(Command::RaiseLevel(ordo_core::RaiseLevel { level })),
+        })]);
+    assert_eq!(node.raft.apply().await.level, level);
+    node.proposer.level_applied(level);
+    let _after = node.proposer.propose(vec![command(2)]);
+    assert_eq!(node.raft.apply().await.level, level);
 }

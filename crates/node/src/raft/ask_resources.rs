@@ -1,13 +1,15 @@
-//! Asks another node about its memory and disk, and which log entries it can apply.
+//! Asks another node about its memory and disk, and the feature levels that it supports.
 
 use super::calls::{Peers, Purpose, within};
 use super::handshake::{NodeName, addressed};
 use crate::limits::RESOURCES_ANSWERED_WITHIN;
 use ordo_storage::Member;
 use ordo_wire::internal::v1 as proto;
+use proto::peer_service_client::PeerServiceClient;
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// The member's own account; empty from a version that does not give any.
+/// The member's own account; without memory and disk from a version that does not give any.
 pub(crate) async fn ask_resources(
     peers: &Peers,
     node_id: u64,
@@ -17,13 +19,23 @@ pub(crate) async fn ask_resources(
         node_id,
         storage_id: member.storage_id,
     };
-    let request = addressed(proto::GetRoomRequest {}, &peers.identity, to)?;
     let mut client = peers.client(node_id, &member.peer, Purpose::Heartbeat)?;
-    match within(RESOURCES_ANSWERED_WITHIN, client.get_room(request)).await {
-        Ok(answer) => Ok(answer.into_inner()),
-        Err(status) if status.code() == Code::Unimplemented => {
-            Ok(proto::GetRoomResponse::default())
-        }
-        Err(status) => Err(status),
-    }
+    within(RESOURCES_ANSWERED_WITHIN, ask_over(&mut client, peers, to)).await
+}
+
+/// The same over a given connection, and without a time limit.
+pub(super) async fn ask_over(
+    client: &mut PeerServiceClient<Channel>,
+    peers: &Peers,
+    to: NodeName,
+) -> Result<proto::GetRoomResponse, Status> {
+    let request = addressed(proto::GetRoomRequest {}, &peers.identity, to)?;
+    let mut answer = match client.get_room(request).await {
+        Ok(answer) => answer.into_inner(),
+        Err(status) if status.code() == Code::Unimplemented => proto::GetRoomResponse::default(),
+        Err(status) => return Err(status),
+    };
+    answer.rules = answer.rules.max(1);
+    peers.levels.learn(to.node_id, answer.rules);
+    Ok(answer)
 }

@@ -3,8 +3,10 @@
 use super::confirmations::Confirmations;
 use super::fence::Fences;
 use super::handshake::NodeName;
+use super::levels::Levels;
 use crate::config::PeerConfig;
 use crate::identity::Identity;
+use crate::level::{BASE, ClusterLevel};
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
 use crate::net::Dial;
 use crate::raft::convert;
@@ -56,6 +58,7 @@ pub(crate) struct Peers {
     /// Log positions that the other nodes have shown.
     pub(crate) fences: Fences,
     pub(crate) confirmations: Confirmations,
+    pub(crate) levels: Levels,
     pub(crate) cut: LogCut,
     channels: Arc<Mutex<BTreeMap<ChannelKey, Channel>>>,
     /// Current addresses of the nodes, from the membership.
@@ -76,6 +79,7 @@ impl Peers {
         Self {
             configured: Arc::new(configured.collect()),
             dial,
+            levels: Levels::new(Arc::new(ClusterLevel::new(Arc::clone(&identity)))),
             identity,
             fences: Fences::default(),
             confirmations: Confirmations::default(),
@@ -236,6 +240,7 @@ async fn identify(dial: &Arc<dyn Dial>, address: &str) -> Result<Identified, Sta
         cluster_id,
         initialized: response.initialized,
         public: response.public_address,
+        level_max: response.feature_level_max.max(BASE),
     })
 }
 
@@ -263,6 +268,8 @@ pub(crate) struct Identified {
     pub(crate) cluster_id: Option<Uuid>,
     pub(crate) initialized: bool,
     pub(crate) public: String,
+    /// The highest feature level that it supports. The first release is taken for level 2: it can't be told apart here.
+    pub(crate) level_max: u32,
 }
 
 /// Runs `call`, and returns an error when it takes longer than `limit`.

@@ -1,7 +1,9 @@
-//! Metadata of every call between nodes: the caller, the addressee and their cluster.
+//! Metadata of every call between nodes: the caller, the addressee, their cluster and the caller's feature levels.
 
 use super::Raft;
+use super::levels::{Levels, check_level};
 use crate::identity::Identity;
+use crate::level::{BASE, SUPPORTED};
 use ordo_storage::StoredMembership;
 use std::fmt;
 use std::str::FromStr;
@@ -12,6 +14,8 @@ use uuid::Uuid;
 const CLUSTER: &str = "ordo-cluster";
 const FROM: &str = "ordo-from";
 const TO: &str = "ordo-to";
+/// The highest feature level that the caller supports; version 0.1.0 does not send it.
+const LEVEL_MAX: &str = "ordo-level-max";
 /// In a candidate's call: its own membership, by which it counts the votes, names it with its storage.
 const MEMBER: &str = "ordo-member";
 
@@ -63,6 +67,7 @@ pub(crate) fn addressed<T>(
         (CLUSTER, cluster.to_string()),
         (FROM, NodeName::of(identity).to_string()),
         (TO, to.to_string()),
+        (LEVEL_MAX, SUPPORTED.to_string()),
     ] {
         let value: MetadataValue<Ascii> =
             text.parse().expect("numbers, UUIDs and a slash are ASCII");
@@ -109,6 +114,21 @@ pub(crate) fn check(metadata: &MetadataMap, identity: &Identity) -> Result<NodeN
     Ok(from)
 }
 
+/// Refuses a caller that does not support the cluster's feature level.
+pub(super) fn check_caller_level(
+    from: NodeName,
+    metadata: &MetadataMap,
+    levels: &Levels,
+) -> Result<(), Status> {
+    let said = metadata.get(LEVEL_MAX);
+    let said = said.and_then(|value| value.to_str().ok()?.parse().ok());
+    if let Some(supported) = said {
+        levels.learn(from.node_id, supported);
+    }
+    check_level(from.node_id, said.unwrap_or(BASE), levels.cluster.get().0)
+        .map_err(|error| refused(error.to_string()))
+}
+
 /// Refuses a candidate that the membership knows under another storage id: it has lost the votes that it gave.
 ///
 /// If its own membership names it, it was taken in anew while this node was away. Until its log has got that far it
@@ -147,7 +167,8 @@ pub(crate) fn membership(raft: &Raft) -> StoredMembership {
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-    use super::{NodeName, addressed, as_member, check, check_candidate};
+    use super::{LEVEL_MAX, Levels, NodeName, addressed, as_member};
+    use super::{check, check_caller_level, check_candidate};
     use crate::config::Config;
     use crate::identity::Identity;
     use ordo_storage::{Member, Membership, StoredMembership};
@@ -196,6 +217,21 @@ mod tests {
         );
         let (_e, pristine) = node(3, 33, None);
         assert!(addressed((), &pristine, NodeName::of(&two)).is_err());
+    }
+
+    #[test]
+    fn a_caller_of_version_0_1_0_is_refused_once_the_level_is_raised() {
+        let (_folder, one) = node(1, 11, Some(9));
+        let from = NodeName::of(&one);
+        let current = addressed((), &one, from).unwrap();
+        let mut earlier = current.metadata().clone();
+        earlier.remove(LEVEL_MAX);
+        let levels = Levels::new(std::sync::Arc::default());
+        assert!(check_caller_level(from, &earlier, &levels).is_ok());
+        levels.cluster.applied(ordo_core::FeatureLevel::LATEST);
+        let error = check_caller_level(from, &earlier, &levels).unwrap_err();
+        assert!(error.message().contains("upgrade node 1"), "{error}");
+        assert!(check_caller_level(from, current.metadata(), &levels).is_ok());
     }
 
     #[test]

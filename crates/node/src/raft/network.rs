@@ -1,11 +1,14 @@
 //! openraft's calls to the other nodes.
 
+use super::ask_resources::ask_over;
 use super::calls::{Peers, Purpose, within};
 use super::confirmations::Confirmations;
 use super::convert;
 use super::fence::Fence;
 use super::handshake::{NodeName, addressed, as_member};
+use super::levels::Unsupported;
 use super::snapshot;
+use crate::level::SUPPORTED;
 use futures_util::stream::{self, Fuse, Stream, StreamExt};
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{
@@ -161,6 +164,8 @@ impl PeerLink {
 
     /// A candidate's call.
     fn candidacy<T>(&self, message: T) -> Result<tonic::Request<T>, RPCError<TypeConfig>> {
+        let supports = self.peers.levels.check(self.to.node_id);
+        supports.map_err(unsupported)?;
         let request = self.request(message)?;
         Ok(match self.peers.is_member() {
             true => as_member(request),
@@ -182,6 +187,22 @@ impl PeerLink {
             }
             _ => RPCError::Unreachable(Unreachable::from_string(text)),
         }
+    }
+
+    /// Asks the node which feature levels it supports, and returns the highest unless the cluster is above it.
+    async fn ask_level(
+        &self,
+        client: &mut PeerServiceClient<Channel>,
+    ) -> Result<u32, RPCError<TypeConfig>> {
+        let answer = within(OPEN, ask_over(client, &self.peers, self.to)).await;
+        let answer = answer.map_err(|status| self.lost(&status))?;
+        let supports = self.peers.levels.check(self.to.node_id);
+        supports.map(|()| answer.rules).map_err(unsupported)
+    }
+
+    fn lost(&self, status: &Status) -> RPCError<TypeConfig> {
+        self.reach.lost(self.to.node_id, &self.address, status);
+        self.failed(status)
     }
 
     async fn append_stream<S>(
@@ -213,11 +234,20 @@ impl PeerLink {
         }
         // All requests of one stream are of one leader in one term.
         let vote = first.vote.leader_id;
+        let mut client = self.client()?;
+        let (node_id, levels) = (self.to.node_id, self.peers.levels.clone());
+        let supported = match self.purpose {
+            Purpose::Heartbeat => levels.check_follower(node_id, vote).map(|()| SUPPORTED),
+            Purpose::Log | Purpose::Snapshot => Ok(self.ask_level(&mut client).await?),
+        };
+        let supported = supported.map_err(unsupported)?;
+        let readable = move |request: &_| levels.check_entries(node_id, supported, request);
+        readable(&first).map_err(unsupported)?;
         let requests = {
             let (log, cut) = (self.log.clone(), self.peers.cut.clone());
             stream::once(async { first })
                 .chain(LateCommits::stream(input))
-                .take_while(move |request| ready(!cut.has(request)))
+                .take_while(move |request| ready(!cut.has(request) && readable(request).is_ok()))
                 .map(move |request| {
                     // Without a session nobody waits for the answer.
                     let _ = sent.send(Instant::now());
@@ -225,7 +255,6 @@ impl PeerLink {
                 })
         };
         let (requests, guard) = until_dropped(requests);
-        let mut client = self.client()?;
         let call = client.append(self.request(requests)?);
         // openraft gives a heartbeat no longer than that; for a stream the same would be too short on a slow network.
         let limit = match self.purpose {
@@ -234,10 +263,7 @@ impl PeerLink {
         };
         let answers = within(limit, call)
             .await
-            .map_err(|status| {
-                self.reach.lost(self.to.node_id, &self.address, &status);
-                self.failed(&status)
-            })?
+            .map_err(|status| self.lost(&status))?
             .into_inner();
         let session = Session {
             answers,
@@ -262,6 +288,10 @@ impl PeerLink {
             },
         )))
     }
+}
+
+fn unsupported(error: Unsupported) -> RPCError<TypeConfig> {
+    RPCError::Unreachable(Unreachable::new(&error))
 }
 
 /// Ends a call's requests when the guard is dropped: hyper goes on sending them after its answers were dropped.
@@ -528,12 +558,13 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         self.fence
             .check()
             .map_err(|lost| StreamingError::Unreachable(Unreachable::new(&lost)))?;
+        let mut client = self.client()?;
+        self.ask_level(&mut client).await?;
         let head = convert::snapshot_head(&vote, &snapshot.meta);
-        let _sending = self.store.sending();
         let (parts, held) =
             snapshot::send(self.store.clone(), snapshot.snapshot, head, self.driver);
         let (parts, _guard) = until_dropped(parts);
-        let (mut client, request) = (self.client()?, self.request(parts)?);
+        let request = self.request(parts)?;
         // Not a limit on the whole transfer, only on the time without progress.
         let silence = option.hard_ttl();
         let call = async {
@@ -541,7 +572,10 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             let opened = opened
                 .await
                 .map_err(|_| snapshot::silent("receiver", silence));
-            snapshot::follow(opened??.into_inner(), held, silence).await
+            let answers = opened??.into_inner();
+            // Not before: a node that can't be reached must not hold up this one's next snapshot.
+            let _sending = self.store.sending();
+            snapshot::follow(answers, held, silence).await
         };
         let answer = tokio::select! {
             biased;

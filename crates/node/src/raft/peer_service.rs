@@ -1,24 +1,31 @@
 //! Answers calls from the other nodes.
 
 use super::fence::Fences;
-use super::handshake::{self, NodeName, check, check_candidate};
+use super::handshake::{self, NodeName, check, check_caller_level, check_candidate};
+use super::levels::Levels;
 use super::succession::Succession;
-use super::{Raft, convert, snapshot};
+use super::{Peers, Raft, convert, snapshot};
 use crate::cluster_resources::ClusterResources;
 use crate::identity::{Identity, IdentityError};
+use crate::level::SUPPORTED;
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
 use crate::net::LogThrottle;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use ordo_storage::{Snapshot, StateStore};
 use ordo_wire::internal::v1 as proto;
+use prost::Message;
 use proto::install_snapshot_request::Part;
 use proto::peer_service_server::PeerServiceServer;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
+
+/// Pause before a stream of appends is ended for lack of disk space: the leader opens the next one at once.
+const FULL_PAUSE: Duration = Duration::from_millis(500);
 
 /// The peer protocol's server.
 pub(crate) struct PeerService {
@@ -26,6 +33,7 @@ pub(crate) struct PeerService {
     succession: Succession,
     identity: Arc<Identity>,
     fences: Fences,
+    levels: Levels,
     store: StateStore,
     public: String,
     resources: Arc<ClusterResources>,
@@ -40,7 +48,7 @@ impl PeerService {
     pub(crate) fn server(
         raft: Raft,
         identity: Arc<Identity>,
-        fences: Fences,
+        peers: &Peers,
         store: StateStore,
         public: String,
         resources: Arc<ClusterResources>,
@@ -49,7 +57,8 @@ impl PeerService {
             succession: Succession::new(raft.clone()),
             raft,
             identity,
-            fences,
+            fences: peers.fences.clone(),
+            levels: peers.levels.clone(),
             store,
             public,
             resources,
@@ -61,9 +70,12 @@ impl PeerService {
     }
 
     /// Checks the caller and the addressee. A refusal is logged, since a person has to act on it: the caller has data
-    /// of another cluster, or was set up anew.
+    /// of another cluster, was set up anew, or needs an upgrade.
     fn check<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
-        let from = check(request.metadata(), &self.identity).inspect_err(|status| {
+        let metadata = request.metadata();
+        let from = check(metadata, &self.identity)
+            .and_then(|from| check_caller_level(from, metadata, &self.levels).map(|()| from));
+        let from = from.inspect_err(|status| {
             let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
             let (last, throttle) = &mut *refused;
             if last != status.message() && throttle.may_log() {
@@ -154,10 +166,11 @@ impl proto::peer_service_server::PeerService for PeerService {
             request.into_inner(),
             fence,
             self.succession.appends_from(from.node_id),
+            Arc::clone(&self.resources),
         );
         // A broken or malformed request ends the stream that openraft reads; requests taken before are still answered.
         let requests = stream::unfold(requests, move |state| async move {
-            let (mut requests, fence, mut appends) = state;
+            let (mut requests, fence, mut appends, resources) = state;
             let request = match requests.message().await {
                 Ok(request) => request?,
                 Err(status) => {
@@ -165,12 +178,18 @@ impl proto::peer_service_server::PeerService for PeerService {
                     return None;
                 }
             };
+            // A follower falls behind rather than fill its disk.
+            let bytes: usize = request.entries.iter().map(Message::encoded_len).sum();
+            if !resources.disk.takes_entries(bytes as u64) {
+                tokio::time::sleep(FULL_PAUSE).await;
+                return None;
+            }
             let synced = request.leader_synced;
             match convert::append(request) {
                 Ok(request) => {
                     fence.has(request.vote.leader_id, synced);
                     appends.received();
-                    Some((request, (requests, fence, appends)))
+                    Some((request, (requests, fence, appends, resources)))
                 }
                 Err(error) => {
                     tracing::warn!(%error, "a leader sent what means nothing");
@@ -278,6 +297,7 @@ impl proto::peer_service_server::PeerService for PeerService {
                 .unwrap_or_default(),
             initialized: self.raft.is_initialized().await.map_err(stopped)?,
             public_address: self.public.clone(),
+            feature_level_max: SUPPORTED,
         }))
     }
 
@@ -329,7 +349,7 @@ impl proto::peer_service_server::PeerService for PeerService {
         self.check(&request)?;
         Ok(Response::new(proto::GetRoomResponse {
             room: Some(self.resources.own().to_proto()),
-            rules: ordo_core::FeatureLevel::LATEST.0,
+            rules: SUPPORTED,
         }))
     }
 }

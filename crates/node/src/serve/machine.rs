@@ -9,6 +9,7 @@ use crate::components::Components;
 use crate::config::Config;
 use crate::error::ServeError;
 use crate::leader::{Event, Loops};
+use crate::level::ClusterLevel;
 use crate::memory;
 use crate::metrics::Metrics;
 use crate::proposer::Proposer;
@@ -41,6 +42,7 @@ pub(super) fn start_machine<P: Components>(
     config: &Config,
     seams: &Seams,
     components: &P,
+    level: Arc<ClusterLevel>,
     storage: &mut OpenedStorage,
 ) -> Result<StartedMachine, ServeError> {
     let metrics = Arc::new(Metrics::default());
@@ -49,6 +51,7 @@ pub(super) fn start_machine<P: Components>(
         usize::try_from(waiting_max).unwrap_or(usize::MAX),
         Arc::clone(&seams.wall),
         seams.boot.clone(),
+        level,
         Arc::clone(&metrics),
     );
     let admission = Admission::new(waiting_max);

@@ -199,7 +199,7 @@ fn serve_peers(
     let service = PeerService::server(
         context.raft.clone(),
         Arc::clone(&context.identity),
-        context.peers.fences.clone(),
+        &context.peers,
         context.store.clone(),
         context.config.public_address(),
         Arc::clone(&context.resources),

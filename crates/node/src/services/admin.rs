@@ -24,7 +24,7 @@ use crate::leader::LeaderView;
 use audit::Operator;
 use openraft::ReadPolicy;
 use openraft::errors::{LinearizableReadError, RaftError};
-use ordo_core::{Command, Interface, Reply, Sequence};
+use ordo_core::{Command, FeatureLevel, Interface, RaiseLevel, Reply, Sequence};
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::admin_service_server::AdminService;
@@ -73,16 +73,6 @@ impl Admin {
         permits: Vec<AdmissionPermit>,
     ) -> Result<Reply, Failure> {
         lead(&self.context).await?;
-        if let Some(node_id) = self
-            .context
-            .resources
-            .stops_at(ordo_core::FeatureLevel::BASE.0)
-        {
-            let text = format!(
-                "node {node_id} is of an earlier version, which does not know this and would stop: upgrade it first"
-            );
-            return Err(Failure::new(Reason::Membership, text));
-        }
         let operation = operation_of(&command);
         let command = match &self.operator {
             Some(operator) => operator.asks_for(command),
@@ -127,7 +117,10 @@ impl Admin {
         lead(&self.context).await?;
         let (context, asked) = (&self.context, tokio::time::Instant::now());
         let confirmed = async {
-            let read = context.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
+            let read = context
+                .raft
+                .ensure_linearizable(ReadPolicy::ReadIndex)
+                .await;
             if read.is_ok() {
                 // openraft may have counted the answer to an earlier request.
                 context.confirmed_since(asked).await;
@@ -442,16 +435,24 @@ impl AdminService for Admin {
 
     async fn raise_feature_level(
         &self,
-        _: Request<v1::RaiseFeatureLevelRequest>,
+        request: Request<v1::RaiseFeatureLevelRequest>,
     ) -> Answer<v1::RaiseFeatureLevelResponse> {
-        Err(Status::unimplemented("RaiseFeatureLevel"))
+        let admin = self.operated(&request)?;
+        // From here on this node has applied any earlier raise.
+        lead(&self.context).await?;
+        let raise = |level| admin.change(Command::RaiseLevel(RaiseLevel { level }));
+        let previous = self.context.cluster.raise_level(raise).await?;
+        Ok(Response::new(v1::RaiseFeatureLevelResponse {
+            previous_level: previous.0,
+            level: FeatureLevel::LATEST.0,
+        }))
     }
 
     async fn reclaim_disk(
         &self,
         _: Request<v1::ReclaimDiskRequest>,
     ) -> Answer<v1::ReclaimDiskResponse> {
-        Err(Status::unimplemented("ReclaimDisk"))
+        respond(self.context.resources.disk.reclaim_now().await)
     }
 
     async fn add_node(&self, request: Request<v1::AddNodeRequest>) -> Answer<v1::AddNodeResponse> {

@@ -1,0 +1,113 @@
+//! The cluster's feature level, and whether it can be raised.
+
+use serde::Serialize;
+
+use super::{Member, Status};
+use crate::output::{Card, Row, table};
+
+/// The highest level that a node of version 0.1 can support; it does not report one.
+pub(super) const LEVEL_OF_0_1: u32 = 2;
+
+/// The cluster's feature level.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Level {
+    /// `None` if only nodes of version 0.1 answer.
+    feature_level: Option<u32>,
+    /// True if all members answer and support a higher level.
+    feature_level_raise_due: bool,
+    #[serde(skip)]
+    advice: String,
+}
+
+impl Level {
+    /// `level` is the highest that a member has applied; 0 if none reports one.
+    pub(super) fn new(level: u32, nodes: &[Member]) -> Self {
+        let supported = || nodes.iter().filter_map(|node| node.feature_level_max);
+        let highest = supported().max().unwrap_or(0);
+        let obstacles: Vec<String> = nodes
+            .iter()
+            .filter_map(|node| match (&node.own, node.feature_level_max) {
+                (Some(_), Some(supported)) if supported >= highest => None,
+                (Some(_), _) => Some(format!("node {} is upgraded", node.node_id)),
+                (None, _) => Some(format!("node {} answers", node.node_id)),
+            })
+            .collect();
+        let is_below = level > 0 && level < highest;
+        let advice = match (is_below, obstacles.is_empty()) {
+            (false, _) => String::new(),
+            (true, true) => {
+                format!("; all nodes support level {highest}: run `ordo cluster level raise`")
+            }
+            (true, false) => format!(
+                "; level {highest} is possible once {}",
+                obstacles.join(" and ")
+            ),
+        };
+        Self {
+            feature_level: (level > 0).then_some(level),
+            feature_level_raise_due: is_below && obstacles.is_empty(),
+            advice,
+        }
+    }
+
+    pub(super) fn sentence(&self) -> String {
+        match self.feature_level {
+            Some(level) => format!("{level}{}", self.advice),
+            None => format!("{LEVEL_OF_0_1} at most: the nodes that answer run version 0.1"),
+        }
+    }
+}
+
+/// The level with each member's support, for `ordo cluster level`.
+#[derive(Debug, Serialize)]
+pub struct Levels {
+    #[serde(flatten)]
+    level: Level,
+    nodes: Vec<Support>,
+}
+
+#[derive(Debug, Serialize)]
+struct Support {
+    node_id: u64,
+    /// `None` if it does not answer.
+    version: Option<String>,
+    feature_level_max: Option<u32>,
+}
+
+impl Status {
+    /// The part about feature levels.
+    pub fn levels(self) -> Levels {
+        let nodes = self.nodes.into_iter().map(|node| Support {
+            node_id: node.node_id,
+            version: node.own.map(|own| own.version),
+            feature_level_max: node.feature_level_max,
+        });
+        Levels {
+            level: self.level,
+            nodes: nodes.collect(),
+        }
+    }
+}
+
+impl Row for Support {
+    const HEADINGS: &'static [&'static str] = &[">node", "version", ">highest level"];
+
+    fn cells(&self) -> Vec<String> {
+        let level = self.feature_level_max;
+        vec![
+            self.node_id.to_string(),
+            self.version.as_deref().unwrap_or("no answer").to_owned(),
+            level.map_or_else(|| "–".to_owned(), |level| level.to_string()),
+        ]
+    }
+}
+
+impl Card for Levels {
+    fn properties(&self) -> Vec<(&'static str, String)> {
+        vec![("feature level", self.level.sentence())]
+    }
+
+    fn below(&self) -> Option<String> {
+        Some(table(&self.nodes))
+    }
+}

@@ -1,0 +1,38 @@
+//! The result of `ordo cluster reclaim` on one node.
+
+use ordo_client::proto::ReclaimDiskResponse;
+use serde::Serialize;
+
+use crate::output::Row;
+use crate::views::bytes;
+
+/// The size of a node's log, state and snapshots, before and after.
+#[derive(Debug, Serialize)]
+pub struct Reclaimed {
+    node_id: u64,
+    bytes_before: u64,
+    bytes_after: u64,
+}
+
+impl Reclaimed {
+    pub const fn new(node_id: u64, wire: &ReclaimDiskResponse) -> Self {
+        Self {
+            node_id,
+            bytes_before: wire.bytes_before,
+            bytes_after: wire.bytes_after,
+        }
+    }
+}
+
+impl Row for Reclaimed {
+    const HEADINGS: &'static [&'static str] = &[">node", ">before", ">after", ">freed"];
+
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.node_id.to_string(),
+            bytes(self.bytes_before),
+            bytes(self.bytes_after),
+            bytes(self.bytes_before.saturating_sub(self.bytes_after)),
+        ]
+    }
+}

@@ -1,0 +1,54 @@
+//! Raises the cluster's feature level.
+
+use super::{Membership, refused};
+use crate::level::SUPPORTED;
+use crate::raft::{ask_resources, check_level};
+use futures_util::future::join_all;
+use ordo_core::FeatureLevel;
+use ordo_storage::Member;
+use ordo_wire::status::Failure;
+
+impl Membership {
+    /// Calls `propose` with this node's highest level, if the cluster is below it and every member
+    /// confirms now that it supports it. Returns the cluster's level before. No member is added meanwhile.
+    ///
+    /// A member that is rolled back after its answer does not get the raise: see `raft/levels.rs`.
+    pub(crate) async fn raise_level<T, F: Future<Output = Result<T, Failure>>>(
+        &self,
+        propose: impl FnOnce(FeatureLevel) -> F,
+    ) -> Result<FeatureLevel, Failure> {
+        let _alone = self.changing.lock().await;
+        let metrics = self.settled().await?;
+        let previous = self.peers.levels.cluster.get();
+        if previous >= FeatureLevel::LATEST {
+            return Ok(previous);
+        }
+        let members = metrics.membership_config.nodes();
+        let others = members.filter(|(node_id, _)| **node_id != self.own_id());
+        let answers = others.map(|(node_id, member)| self.confirm_level(*node_id, member));
+        let answers = join_all(answers).await.into_iter();
+        let obstacles: Vec<String> = answers.filter_map(Result::err).collect();
+        if !obstacles.is_empty() {
+            let (previous, obstacles) = (previous.0, obstacles.join("; "));
+            return Err(refused(format!(
+                "the feature level stays {previous}: {obstacles}"
+            )));
+        }
+        // Another leader may have changed the membership in the meantime.
+        self.agreed(&metrics).await?;
+        propose(FeatureLevel::LATEST).await?;
+        tracing::info!(level = SUPPORTED, "the feature level is raised");
+        Ok(previous)
+    }
+
+    async fn confirm_level(&self, node_id: u64, member: &Member) -> Result<(), String> {
+        let answer = ask_resources(&self.peers, node_id, member).await;
+        let answer = answer.map_err(|status| {
+            format!(
+                "node {node_id} has not confirmed that it supports level {SUPPORTED} ({}): start it or remove it",
+                status.message()
+            )
+        })?;
+        check_level(node_id, answer.rules, SUPPORTED).map_err(|error| error.to_string())
+    }
+}

@@ -1,0 +1,216 @@
+//! Keeps nodes that do not support the cluster's feature level out of consensus (guarantee 16).
+//!
+//! Version 0.1.0 accepts any entry, and stops when it can't apply one. So the sender checks: it asks a node for its level
+//! before each stream of entries and each snapshot, and sends it nothing of a higher one. Such a node gets neither
+//! heartbeats nor requests for its vote, so that a quorum of such nodes elects a leader that it can follow.
+
+use crate::level::{BASE, ClusterLevel, SUPPORTED};
+use openraft::raft::AppendEntriesRequest;
+use ordo_storage::{EntryPayload, LeaderId, TypeConfig};
+use prost::Message;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// A node does not support a feature level that it would need.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Unsupported {
+    #[error(
+        "node {node_id} runs the first release of Ordo (feature level 1), which cannot follow a leader of this version: \
+         stop all nodes, then start them with this version"
+    )]
+    FirstRelease { node_id: u64 },
+    #[error(
+        "node {node_id} supports feature levels up to {supported}, and level {needed} is needed: upgrade node {node_id}"
+    )]
+    Level {
+        node_id: u64,
+        supported: u32,
+        needed: u32,
+    },
+}
+
+/// Checks the highest level that a node supports.
+pub(crate) fn check_level(node_id: u64, supported: u32, needed: u32) -> Result<(), Unsupported> {
+    match supported {
+        _ if supported >= needed => Ok(()),
+        ..BASE => Err(Unsupported::FirstRelease { node_id }),
+        _ => Err(Unsupported::Level {
+            node_id,
+            supported,
+            needed,
+        }),
+    }
+}
+
+/// The levels that the other nodes support, as they said last.
+#[derive(Clone)]
+pub(crate) struct Levels {
+    pub(crate) cluster: Arc<ClusterLevel>,
+    nodes: Arc<Mutex<BTreeMap<u64, NodeLevel>>>,
+}
+
+#[derive(Clone, Copy)]
+struct NodeLevel {
+    supported: u32,
+    /// The level of an entry that this node, as that leader, could not send: a raise that is not committed yet.
+    withheld: Option<(LeaderId, u32)>,
+}
+
+impl Levels {
+    pub(super) fn new(cluster: Arc<ClusterLevel>) -> Self {
+        Self {
+            cluster,
+            nodes: Arc::default(),
+        }
+    }
+
+    fn nodes(&self) -> MutexGuard<'_, BTreeMap<u64, NodeLevel>> {
+        self.nodes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Notes the highest level that a node supports.
+    pub(super) fn learn(&self, node_id: u64, supported: u32) {
+        let mut nodes = self.nodes();
+        if nodes.get(&node_id).map(|node| node.supported) == Some(supported) {
+            return;
+        }
+        let withheld = None;
+        nodes.insert(
+            node_id,
+            NodeLevel {
+                supported,
+                withheld,
+            },
+        );
+        drop(nodes);
+        if let Err(unsupported) = self.check(node_id) {
+            tracing::error!("{unsupported}");
+        }
+    }
+
+    /// The highest level that a node supports, if it has said so.
+    pub(crate) fn supported(&self, node_id: u64) -> Option<u32> {
+        self.nodes().get(&node_id).map(|node| node.supported)
+    }
+
+    /// Refuses a node that is known not to support the cluster's level.
+    pub(crate) fn check(&self, node_id: u64) -> Result<(), Unsupported> {
+        self.supported(node_id).map_or(Ok(()), |supported| {
+            check_level(node_id, supported, self.cluster.get().0)
+        })
+    }
+
+    /// The same, and refuses a node that can't read an entry of this leader's log.
+    pub(super) fn check_follower(&self, node_id: u64, leader: LeaderId) -> Result<(), Unsupported> {
+        self.check(node_id)?;
+        match self.nodes().get(&node_id) {
+            Some(&NodeLevel {
+                supported,
+                withheld: Some((by, needed)),
+            }) if by == leader => check_level(node_id, supported, needed),
+            _ => Ok(()),
+        }
+    }
+
+    /// Refuses a request with an entry above the level that the node supported when its stream was opened.
+    pub(super) fn check_entries(
+        &self,
+        node_id: u64,
+        supported: u32,
+        request: &AppendEntriesRequest<TypeConfig>,
+    ) -> Result<(), Unsupported> {
+        if supported >= SUPPORTED {
+            return Ok(());
+        }
+        let levels = request.entries.iter().map(|entry| match &entry.payload {
+            EntryPayload::Normal(data) => level_of(&data.0),
+            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+        });
+        let needed = levels.max().unwrap_or(0);
+        check_level(node_id, supported, needed).inspect_err(|_| {
+            if let Some(node) = self.nodes().get_mut(&node_id) {
+                node.withheld = Some((request.vote.leader_id, needed));
+            }
+        })
+    }
+}
+
+/// The one field of a log entry that is needed here; its commands are skipped.
+#[derive(Message)]
+struct EntryLevel {
+    #[prost(uint32, tag = "7")]
+    rules: u32,
+}
+
+/// The level of an encoded entry, which follows a version byte. Damage is for apply to report.
+fn level_of(entry: &[u8]) -> u32 {
+    let fields = entry.get(1..).unwrap_or_default();
+    EntryLevel::decode(fields).map_or(0, |entry| entry.rules)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use openraft::vote::RaftLeaderId;
+    use ordo_core::{ClusterTime, FeatureLevel, RunPosition, WallTime};
+    use ordo_storage::{Entry, EntryData, LogId, Vote};
+
+    fn request(term: u64, level: u32) -> AppendEntriesRequest<TypeConfig> {
+        let entry = ordo_core::Entry {
+            cluster_time: ClusterTime(1),
+            wall_time: WallTime(2),
+            position: RunPosition { term, run: 1, n: 1 },
+            commands: Vec::new(),
+            level: FeatureLevel(level),
+        };
+        AppendEntriesRequest {
+            vote: Vote::new_committed(term, 1),
+            prev_log_id: None,
+            entries: vec![Entry {
+                log_id: LogId::new(LeaderId::new(term, 1), 1),
+                payload: EntryPayload::Normal(EntryData(ordo_wire::entry::encode(&entry))),
+            }],
+            leader_commit: None,
+        }
+    }
+
+    #[test]
+    fn a_node_is_refused_from_the_moment_the_cluster_is_above_its_level_until_it_is_upgraded() {
+        let levels = Levels::new(Arc::default());
+        levels.learn(2, 1);
+        levels.learn(3, 2);
+        assert_eq!(
+            levels.check(2),
+            Err(Unsupported::FirstRelease { node_id: 2 })
+        );
+        assert_eq!((levels.check(3), levels.check(4)), (Ok(()), Ok(())));
+        levels.cluster.applied(FeatureLevel(3));
+        assert_eq!(
+            levels.check(3).map_err(|error| error.to_string()),
+            Err(
+                "node 3 supports feature levels up to 2, and level 3 is needed: upgrade node 3"
+                    .to_owned()
+            )
+        );
+        levels.learn(3, 3);
+        assert_eq!(levels.check(3), Ok(()));
+    }
+
+    #[test]
+    fn a_node_that_was_rolled_back_gets_neither_the_raise_nor_heartbeats_of_the_leader_that_has_it()
+    {
+        let levels = Levels::new(Arc::default());
+        let (leader, later) = (LeaderId::new(5, 1), LeaderId::new(7, 1));
+        levels.learn(2, 2);
+        assert_eq!(levels.check_entries(2, 2, &request(5, 2)), Ok(()));
+        assert_eq!(levels.check_follower(2, leader), Ok(()));
+        assert!(levels.check_entries(2, 2, &request(5, 3)).is_err());
+        levels.learn(2, 2);
+        assert!(levels.check_follower(2, leader).is_err());
+        // By then the raise may be gone from the log.
+        assert_eq!(levels.check_follower(2, later), Ok(()));
+        levels.learn(2, 3);
+        assert_eq!(levels.check_follower(2, leader), Ok(()));
+        assert_eq!(levels.check_entries(2, 3, &request(5, 3)), Ok(()));
+    }
+}
