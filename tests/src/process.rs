@@ -79,6 +79,8 @@ pub struct Node {
     pub environment: Vec<(String, String)>,
     /// Command that starts the program, with arguments; empty to start it directly.
     pub inside: Vec<String>,
+    /// The program from its next start on, if it is not the one that was just built.
+    pub program: Option<PathBuf>,
     process: Option<Child>,
     /// Length of its output at its last start.
     said_before: u64,
@@ -105,7 +107,7 @@ impl Node {
             .open(&self.log)?;
         self.said_before = log.metadata()?.len();
         let mut words = self.inside.iter().map(OsString::from).collect::<Vec<_>>();
-        words.push(ordo().into());
+        words.push(self.program.clone().unwrap_or_else(ordo).into());
         let mut command = Command::new(&words[0]);
         command
             .args(&words[1..])
@@ -248,6 +250,7 @@ impl Nodes {
                 log: folder.path().join(format!("node{id}.log")),
                 environment: Vec::new(),
                 inside: Vec::new(),
+                program: None,
                 process: None,
                 said_before: 0,
             });

@@ -30,3 +30,4 @@ mod power_loss;
 mod room;
 mod shipping;
 mod takeover;
+mod upgrade;
