@@ -500,7 +500,7 @@ impl GatewayConfig {
     /// # Errors
     /// The file can't be read or contains invalid values: all of them are reported, each with what is allowed.
     pub fn load(path: &Path, change: impl FnOnce(&mut Self)) -> Result<Self, ConfigErrors> {
-        let text = std::fs::read_to_string(path).map_err(|error| {
+        let text = ordo_wire::text::read(path).map_err(|error| {
             ConfigErrors(vec![Problem::new(
                 path.display().to_string(),
                 error.to_string(),

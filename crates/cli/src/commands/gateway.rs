@@ -85,6 +85,15 @@ fn refusals(global: &Global, args: RefusalsArgs) -> Result<()> {
         })?,
         (None, None) => return Err(UsageError("name --config or --state".to_owned()).into()),
     };
+    // A gateway creates the file when it starts; without it, an empty list would hide a mistyped path.
+    if matches!(folder.join(refusals::FILE_NAME).try_exists(), Ok(false)) {
+        let text = format!(
+            "{} has no {}: no gateway has run with this state directory",
+            folder.display(),
+            refusals::FILE_NAME
+        );
+        return Err(UsageError(text).into());
+    }
     let mut rows = refusals::read(&folder)
         .with_context(|| format!("reading the refusals in {}", folder.display()))?;
     if let Some(interface) = &args.interface {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use figment::providers::{Format, Toml};
 use figment::value::{Dict, Value};
+use ordo_wire::units::{ByteSize, DURATION_EXAMPLES, Milliseconds, SIZE_EXAMPLES};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -22,7 +23,6 @@ const ON_REPLY_ALLOWED: &str = "\"retry\", \"reject\" or \"unavailable\"";
 const CONNECTION_ALLOWED: &str = "\"keep\" or \"per_message\"";
 const UNKNOWN_ALLOWED: &str =
     "\"refuse\" or { template = \"the name of an interface\", cap = a number }";
-const TIME_ALLOWED: &str = "a number of milliseconds";
 const CHARSET_ALLOWED: &str =
     "the name of a character set but UTF-16, as \"ISO IR87\", \"8859/1\" or \"Shift_JIS\"";
 const IDENTITY_ALLOWED: &str = "\"control_id\", \"control_id_and_time\", \"content\" or \"none\"";
@@ -106,11 +106,7 @@ pub(super) fn read(text: &str) -> Result<(GatewayConfig, Vec<Problem>), ConfigEr
         let mut table = Table::new(path, values, &mut problems);
         let inbound = &mut config.inbound;
         table.set("connections", &mut inbound.connections, "a number");
-        table.set(
-            "payload_bytes",
-            &mut inbound.payload_bytes,
-            "a number of bytes",
-        );
+        table.set_size("payload_bytes", &mut inbound.payload_bytes);
         table.set_time("idle_ms", &mut inbound.idle);
         table.set_time("frame_ms", &mut inbound.frame);
         table.set_time("frame_end_ms", &mut inbound.frame_end);
@@ -250,9 +246,17 @@ impl<'a> Table<'a> {
     }
 
     fn set_time(&mut self, name: &'static str, target: &mut Duration) {
-        let mut ms = u64::try_from(target.as_millis()).unwrap_or(u64::MAX);
-        self.set(name, &mut ms, TIME_ALLOWED);
-        *target = Duration::from_millis(ms);
+        let allowed = format!("a number of milliseconds, or a string such as {DURATION_EXAMPLES}");
+        if let Some(Milliseconds(ms)) = self.take_as(name, &allowed) {
+            *target = Duration::from_millis(ms);
+        }
+    }
+
+    fn set_size(&mut self, name: &'static str, target: &mut usize) {
+        let allowed = format!("a number of bytes, or a string such as {SIZE_EXAMPLES}");
+        if let Some(ByteSize(bytes)) = self.take_as(name, &allowed) {
+            *target = usize::try_from(bytes).unwrap_or(usize::MAX);
+        }
     }
 
     fn required<T: DeserializeOwned>(&mut self, name: &'static str, allowed: &str) -> Option<T> {

@@ -1,5 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
+use ordo_wire::units::{DURATION_EXAMPLES, SIZE_EXAMPLES};
+
 use super::*;
 
 const WHOLE: &str = r#"
@@ -185,6 +187,55 @@ fn the_example_file_is_right_and_its_comments_name_the_defaults() {
 }
 
 #[test]
+fn a_file_reads_the_same_however_an_editor_saved_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("gateway.toml");
+    let windows = WHOLE.replace('\n', "\r\n");
+    let marked = format!("\u{feff}{windows}");
+    let utf_16 = |text: &str, bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
+        text.encode_utf16().flat_map(bytes).collect()
+    };
+    for saved in [
+        windows.clone().into_bytes(),
+        marked.clone().into_bytes(),
+        utf_16(&marked, u16::to_le_bytes),
+        utf_16(&marked, u16::to_be_bytes),
+        utf_16(&windows, u16::to_le_bytes),
+    ] {
+        std::fs::write(&path, saved).unwrap();
+        let loaded = GatewayConfig::load(&path, |_| {});
+        assert_eq!(loaded.unwrap(), GatewayConfig::parse(WHOLE).unwrap());
+    }
+    std::fs::write(&path, b"\n# Pr\xfcfung\n").unwrap();
+    let error = GatewayConfig::load(&path, |_| {}).unwrap_err().to_string();
+    assert!(error.contains("line 2 is not valid UTF-8"), "{error}");
+}
+
+#[test]
+fn durations_and_sizes_may_have_units() {
+    let config = GatewayConfig::parse(
+        r#"
+        cluster = ["127.0.0.1:7400"]
+        shutdown_ms = "1m30s"
+        send = [{ interface = "RAD", address = "127.0.0.1:2576" }]
+        inbound = { payload_bytes = "2MiB", idle_ms = "1.5h" }
+        outbound = { ack_ms = "2500", ack_ms_max = "2 H" }
+        "#,
+    )
+    .unwrap();
+    let (inbound, outbound) = (config.inbound, config.outbound);
+    assert_eq!(inbound.payload_bytes, 2 << 20);
+    let times = [
+        config.shutdown,
+        inbound.idle,
+        outbound.ack,
+        outbound.ack_max,
+    ];
+    let ms = times.map(|time| time.as_millis());
+    assert_eq!(ms, [90_000, 5_400_000, 2_500, 7_200_000]);
+}
+
+#[test]
 fn every_wrong_value_is_named_with_what_is_allowed() {
     let found = problems(
         r#"
@@ -236,7 +287,7 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
     let key = "a field or a component of one, as \"PID-3\" or \"PID-3.1\", but MSH-1 and MSH-2";
     let plaintext = "a loopback address: MLLP is not encrypted; where that is meant, set allow_plaintext = true";
     let expected = [
-        "shutdown_ms is \"soon\"; allowed: a number of milliseconds".to_owned(),
+        format!("shutdown_ms is \"soon\"; allowed: a number of milliseconds, or a string such as {DURATION_EXAMPLES}"),
         "cluste is not a key that exists; allowed: cluster, allow_plaintext, shutdown_ms, state, http, listen, send, inbound, outbound".to_owned(),
         "listen[0].address is \"127.0.0.1\"; allowed: an IP address and port, as \"127.0.0.1:2575\"".to_owned(),
         format!("listen[1].charset is \"UTF-16\"; allowed: {charset}"),
@@ -250,7 +301,7 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
         "send[2].match is \"loose\"; allowed: \"strict\", \"lenient\" or \"any\"".to_owned(),
         "send[2].await is \"CA\"; allowed: \"commit\" or \"application\"".to_owned(),
         "send[2].connection is 1; allowed: \"keep\" or \"per_message\"".to_owned(),
-        "inbound.payload_bytes is -1; allowed: a number of bytes".to_owned(),
+        format!("inbound.payload_bytes is -1; allowed: a number of bytes, or a string such as {SIZE_EXAMPLES}"),
         "outbound.hold_after_repeats is 1; allowed: true or false".to_owned(),
         "cluster[0] is \"nowhere\"; allowed: host:port, as \"127.0.0.1:7400\"".to_owned(),
         format!("listen[1].interface is \"R D\"; allowed: {name}"),
