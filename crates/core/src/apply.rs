@@ -4,10 +4,13 @@ mod answer;
 mod audit;
 mod bodies;
 mod cancel;
+mod checkpoint;
 mod context;
 mod correct;
 mod dead_letter;
 mod delivery;
+mod destination_keys;
+mod discard;
 mod entry;
 mod forget;
 mod grant;
@@ -20,10 +23,12 @@ mod producer;
 mod quarantine;
 mod release;
 mod remember;
+mod remove_destination;
 mod repair;
 mod report;
 mod resolve;
 mod stage;
+mod steps;
 mod terms;
 mod watch;
 
@@ -38,6 +43,7 @@ impl CommandContext<'_> {
     /// Runs a command, and checks what it left behind.
     fn run(&mut self, command: Command) -> Reply {
         let id = command.interface();
+        self.steps.begin_command(self.level, self.rules);
         let reply = match command {
             Command::Ingest(command) => self.ingest(command),
             Command::RefuseIngest(command) => self.refuse_ingest(command),
@@ -71,6 +77,7 @@ impl CommandContext<'_> {
             Command::AbandonOrder(command) => self.abandon_order(&command),
             Command::ExpireOrder(command) => self.expire_order(&command),
             Command::DiscardDeadLetters(command) => self.discard_dead_letters(command),
+            Command::Continue(command) => self.continue_work(command),
             Command::Operate(command) => return self.operate(command),
             Command::RecordAction(command) => return self.record_action(command),
             Command::RaiseLevel(command) => return self.raise_level(command),

@@ -97,6 +97,7 @@ pub enum Command {
     Operate(Operate),
     RecordAction(RecordAction),
     RaiseLevel(RaiseLevel),
+    Continue(Continue),
 }
 
 impl Command {
@@ -136,6 +137,7 @@ impl Command {
             Self::AbandonOrder(command) => command.interface,
             Self::ExpireOrder(command) => command.interface,
             Self::DiscardDeadLetters(command) => command.interface,
+            Self::Continue(command) => command.interface,
             Self::Operate(command) => command.command.interface(),
             Self::RecordAction(_) | Self::RaiseLevel(_) => InterfaceId(Uuid::nil()),
         }
@@ -306,6 +308,8 @@ pub struct GrantEnd {
     pub destination: DestinationNumber,
     /// The grant's epoch; a later grant stays.
     pub epoch: Epoch,
+    /// The head, if the consumer vanished after it may have been sent.
+    pub lost: Option<Sequence>,
 }
 
 /// A consumer's answer to a delivery.
@@ -373,6 +377,8 @@ pub struct UpdateInterface {
     pub config: InterfaceConfig,
     /// Allows a change by which a held message is released.
     pub release_held: bool,
+    /// Allows removing destinations with their backlog and their dead letters.
+    pub discard: bool,
 }
 
 /// Resolves a dead letter without delivering it.
@@ -593,10 +599,12 @@ pub struct ResolveKey {
     pub generation: u64,
     /// What becomes of the message that failed.
     pub decision: Decision,
+    /// The destination for which the key is held; `None` for a failure in a stage.
+    pub destination: Option<DestinationNumber>,
 }
 
 /// Puts several dead letters back to work: in place where they are not released, the others as one block at the tail, in
-/// their old order.
+/// order of origin.
 #[derive(Clone, Debug)]
 pub struct RedriveDeadLetters {
     /// The interface.
@@ -626,7 +634,7 @@ pub struct Resend {
 }
 
 /// What the record of a delivered message says that is needed to send it again: apply reads no records.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct ResendMessage {
     /// Its sequence.
     pub sequence: Sequence,
@@ -642,6 +650,8 @@ pub struct ResendMessage {
     pub payload_bytes: u32,
     /// Bit set of its header rows.
     pub header_rows: u64,
+    /// Its key.
+    pub key: Option<MessageKey>,
 }
 
 impl ResendMessage {
@@ -656,6 +666,10 @@ impl ResendMessage {
             body: record.body_of(sequence),
             payload_bytes: record.payload_bytes,
             header_rows: record.header_rows,
+            key: record
+                .details
+                .as_ref()
+                .and_then(|details| details.key.clone()),
         }
     }
 }
@@ -718,6 +732,8 @@ pub struct FinishOrder {
     pub headers: Vec<Header>,
     /// True if a person finishes an order whose time was over.
     pub by_hand: bool,
+    /// What the leader compares later calls about this order with. Apply stores it without reading it.
+    pub fingerprint: Bytes,
 }
 
 impl fmt::Debug for FinishOrder {
@@ -775,4 +791,11 @@ pub struct RecordAction {
 pub struct RaiseLevel {
     /// The new level.
     pub level: FeatureLevel,
+}
+
+/// Goes on with work for which an earlier entry had no steps left. Proposed by the leader.
+#[derive(Clone, Copy, Debug)]
+pub struct Continue {
+    /// The interface.
+    pub interface: InterfaceId,
 }

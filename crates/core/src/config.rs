@@ -78,6 +78,8 @@ pub enum OnFailure {
     },
     /// They wait until a person decides.
     Halt,
+    /// For destinations only: those with the same key are parked until an operator decides, and the others go on.
+    HoldKey,
 }
 
 impl fmt::Display for OnFailure {
@@ -87,6 +89,7 @@ impl fmt::Display for OnFailure {
             Self::Hold { ms } => write!(f, "hold {ms} ms"),
             Self::HoldThenHalt { ms } => write!(f, "hold {ms} ms then halt"),
             Self::Halt => f.write_str("halt"),
+            Self::HoldKey => f.write_str("hold key"),
         }
     }
 }
@@ -129,6 +132,12 @@ pub struct DestinationConfig {
     /// What a message that the receiver refused does to those behind it, for this destination alone.
     #[serde(skip)]
     pub on_failure: OnFailure,
+    /// Consumers that may vanish with the same message in flight before it counts as rejected; 0 for any number.
+    #[serde(skip)]
+    pub max_losses: u32,
+    /// Number of refusals in a row at which the destination halts; 0 for never.
+    #[serde(skip)]
+    pub halt_after_failures: u32,
 }
 
 // Values for configurations that were stored before these fields existed.
@@ -194,6 +203,8 @@ impl DestinationConfig {
             name: name.to_owned(),
             max_attempts: ATTEMPTS_DEFAULT,
             max_in_flight: IN_FLIGHT_DEFAULT,
+            max_losses: 0,
+            halt_after_failures: 0,
             on_failure: OnFailure::Skip,
         }
     }
@@ -280,7 +291,7 @@ fn distinct<'a>(field: &str, names: impl Iterator<Item = &'a str>) -> Result<(),
 impl OnFailure {
     fn validate(self, field: &str) -> Result<(), ConfigError> {
         match self {
-            Self::Skip | Self::Halt => Ok(()),
+            Self::Skip | Self::Halt | Self::HoldKey => Ok(()),
             Self::Hold { ms } | Self::HoldThenHalt { ms } => {
                 within(format!("{field}.hold_ms"), ms, 1, HOLD_MS_MAX)
             }
@@ -307,8 +318,26 @@ impl DestinationConfig {
             1,
             IN_FLIGHT_MAX,
         )?;
+        let field = format!("destinations[{i}].max_losses");
+        within(field, self.max_losses, 0, LOSSES_MAX)?;
         self.on_failure
             .validate(&format!("destinations[{i}].on_failure"))
+    }
+
+    /// The name of a setting in use that needs feature level 3.
+    #[must_use]
+    pub fn setting_of_level_3(&self) -> Option<&'static str> {
+        let settings = [
+            (
+                self.on_failure == OnFailure::HoldKey,
+                "on_failure = hold key",
+            ),
+            (self.max_losses > 0, "max_losses"),
+            (self.halt_after_failures > 0, "halt_after_failures"),
+        ];
+        settings
+            .into_iter()
+            .find_map(|(is_set, name)| is_set.then_some(name))
     }
 }
 
@@ -354,7 +383,7 @@ impl InterfaceConfig {
         for new in &new.destinations {
             let of = format!("{}: ", new.name);
             if let Some(old) = old.destinations.iter().find(|old| old.name == new.name) {
-                compare!(changes, of, old, new: max_attempts max_in_flight on_failure);
+                compare!(changes, of, old, new: max_attempts max_in_flight on_failure max_losses halt_after_failures);
             }
         }
         changes
@@ -423,6 +452,10 @@ impl InterfaceConfig {
             1,
             u64::MAX,
         )?;
+        if self.on_failure == OnFailure::HoldKey {
+            let allowed = "skip, hold or halt; for failures in a stage, set hold_key";
+            return Err(ConfigError::new("on_failure", self.on_failure, allowed));
+        }
         self.on_failure.validate("on_failure")?;
         within(
             "keep_payload_hours".into(),

@@ -6,20 +6,26 @@ mod destination;
 mod details;
 mod dirty;
 mod held_keys;
+mod kept_bodies;
 mod known;
 mod orders;
 mod past;
 mod rare;
+mod reentered;
 mod slot;
 mod slot_row;
 mod stage;
 mod wait;
 
 pub use contents::Contents;
-pub use dead_letters::DeadLetter;
-pub use destination::{Destination, DestinationDetails, Holder, Refused, Try, TryKind};
+pub use dead_letters::{DeadLetter, DeadLetters, LetterSummary};
+pub use destination::{
+    Destination, DestinationDetails, DestinationExtension, Holder, Refused, Renumbered, Try,
+    TryKind,
+};
 pub use details::{Details, GivenUp};
 pub use held_keys::HeldKey;
+pub use kept_bodies::KeptBody;
 pub use orders::{Order, OrderItem, OrderRow};
 pub use past::Setbacks;
 pub use rare::Rare;
@@ -42,6 +48,7 @@ use crate::ids::{
     ClusterTime, DestinationNumber, Incarnation, InterfaceId, MessageId, Sequence, StageNumber,
     WallTime,
 };
+use crate::level::FeatureLevel;
 use crate::remembered::Remembered;
 use crate::session::Session;
 pub(crate) use dirty::{Dirty, Saved};
@@ -260,10 +267,21 @@ impl Interface {
             .unwrap_or(self.watermark)
     }
 
-    /// Returns true if exactly the sequences after the slowest checkpoint have a slot.
+    /// The last sequence whose outcome has been counted and reported for every destination: up to it messages can finish.
+    pub(crate) fn slowest_reported(&self) -> Sequence {
+        if !self.has_work_left {
+            return self.slowest_checkpoint();
+        }
+        let reported = self.destinations.iter().map(Destination::reported_through);
+        reported.min().unwrap_or(self.watermark)
+    }
+
+    /// Returns true if exactly the sequences after the slowest checkpoint have a slot; while work is left, at least those.
     pub(crate) fn has_its_slots(&self) -> bool {
-        let slots = self.slots.len() as u64;
-        self.slowest_checkpoint().0.checked_add(slots) == Some(self.last_sequence.0)
+        let finished = self.last_sequence.0.checked_sub(self.slots.len() as u64);
+        let slowest = self.slowest_reported().0;
+        finished
+            .is_some_and(|finished| finished == slowest || self.has_work_left && finished < slowest)
     }
 
     /// The last finished message whose payload has been kept for long enough.
@@ -389,7 +407,7 @@ impl Interface {
     /// Receivers fence by epoch, so a destination that is removed and comes back under the same name must not see lower
     /// epochs. New destinations therefore begin at the highest epoch there is. When one is removed, the remaining ones,
     /// which have nothing undelivered then, take that epoch over.
-    pub(crate) fn configure(&mut self, config: InterfaceConfig) {
+    pub(crate) fn configure(&mut self, config: InterfaceConfig, level: FeatureLevel) {
         let epochs = self.destinations.iter().map(|there| there.epoch);
         let highest = epochs.max().unwrap_or_default();
         let turns = self.destinations.iter().map(|there| there.turn);
@@ -404,6 +422,9 @@ impl Interface {
                     kept.turn = highest_turn;
                 }
                 if config.destination_number(name) != Some(number) {
+                    if level >= FeatureLevel::V3 {
+                        kept.remember_number(number, self.watermark, self.forgotten_through);
+                    }
                     kept.change_details(|details| details.since = self.watermark);
                 }
                 kept

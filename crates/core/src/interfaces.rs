@@ -200,7 +200,9 @@ mod tests {
                 paused: true,
                 ..InterfaceConfig::default()
             };
-            all.get_mut(&id(n)).unwrap().configure(config);
+            all.get_mut(&id(n))
+                .unwrap()
+                .configure(config, crate::FeatureLevel::LATEST);
             all.share_config(&id(n));
         }
         assert!(!config(&all, 1).paused && config(&all, 2).paused);

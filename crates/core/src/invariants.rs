@@ -4,11 +4,10 @@
 //! does not hold, apply quarantines the interface. All of them are checked, for everything, when a state is loaded,
 //! before a quarantine is lifted, and after every apply batch in tests and simulations.
 
-use crate::ids::{DeadLetterKey, Sequence};
-use crate::interface::{DeadLetter, Interface, Slot, Status};
+use crate::ids::Sequence;
+use crate::interface::{Interface, LetterSummary, Slot, Status};
 use crate::state::State;
 use smallvec::SmallVec;
-use std::collections::BTreeSet;
 
 /// A condition that must hold for every interface.
 #[derive(Clone, Copy)]
@@ -32,7 +31,7 @@ pub enum Predicate {
     /// it needs there in any case.
     Id(fn(&Interface, Sequence, &Slot) -> bool),
     /// About each dead letter: checked after every command, for those of the message changed.
-    DeadLetter(fn(&Interface, &DeadLetterKey, &DeadLetter) -> bool),
+    DeadLetter(fn(&Interface, &LetterSummary) -> bool),
     /// About a sum over everything: checked only when everything is.
     Sum(fn(&Interface) -> bool),
 }
@@ -122,24 +121,25 @@ invariants![
     Invariant {
         name: "failed_has_a_dead_letter_or_was_resolved",
         sentence: "a dead letter of a stage belongs to a message that failed, or that is being redriven in place",
-        holds: Predicate::DeadLetter(|i, key, letter| {
+        holds: Predicate::DeadLetter(|i, letter| {
+            let key = letter.at();
             if key.destination.is_some() {
                 return true;
             }
             match i.slot(key.sequence).map(|slot| slot.status) {
                 None | Some(Status::Failed(_) | Status::Parked) => true,
-                Some(_) => letter.redriven_as == Some(key.sequence),
+                Some(_) => i.dead_letters.redriven_as(key) == Some(key.sequence),
             }
         }),
     },
     Invariant {
         name: "redriven_once",
         sentence: "a dead letter being redriven names an unfinished message that names it",
-        holds: Predicate::DeadLetter(|i, key, letter| match letter.redriven_as {
+        holds: Predicate::DeadLetter(|i, letter| match i.dead_letters.redriven_as(letter.at()) {
             None => true,
             Some(sequence) => i
                 .slot(sequence)
-                .is_some_and(|slot| slot.redrive_of() == Some(key)),
+                .is_some_and(|slot| slot.redrive_of() == Some(&letter.at())),
         }),
     },
     Invariant {
@@ -148,12 +148,14 @@ invariants![
         holds: Predicate::Sum(|i| {
             let bytes: u64 = i
                 .dead_letters
-                .values()
+                .iter()
                 .map(|letter| u64::from(letter.payload_bytes))
                 .sum();
             let bodies: u32 = i.bodies.values().sum();
             let made = i.slots().filter(|(s, slot)| slot.origin() != *s).count();
-            bytes == i.dead_letter_bytes && bodies as usize == i.dead_letters.len() + made
+            let letters = i.dead_letters.iter();
+            let letters = letters.filter(|letter| letter.body.origin() != letter.sequence);
+            bytes == i.dead_letter_bytes && bodies as usize == letters.count() + made
         }),
     },
     Invariant {
@@ -161,7 +163,7 @@ invariants![
         sentence: "nothing has contents of an edit that is not counted",
         holds: Predicate::Sum(|i| {
             let slots = i.slots().map(|(_, slot)| slot.body);
-            let letters = i.dead_letters.values().map(|letter| letter.body);
+            let letters = i.dead_letters.iter().map(|letter| letter.body);
             let edited = i.destinations.iter().filter_map(|there| there.edited);
             let mut bodies = slots.chain(letters).chain(edited.map(|there| there.body));
             bodies.all(|body| {
@@ -173,21 +175,22 @@ invariants![
     Invariant {
         name: "parked_has_a_held_key",
         sentence: "a message is parked exactly while its key is held",
-        holds: Predicate::DeadLetter(|i, _, letter| {
-            let is_held = |key| i.held_keys.contains_key(key);
-            !letter.parked || letter.key().is_some_and(is_held)
+        holds: Predicate::Sum(|i| {
+            let mut scopes = i.parked.iter();
+            let parked = i.dead_letters.iter().filter(|letter| letter.parked);
+            parked.count() == i.parked_total()
+                && scopes
+                    .all(|(scope, keys)| keys.keys().all(|key| i.holds(*scope).contains_key(key)))
         }),
     },
     Invariant {
         name: "held_key_keeps_messages",
         sentence: "a key is held only while a message waits for the decision",
         holds: Predicate::Sum(|i| {
-            let waits = |key: &DeadLetterKey, letter| i.held_key_of(*key, letter);
-            let letters = i.dead_letters.iter();
-            let keys: BTreeSet<_> = letters
-                .filter_map(|(key, there)| waits(key, there))
-                .collect();
-            i.held_keys.keys().all(|key| keys.contains(key))
+            i.hold_scopes().all(|scope| {
+                let mut keys = i.holds(scope).keys();
+                keys.all(|key| i.first_held_origin(scope, key).is_some())
+            })
         }),
     },
     Invariant {
@@ -236,7 +239,7 @@ invariants![
         sentence: "the first unreleased message waits for a stage, a person, or room among the dead letters",
         holds: Predicate::Counters(|i| {
             let head = i.slot(i.watermark.next());
-            head.is_none_or(|slot| i.wait_of(slot).is_some())
+            head.is_none_or(|slot| i.wait_of(slot).is_some() || i.has_work_left)
         }),
     },
 ];
@@ -252,7 +255,7 @@ impl Invariant {
             Predicate::DeadLetter(holds) => interface
                 .dead_letters
                 .iter()
-                .all(|(key, letter)| holds(interface, key, letter)),
+                .all(|letter| holds(interface, letter)),
         }
     }
 
@@ -267,7 +270,7 @@ impl Invariant {
             }
             Predicate::DeadLetter(holds) => {
                 let mut letters = touched.letters.iter();
-                letters.all(|(key, letter)| holds(interface, key, letter))
+                letters.all(|letter| holds(interface, letter))
             }
             Predicate::Id(_) | Predicate::Sum(_) => true,
         }
@@ -279,7 +282,7 @@ struct Touched<'a> {
     /// The message changed, and the one released last.
     messages: [Option<(Sequence, &'a Slot)>; 2],
     /// Dead letters of the message changed.
-    letters: SmallVec<[(&'a DeadLetterKey, &'a DeadLetter); 2]>,
+    letters: SmallVec<[&'a LetterSummary; 2]>,
 }
 
 /// The sentence of the invariant called `name`.

@@ -19,6 +19,7 @@ mod ids;
 mod interface;
 mod interfaces;
 pub mod invariants;
+mod letter_store;
 mod level;
 pub mod limits;
 mod load;
@@ -28,6 +29,7 @@ mod reply;
 mod rules;
 mod save;
 mod session;
+mod sorted_blocks;
 mod state;
 mod terms;
 mod variants;
@@ -36,12 +38,12 @@ mod watch;
 pub use apply::{made_text, note_text};
 pub use audit::{AuditChain, AuditHash, AuditRow};
 pub use command::{
-    AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, Cancel, Command, CreateInterface,
-    Decision, DeleteInterface, DiscardDeadLetter, DiscardDeadLetters, Edit, Entry, ExpireDeadline,
-    ExpireOrder, FinishOrder, ForgetFinished, Grant, GrantEnd, Header, Ingest, Loss, NewItem,
-    NoteDelivery, Operate, Outcome, ProbeStage, QuarantineInterface, RaiseLevel, RecordAction,
-    RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, RepairInterface, Report, Resend,
-    ResendMessage, Resolve, ResolveKey, ResumeDelivery, RunPosition, SetProducerSequence,
+    AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, Cancel, Command, Continue,
+    CreateInterface, Decision, DeleteInterface, DiscardDeadLetter, DiscardDeadLetters, Edit, Entry,
+    ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished, Grant, GrantEnd, Header, Ingest,
+    Loss, NewItem, NoteDelivery, Operate, Outcome, ProbeStage, QuarantineInterface, RaiseLevel,
+    RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, RepairInterface, Report,
+    Resend, ResendMessage, Resolve, ResolveKey, ResumeDelivery, RunPosition, SetProducerSequence,
     SkipDelivery, UpdateInterface,
 };
 pub use config::{
@@ -56,10 +58,12 @@ pub use ids::{
     Turn, WallTime,
 };
 pub use interface::{
-    Contents, DeadLetter, Destination, DestinationDetails, Details, FailCause, GivenUp, HeldKey,
-    Holder, Interface, Order, OrderItem, OrderRow, Outage, Producer, Quarantine, Rare, Refused,
-    Setbacks, Slot, StageState, Status, Stopwatch, Try, TryKind, Wait,
+    Contents, DeadLetter, DeadLetters, Destination, DestinationDetails, DestinationExtension,
+    Details, FailCause, GivenUp, HeldKey, Holder, Interface, KeptBody, LetterSummary, Order,
+    OrderItem, OrderRow, Outage, Producer, Quarantine, Rare, Refused, Renumbered, Setbacks, Slot,
+    StageState, Status, Stopwatch, Try, TryKind, Wait,
 };
+pub use letter_store::{DeadLetterStore, NoStore};
 pub use level::FeatureLevel;
 pub use load::LoadError;
 pub use mutation::{

@@ -100,6 +100,20 @@ pub const UNHEARD_TOTAL_MAX: u64 = 2_000_000;
 pub const FORGOTTEN_A_MESSAGE: usize = 64;
 /// Most finished messages that one command forgets.
 pub const FORGOTTEN_AT_ONCE: usize = 10_000;
+/// Discarded messages, in all interfaces together, whose ids stay known; beyond it an interface keeps an equal share.
+pub const DISCARDED_TOTAL_MAX: u64 = 1_000_000;
+/// Steps of long work that the commands of one log entry share. A step releases, passes over, reports, screens or finishes
+/// one message. What is left is done by [`Continue`](crate::Continue) commands in later entries.
+pub const STEPS_PER_ENTRY: u64 = 65_536;
+/// Steps that each command may take beyond those, so that one large backlog does not delay the other interfaces.
+pub const STEPS_PER_COMMAND: u64 = 64;
+/// Sequences for other destinations that a checkpoint passes over after an answer, whatever steps are left. A leader has
+/// no more of them between the checkpoint and what it has sent, so the next answer is always about the head.
+pub const PASSED_AT_ONCE: u64 = 10_000;
+/// Sequences ahead of a destination that are screened for its held keys.
+pub const SCREENED_AHEAD: u64 = 1_024;
+/// Earlier numbers that a destination remembers, to read the records of what it received under them.
+pub const RENUMBERINGS_MAX: usize = 64;
 /// Failed attempts of a stage or a delivery, by default.
 pub const ATTEMPTS_DEFAULT: u32 = 3;
 /// Most failed attempts that a configuration may allow.

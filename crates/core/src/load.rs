@@ -21,6 +21,10 @@ pub struct LoadError(String);
 struct Loader {
     state: State,
     known_from: BTreeMap<InterfaceId, Sequence>,
+    /// The last finished sequence of each interface that has work left.
+    finished: BTreeMap<InterfaceId, Sequence>,
+    /// True if whole dead letters stay in memory.
+    keeps_letters: bool,
 }
 
 impl State {
@@ -29,14 +33,32 @@ impl State {
     /// # Errors
     /// If [`State::take_mutations`] can't have written the rows: the store is damaged.
     pub fn load(rows: impl Iterator<Item = (Key, Row)>) -> Result<Self, LoadError> {
-        let mut loader = Loader::default();
+        Self::load_rows(rows, true)
+    }
+
+    /// The same, but with the dead letters [evicted](State::evict_dead_letters) from the start.
+    ///
+    /// # Errors
+    /// As [`State::load`].
+    pub fn load_evicted(rows: impl Iterator<Item = (Key, Row)>) -> Result<Self, LoadError> {
+        Self::load_rows(rows, false)
+    }
+
+    fn load_rows(
+        rows: impl Iterator<Item = (Key, Row)>,
+        keeps_letters: bool,
+    ) -> Result<Self, LoadError> {
+        let mut loader = Loader {
+            keeps_letters,
+            ..Loader::default()
+        };
         for (key, row) in rows {
             loader.row(key, row)?;
         }
         let now = loader.state.clock.cluster_time;
         for interface in loader.state.interfaces.values_mut() {
             interface.index_ids();
-            if interface.config.keep_payload_hours == 0 {
+            if interface.config.keep_payload_hours == 0 && !interface.has_work_left {
                 // A version that kept no payloads did not say so.
                 interface.bodies_forgotten_through = interface.finished_through();
             }
@@ -66,7 +88,12 @@ impl Loader {
             (Key::Config(id), Row::Config(row)) => self.interface(id, row)?,
             (Key::Counters(id), Row::Counters(row)) => {
                 self.known_from.insert(id, row.known_from);
+                self.finished
+                    .extend(row.work_left_after.map(|finished| (id, finished)));
                 let interface = self.get(id)?;
+                if row.work_left_after.is_some() {
+                    interface.rare.has_work_left = true;
+                }
                 interface.last_sequence = row.last_sequence;
                 interface.watermark = row.watermark;
                 interface.failed = row.failed;
@@ -87,6 +114,7 @@ impl Loader {
             (Key::AuditChain, Row::AuditChain(row)) => self.state.audit = row,
             (Key::Unheard(id, sequence), Row::Unheard(row)) => self.unheard(id, sequence, row)?,
             (Key::Variant(id, sequence), Row::Variant(row)) => {
+                self.state.totals.discarded += u64::from(row.retained_since.is_some());
                 self.get(id)?.rare.variants.insert(sequence, row);
             }
             (Key::Quarantine(id), Row::Quarantine(row)) => {
@@ -117,7 +145,13 @@ impl Loader {
                 self.get(id)?.rare.edits.insert(origin, row);
             }
             (Key::HeldKey(id, key), Row::HeldKey(row)) => {
-                self.get(id)?.rare.held_keys.insert(key, row);
+                self.get(id)?.insert_hold(None, key, row);
+            }
+            (Key::DestinationHold(id, number, key), Row::HeldKey(row)) => {
+                self.get(id)?.insert_hold(Some(number), key, row);
+            }
+            (Key::KeptBody(id, origin), Row::KeptBody(row)) => {
+                self.get(id)?.rare.kept_bodies.insert(origin, row);
             }
             (Key::Producer(id, name), Row::Producer(row)) => {
                 self.get(id)?.rare.producers.insert(name, row);
@@ -125,15 +159,25 @@ impl Loader {
             (Key::DeadLetter(id, key), Row::DeadLetter(row)) => {
                 self.state.totals.dead_letters += 1;
                 let interface = self.get(id)?;
-                interface.rare.known.insert(row.message_id, key.sequence);
-                interface.rare.dead_letter_bytes += u64::from(row.payload_bytes);
-                interface.retain_body(row.body.origin());
+                if key
+                    .destination
+                    .is_some_and(|number| interface.destination(number).is_none())
+                {
+                    let what = format!("interface {id} has a dead letter of no destination");
+                    return Err(LoadError(what));
+                }
+                interface.count_dead_letter(key.sequence, row.body, row.payload_bytes);
                 interface.index_parked(key, &row);
-                interface.rare.dead_letters.insert(key, row);
+                interface.rare.dead_letters.insert(key, &row);
+                if self.keeps_letters {
+                    self.state.letters.0.insert((id, key), row);
+                }
             }
             (Key::Slot(id, sequence), Row::Slot(slot)) => {
+                let finished = self.finished.get(&id).copied();
                 let interface = self.get(id)?;
-                let expected = interface.slowest_checkpoint().0 + 1 + interface.slots.len() as u64;
+                let finished = finished.unwrap_or_else(|| interface.slowest_checkpoint());
+                let expected = finished.0 + 1 + interface.slots.len() as u64;
                 if sequence.0 != expected && interface.quarantine.is_none() {
                     return Err(LoadError(format!(
                         "interface {id} has slot {sequence} where {expected} belongs"
@@ -142,9 +186,7 @@ impl Loader {
                 if slot.origin() != sequence {
                     interface.retain_body(slot.origin());
                 }
-                if let Some(made_as) = interface.made_as(sequence, &slot) {
-                    interface.rare.made.insert(made_as);
-                }
+                interface.index_reentered(sequence, &slot);
                 interface.slots.push_back(slot);
             }
             (Key::Record(id, sequence), Row::Record(row)) => self.record(id, sequence, &row)?,
@@ -153,6 +195,7 @@ impl Loader {
             | (Key::OrderPart(..), Row::OrderPart(_))
             | (Key::Headers(..), Row::Headers(_))
             | (Key::Event(..), Row::Event(_))
+            | (Key::Fingerprint(..), Row::Fingerprint(_))
             | (Key::Term(..), Row::Term)
             | (Key::Watch(..), Row::Watch(_))
             | (Key::Audit(_), Row::Audit(_)) => {}
@@ -258,6 +301,7 @@ fn check(interface: &Interface, known_from: Option<Sequence>) -> Result<(), Load
             "{name} has {slots} slots for the sequences after {through} through {last}"
         )));
     }
+    let through = interface.finished_through();
     match known_from.0 + interface.remembered.len() as u64 == through.0 + 1 {
         true => Ok(()),
         false => Err(LoadError(format!(

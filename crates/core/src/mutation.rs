@@ -9,8 +9,8 @@ use crate::ids::{
     InterfaceId, MessageId, MessageKey, ProducerSession, Sequence, StageNumber, WallTime,
 };
 use crate::interface::{
-    DeadLetter, Destination, Details, HeldKey, OrderItem, OrderRow, Producer, Quarantine, Slot,
-    StageState, Status, Stopwatch,
+    DeadLetter, Destination, Details, HeldKey, KeptBody, OrderItem, OrderRow, Producer, Quarantine,
+    Slot, StageState, Status, Stopwatch,
 };
 use crate::level::FeatureLevel;
 use crate::session::Unheard;
@@ -37,6 +37,8 @@ pub enum Key {
     Stage(InterfaceId, StageNumber),
     Destination(InterfaceId, DestinationNumber),
     Producer(InterfaceId, String),
+    /// A key that is held for one destination.
+    DestinationHold(InterfaceId, DestinationNumber, MessageKey),
     #[allow(clippy::enum_variant_names, reason = "the row is called so")]
     HeldKey(InterfaceId, MessageKey),
     Order(InterfaceId, MessageId),
@@ -48,6 +50,8 @@ pub enum Key {
     Variant(InterfaceId, Sequence),
     /// Number of edits of an origin.
     Edits(InterfaceId, Sequence),
+    /// By origin.
+    KeptBody(InterfaceId, Sequence),
     Payload(InterfaceId, BodyId),
     /// Payload of an order's item.
     OrderPart(InterfaceId, MessageId, u32),
@@ -56,6 +60,7 @@ pub enum Key {
     Record(InterfaceId, Sequence),
     /// Ordered by log index, then as the entry's commands wrote them.
     Event(InterfaceId, Sequence, u64, u32),
+    Fingerprint(InterfaceId, Sequence),
     /// Ordered by the first hour of cluster time of those that go together, then by term.
     Term(InterfaceId, u32, Term, Sequence),
     /// Ordered by log index, then by the number of the row's first event in that entry.
@@ -92,6 +97,9 @@ impl Key {
             | Self::Unheard(id, _)
             | Self::Variant(id, _)
             | Self::Edits(id, _)
+            | Self::KeptBody(id, _)
+            | Self::DestinationHold(id, _, _)
+            | Self::Fingerprint(id, _)
             | Self::Payload(id, _)
             | Self::Headers(id, _, _)
             | Self::Record(id, _)
@@ -141,6 +149,8 @@ pub enum Row {
     Variant(Variant),
     /// Number of edits of a message and of everything made from it.
     Edits(u16),
+    /// A body that is kept because a message made from it was delivered.
+    KeptBody(KeptBody),
     /// A message's payload.
     Payload(PayloadRow),
     /// The payload of an order's item.
@@ -151,6 +161,8 @@ pub enum Row {
     Record(Record),
     /// An unusual event in a message's life.
     Event(EventRow),
+    /// What an order that came in parts was finished with.
+    Fingerprint(Bytes),
     /// A message can be found by a term.
     Term,
     /// What became of messages by one log entry.
@@ -166,7 +178,7 @@ pub enum Mutation {
     Put(Key, Row),
     /// Removes a row, if it exists.
     Delete(Key),
-    /// Removes the records and events of the sequences `from..=through`.
+    /// Removes the records, events and fingerprints of the sequences `from..=through`.
     Forget {
         /// The interface.
         interface: InterfaceId,
@@ -241,6 +253,10 @@ pub struct CountersRow {
     pub key_holds: u64,
     /// The last finished message whose payload is gone.
     pub bodies_forgotten_through: Sequence,
+    /// The last finished sequence while the interface [has work left](crate::Rare::has_work_left), when the checkpoints
+    /// may be ahead of it. Since feature level 3.
+    #[serde(skip)]
+    pub work_left_after: Option<Sequence>,
 }
 
 /// A producer's session on an interface.

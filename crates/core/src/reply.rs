@@ -85,6 +85,14 @@ pub enum Reply {
         first: Sequence,
         /// Their number.
         messages: u64,
+        /// True if they entered in order of origin; below feature level 3 it is that of their sequences.
+        by_origin: bool,
+    },
+    /// Answers an `UpdateInterface` that has discarded a part of the dead letters of the destinations that it removes.
+    /// The configuration is unchanged until the command has been repeated for the rest.
+    Discarding {
+        /// Dead letters that are left.
+        left: u64,
     },
 }
 
@@ -253,4 +261,8 @@ pub enum Refusal {
         needed: FeatureLevel,
         level: FeatureLevel,
     },
+    #[error(
+        "sequence {0} would overtake an earlier message of its key, which is held: resolve the key first"
+    )]
+    OvertakesHeld(Sequence),
 }

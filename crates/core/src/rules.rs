@@ -9,11 +9,24 @@ use crate::ids::{
     ClusterTime, DestinationNumber, Digest, Epoch, MessageKey, Sequence, StageNumber, Turn,
 };
 use crate::interface::{OrderItem, Slot, Status};
+use crate::limits::{STEPS_PER_COMMAND, STEPS_PER_ENTRY};
 use std::fmt;
 
 /// Rules of apply, and of the checks that a leader makes before proposing. The default methods are how Ordo works; only
 /// simulations override them.
 pub trait Rules: fmt::Debug + Send + Sync + 'static {
+    /// Steps of long work that the commands of an entry share (guarantee 15). Tests lower it to reach the bound.
+    #[must_use]
+    fn steps_per_entry(&self) -> u64 {
+        STEPS_PER_ENTRY
+    }
+
+    /// Steps that each command may take beyond those; at least 1.
+    #[must_use]
+    fn steps_per_command(&self) -> u64 {
+        STEPS_PER_COMMAND
+    }
+
     /// The state's time after an entry: it never goes back.
     #[must_use]
     fn time(&self, state: ClusterTime, entry: ClusterTime) -> ClusterTime {

@@ -182,6 +182,9 @@ impl CountersRow {
             clock: interface.clock,
             key_holds: interface.key_holds,
             bodies_forgotten_through: interface.bodies_forgotten_through,
+            work_left_after: interface
+                .has_work_left
+                .then(|| interface.finished_through()),
         }
     }
 }

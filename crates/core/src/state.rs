@@ -4,9 +4,10 @@ use crate::audit::AuditChain;
 use crate::command::RunPosition;
 use crate::effect::Effect;
 use crate::hours::Hours;
-use crate::ids::{ClusterTime, InterfaceId, Sequence, WallTime};
-use crate::interface::Interface;
+use crate::ids::{ClusterTime, DeadLetterKey, InterfaceId, Sequence, WallTime};
+use crate::interface::{DeadLetter, Interface};
 use crate::interfaces::Interfaces;
+use crate::letter_store::{DeadLetterStore, LetterCache};
 use crate::level::FeatureLevel;
 use crate::limits::DEDUP_MESSAGES_TOTAL_MAX;
 use crate::mutation::{ClockRow, Mutation};
@@ -30,6 +31,9 @@ pub struct State {
     pub(crate) mutations: Vec<Mutation>,
     /// Interfaces whose counters, slots or destinations changed since their mutations were taken.
     pub(crate) dirty: VecDeque<InterfaceId>,
+    pub(crate) letters: LetterCache,
+    /// Large interfaces that were deleted, until the caller takes them.
+    pub(crate) deleted: Vec<Interface>,
 }
 
 /// Sums over all interfaces.
@@ -41,6 +45,8 @@ pub(crate) struct Totals {
     pub(crate) unheard: u64,
     /// Dead letters, parked messages included.
     pub(crate) dead_letters: u64,
+    /// Messages that are known because they were discarded.
+    pub(crate) discarded: u64,
 }
 
 impl Totals {
@@ -64,6 +70,30 @@ impl State {
     #[must_use]
     pub const fn dead_letters(&self) -> u64 {
         self.totals.dead_letters
+    }
+
+    /// The whole of a dead letter, from memory or else from the store.
+    #[must_use]
+    pub fn dead_letter(
+        &self,
+        store: &dyn DeadLetterStore,
+        interface: InterfaceId,
+        key: DeadLetterKey,
+    ) -> Option<DeadLetter> {
+        self.interface(interface)?.dead_letters.get(key)?;
+        let cached = self.letters.0.get(&(interface, key)).cloned();
+        cached.or_else(|| store.dead_letter(interface, key))
+    }
+
+    /// Keeps only the summaries of dead letters in memory. All mutations must have been taken and written to the store
+    /// that is given to [`State::apply_with`] from now on.
+    pub fn evict_dead_letters(&mut self) {
+        self.letters.0.clear();
+    }
+
+    /// Takes the large interfaces that were deleted, to be dropped where nobody waits for their memory to be freed.
+    pub fn take_deleted(&mut self) -> Vec<Interface> {
+        std::mem::take(&mut self.deleted)
     }
 
     /// Number of interfaces.

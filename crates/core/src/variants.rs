@@ -4,7 +4,7 @@
 //! others were made, such as a redrive, is here as well: its id stays known while one of them can be delivered, though
 //! the message is finished and its dead letter replaced. So there are few, and none for most interfaces.
 
-use crate::ids::{Digest, MessageId, Sequence};
+use crate::ids::{ClusterTime, Digest, MessageId, Sequence};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +22,9 @@ pub struct Variant {
     pub corrects: Option<Sequence>,
     /// True from when its dead letter was discarded until another payload came.
     pub discarded: bool,
+    /// When its dead letter was discarded, for as long as that keeps it known. Since feature level 3.
+    #[serde(skip)]
+    pub retained_since: Option<ClusterTime>,
 }
 
 /// The variants of an interface.
@@ -30,6 +33,8 @@ pub(crate) struct Variants {
     rows: BTreeMap<Sequence, Variant>,
     /// Sequences of each id that producers send.
     sent_as: BTreeSet<(MessageId, Sequence)>,
+    /// Those that are known because they were discarded, the oldest first.
+    retained: BTreeSet<(ClusterTime, Sequence)>,
 }
 
 impl Variants {
@@ -37,6 +42,7 @@ impl Variants {
         Self {
             rows: BTreeMap::new(),
             sent_as: BTreeSet::new(),
+            retained: BTreeSet::new(),
         }
     }
 
@@ -45,6 +51,9 @@ impl Variants {
     }
 
     pub(crate) fn insert(&mut self, sequence: Sequence, variant: Variant) {
+        self.remove(sequence);
+        self.retained
+            .extend(variant.retained_since.map(|since| (since, sequence)));
         self.sent_as.insert((variant.sent_as, sequence));
         self.rows.insert(sequence, variant);
     }
@@ -52,7 +61,20 @@ impl Variants {
     pub(crate) fn remove(&mut self, sequence: Sequence) {
         if let Some(variant) = self.rows.remove(&sequence) {
             self.sent_as.remove(&(variant.sent_as, sequence));
+            if let Some(since) = variant.retained_since {
+                self.retained.remove(&(since, sequence));
+            }
         }
+    }
+
+    /// Number of variants that are known because they were discarded.
+    pub(crate) fn retained(&self) -> u64 {
+        self.retained.len() as u64
+    }
+
+    /// The one of them that was discarded first.
+    pub(crate) fn oldest_retained(&self) -> Option<(ClusterTime, Sequence)> {
+        self.retained.first().copied()
     }
 
     pub(crate) fn sequences(&self) -> impl Iterator<Item = Sequence> {

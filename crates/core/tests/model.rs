@@ -5,6 +5,7 @@ mod common;
 
 use common::bench::Replica;
 use common::driver::Driver;
+use common::key_order::KeyOrder;
 use common::ops::{
     Change, Choice, DERIVED, How, IDS, Named, Off, Op, Part, Place, Shape, Step, What,
 };
@@ -239,6 +240,38 @@ fn step() -> impl Strategy<Value = Step> {
     )
 }
 
+/// Messages of two keys, refusals of them, and decisions about their keys.
+fn keyed_step() -> impl Strategy<Value = Step> {
+    let ingest = (0..DERIVED, 0u8..2).prop_map(|(id, key)| Op::Ingest {
+        id,
+        other_payload: 0,
+        headers: false,
+        numbered: None,
+        session: None,
+        key: Some(key),
+    });
+    let answer = (
+        destination(),
+        prop_oneof![Just(How::Ack), Just(How::Reject)],
+    );
+    let answer = answer.prop_map(|(destination, how)| Op::Answer {
+        destination,
+        old: false,
+        off: 0,
+        how,
+    });
+    let resolve = any::<u16>().prop_map(|which| Op::ResolveKey {
+        which,
+        old: false,
+        choice: Choice::Retry,
+    });
+    let op = prop_oneof![4 => ingest, 3 => report(), 4 => answer, 2 => resolve];
+    (step(), op).prop_map(|(step, op)| Step {
+        ops: vec![(0, op)],
+        ..step
+    })
+}
+
 proptest! {
     #[test]
     fn the_state_machine_does_what_the_naive_model_does(
@@ -250,5 +283,19 @@ proptest! {
             driver.step(step);
         }
         driver.finish();
+    }
+
+    #[test]
+    fn at_level_3_no_later_origin_of_a_key_overtakes_an_earlier_one_unannounced(
+        shapes in prop::array::uniform2(shape()),
+        before in prop::collection::vec(step(), 0..20),
+        steps in prop::collection::vec(prop_oneof![step(), keyed_step()], 1..200),
+        steps_per_command in prop_oneof![Just(0u64), 1u64..4],
+    ) {
+        let mut order = KeyOrder::new(shapes, &before, steps_per_command);
+        for step in &steps {
+            order.step(step);
+        }
+        order.finish();
     }
 }

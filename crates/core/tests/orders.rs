@@ -95,6 +95,7 @@ impl Bench {
             payload: Bytes::from_static(b"all of it"),
             headers: Vec::new(),
             by_hand,
+            fingerprint: Default::default(),
         }))
     }
 
@@ -240,4 +241,69 @@ fn an_abandoned_order_leaves_nothing() {
     // It can be begun anew, with other items.
     bench.begin();
     assert_eq!(items(bench.add(&[("a", "other")])), 1);
+}
+
+#[test]
+fn after_a_discard_an_order_is_begun_again_to_correct_it() {
+    let mut bench = Bench::new(InterfaceConfig::default());
+    let level = ordo_core::FeatureLevel::LATEST;
+    bench.apply(Command::RaiseLevel(ordo_core::RaiseLevel { level }));
+    let finish = |bench: &mut Bench, digest| {
+        bench.apply(Command::FinishOrder(FinishOrder {
+            interface: LAB,
+            order: ORDER,
+            items: 0,
+            digest: Digest([digest; 16]),
+            payload: Bytes::new(),
+            headers: Vec::new(),
+            by_hand: false,
+            fingerprint: vec![digest].into(),
+        }))
+    };
+    let ordered = |sequence| Reply::Ordered {
+        sequence: Sequence(sequence),
+    };
+    let open = Reply::Order { items: 0, bytes: 0 };
+    assert_eq!(
+        (bench.begin(), finish(&mut bench, 1)),
+        (open.clone(), ordered(1))
+    );
+    assert_eq!(bench.begin(), ordered(1));
+    let (destination, sequence) = (DestinationNumber(0), Sequence(1));
+    let turn = ordo_core::Turn(0);
+    bench.apply(Command::SkipDelivery(ordo_core::SkipDelivery {
+        interface: LAB,
+        destination,
+        sequence,
+        turn,
+    }));
+    let key = ordo_core::DeadLetterKey {
+        sequence,
+        destination: Some(destination),
+    };
+    let discard = ordo_core::DiscardDeadLetter {
+        interface: LAB,
+        key,
+        turn: None,
+    };
+    assert_eq!(
+        bench.apply(Command::DiscardDeadLetter(discard)),
+        Reply::Done
+    );
+
+    // The same order again gets its first answer, and another one corrects it.
+    assert_eq!(
+        (bench.begin(), finish(&mut bench, 1)),
+        (open.clone(), ordered(1))
+    );
+    assert_eq!((bench.begin(), finish(&mut bench, 2)), (open, ordered(2)));
+    assert_eq!(bench.begin(), ordered(2));
+    let lab = bench.state.interface(LAB).expect("it was created");
+    assert_eq!(
+        lab.slot(Sequence(2)).and_then(|slot| lab.corrects(slot)),
+        Some(sequence)
+    );
+    assert_eq!(lab.all_of(ORDER), [Sequence(2), sequence]);
+    let stored = bench.rows.get(&Key::Fingerprint(LAB, Sequence(2)));
+    assert!(matches!(stored, Some(Row::Fingerprint(bytes)) if **bytes == [2]));
 }

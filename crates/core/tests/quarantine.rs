@@ -219,12 +219,12 @@ fn a_redrive_tries_so_many_ids_at_once_and_the_next_one_goes_on_behind_them() {
     }
     let refused = Reply::Refused(Refusal::DerivedIdsKnown(tried));
     assert_eq!(pair.sound(redrive("a", 1)), refused);
-    assert!(
+    assert!(pair.there("a").dead_letters.iter().all(|letter| {
         pair.there("a")
             .dead_letters
-            .values()
-            .all(|letter| letter.redriven_as.is_none())
-    );
+            .redriven_as(letter.at())
+            .is_none()
+    }));
     let reply = pair.sound(redrive("a", 1));
     assert!(matches!(reply, Reply::Redriven { .. }), "{reply:?}");
 }

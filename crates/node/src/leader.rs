@@ -5,6 +5,7 @@
 //! here awaits, reads a database or decides what goes into the log. A new leader derives everything from the state at
 //! the index of its term's first entry.
 
+mod continuations;
 mod deadlines;
 mod delivery_queue;
 mod dispatcher;

@@ -3,6 +3,7 @@
 pub(crate) mod backend;
 mod cache;
 mod codec;
+mod dead_letters;
 pub(crate) mod engine;
 pub(crate) mod folder;
 pub(crate) mod hash;
@@ -354,6 +355,21 @@ impl StateStore {
         })
     }
 
+    /// What an order that came in parts was finished with; `None` for other messages, and once its record is gone.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn fingerprint(
+        &self,
+        interface: InterfaceId,
+        sequence: Sequence,
+    ) -> Result<Option<Bytes>, StoreError> {
+        Ok(match self.get(&Key::Fingerprint(interface, sequence))? {
+            Some(Row::Fingerprint(fingerprint)) => Some(fingerprint),
+            _ => None,
+        })
+    }
+
     /// Unusual events in a message's life, in order.
     ///
     /// # Errors
@@ -600,7 +616,7 @@ impl StateStore {
     fn load_from(&self, engine: &dyn Engine) -> Result<State, StoreError> {
         let progress = self.inner.snapshots.progress();
         let mut rows = StateRows::new(engine.scan(), self.inner.backend.name());
-        let state = State::load(&mut rows.by_ref().inspect(|_| progress.made(1)));
+        let state = State::load_evicted(&mut rows.by_ref().inspect(|_| progress.made(1)));
         rows.finish()?;
         state.map_err(|error| self.inner.backend.damage(error.to_string()))
     }

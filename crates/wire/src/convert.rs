@@ -42,9 +42,9 @@ pub const fn skip_reason(status: Status) -> Option<SkipReason> {
         Status::Failed(FailCause::Attempts) => SkipReason::Attempts,
         Status::Failed(FailCause::Losses) => SkipReason::Losses,
         Status::Failed(FailCause::Deadline) => SkipReason::Deadline,
-        Status::Failed(FailCause::DeliveryRejected | FailCause::DeliveryAttempts) => {
-            SkipReason::Refused
-        }
+        Status::Failed(
+            FailCause::DeliveryRejected | FailCause::DeliveryAttempts | FailCause::DeliveryLosses,
+        ) => SkipReason::Refused,
         Status::Failed(FailCause::Rejected) => SkipReason::Rejected,
         Status::Filtered => SkipReason::Filtered,
         Status::Cancelled => SkipReason::Cancelled,
@@ -113,6 +113,16 @@ impl Zero {
 pub fn interface_config_from_proto(
     config: v1::InterfaceConfig,
 ) -> Result<InterfaceConfig, ConfigError> {
+    let policies = config.destinations.iter().map(|there| there.on_failure);
+    for policy in policies.chain([config.on_failure]).flatten() {
+        if FailureAction::try_from(policy.action).is_err() {
+            return Err(ConfigError {
+                field: "on_failure.action".to_owned(),
+                value: policy.action.to_string(),
+                allowed: "a value of FailureAction".to_owned(),
+            });
+        }
+    }
     let mut filled = config_from_proto(config, Zero::Default);
     if filled.destinations.is_empty() {
         filled
@@ -149,6 +159,8 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig
             max_attempts: zero.or(destination.max_attempts, limits::ATTEMPTS_DEFAULT),
             max_in_flight: zero.or(destination.max_in_flight, limits::IN_FLIGHT_DEFAULT),
             on_failure: on_failure_from_proto(destination.on_failure),
+            max_losses: destination.max_losses.unwrap_or(0),
+            halt_after_failures: destination.halt_after_failures.unwrap_or(0),
         });
     InterfaceConfig {
         stages: stages.collect(),
@@ -189,9 +201,8 @@ fn on_failure_from_proto(policy: Option<v1::FailurePolicy>) -> OnFailure {
     };
     let ms = policy.hold_ms;
     match policy.action() {
-        FailureAction::Unspecified | FailureAction::Skip | FailureAction::HoldKey => {
-            OnFailure::Skip
-        }
+        FailureAction::Unspecified | FailureAction::Skip => OnFailure::Skip,
+        FailureAction::HoldKey => OnFailure::HoldKey,
         FailureAction::Hold => OnFailure::Hold { ms },
         FailureAction::HoldThenHalt => OnFailure::HoldThenHalt { ms },
         FailureAction::Halt => OnFailure::Halt,
@@ -204,6 +215,7 @@ fn on_failure_to_proto(on_failure: OnFailure) -> Option<v1::FailurePolicy> {
         OnFailure::Hold { ms } => (FailureAction::Hold, ms),
         OnFailure::HoldThenHalt { ms } => (FailureAction::HoldThenHalt, ms),
         OnFailure::Halt => (FailureAction::Halt, 0),
+        OnFailure::HoldKey => (FailureAction::HoldKey, 0),
     };
     Some(v1::FailurePolicy {
         action: action.into(),
@@ -247,8 +259,10 @@ pub fn interface_config_to_proto(config: &InterfaceConfig) -> v1::InterfaceConfi
             max_attempts: destination.max_attempts,
             max_in_flight: destination.max_in_flight,
             on_failure: on_failure_to_proto(destination.on_failure),
-            max_losses: None,
-            halt_after_failures: None,
+            // Absent rather than 0, so that entries and rows without them are those of feature level 2.
+            max_losses: Some(destination.max_losses).filter(|losses| *losses > 0),
+            halt_after_failures: Some(destination.halt_after_failures)
+                .filter(|failures| *failures > 0),
         });
     v1::InterfaceConfig {
         stages: stages.collect(),

@@ -11,14 +11,14 @@ use crate::internal::v1 as proto;
 use bytes::{Buf, Bytes};
 use ordo_core::{
     AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, BodyId, Cancel, ClusterTime, Command,
-    ConsumerId, CreateInterface, DeadLetterKey, Decision, DeleteInterface, DestinationNumber,
-    Digest, DiscardDeadLetter, DiscardDeadLetters, Edit, Entry, Epoch, ExpireDeadline, ExpireOrder,
-    FeatureLevel, FinishOrder, ForgetFinished, Grant, GrantEnd, Header, Incarnation, Ingest,
-    InterfaceId, Loss, MessageId, MessageKey, NewItem, NoteDelivery, Operate, Outcome, ProbeStage,
-    ProducerSession, QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter,
-    RedriveDeadLetters, RefuseIngest, RepairInterface, Report, Resend, ResendMessage, Resolve,
-    ResolveKey, ResumeDelivery, RunPosition, Sequence, SetProducerSequence, SkipDelivery,
-    StageNumber, Turn, UpdateInterface, WallTime,
+    ConsumerId, Continue, CreateInterface, DeadLetterKey, Decision, DeleteInterface,
+    DestinationNumber, Digest, DiscardDeadLetter, DiscardDeadLetters, Edit, Entry, Epoch,
+    ExpireDeadline, ExpireOrder, FeatureLevel, FinishOrder, ForgetFinished, Grant, GrantEnd,
+    Header, Incarnation, Ingest, InterfaceId, Loss, MessageId, MessageKey, NewItem, NoteDelivery,
+    Operate, Outcome, ProbeStage, ProducerSession, QuarantineInterface, RaiseLevel, RecordAction,
+    RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, RepairInterface, Report, Resend,
+    ResendMessage, Resolve, ResolveKey, ResumeDelivery, RunPosition, Sequence, SetProducerSequence,
+    SkipDelivery, StageNumber, Turn, UpdateInterface, WallTime,
 };
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key};
@@ -236,6 +236,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             interface_id: id(c.interface.0),
             destination: c.destination.0.into(),
             epoch: c.epoch.0,
+            lost: c.lost.map_or(0, |sequence| sequence.0),
         }),
         Command::Answer(c) => To::Answer(answer_to_proto(c)),
         Command::CreateInterface(c) => To::CreateInterface(proto::CreateInterface {
@@ -248,6 +249,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             config_version: c.config_version,
             config: Some(interface_config_to_proto(&c.config)),
             release_held: c.release_held,
+            discard: c.discard,
         }),
         Command::DiscardDeadLetter(c) => To::DiscardDeadLetter(proto::DiscardDeadLetter {
             interface_id: id(c.interface.0),
@@ -330,6 +332,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
         Command::ResolveKey(c) => To::ResolveKey(proto::ResolveKey {
             interface_id: id(c.interface.0),
             key: Bytes::copy_from_slice(c.key.bytes()),
+            destination: destination_number(c.destination),
             generation: c.generation,
             decision: Some(decision_to_proto(&c.decision)),
         }),
@@ -365,6 +368,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             payload: c.payload.clone(),
             headers: headers_to_proto(&c.headers),
             by_hand: c.by_hand,
+            fingerprint: c.fingerprint.clone(),
         }),
         Command::AbandonOrder(c) => To::AbandonOrder(proto::AbandonOrder {
             interface_id: id(c.interface.0),
@@ -380,6 +384,9 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             why: c.why.clone(),
             command: Some(Box::new(command_to_proto(&c.command))),
         })),
+        Command::Continue(c) => To::ContinueWork(proto::Continue {
+            interface_id: id(c.interface.0),
+        }),
         Command::RaiseLevel(c) => To::RaiseLevel(proto::RaiseLevel { level: c.level.0 }),
         Command::RecordAction(c) => To::RecordAction(proto::RecordAction {
             actor: c.actor.clone(),
@@ -430,6 +437,7 @@ fn resend_to_proto(message: &ResendMessage) -> proto::ResendMessage {
         edits: message.body.edits().into(),
         payload_bytes: message.payload_bytes,
         header_rows: message.header_rows,
+        key: key_to_proto(message.key.as_ref()),
     }
 }
 
@@ -568,6 +576,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 interface: interface(&c.interface_id)?,
                 destination: destination(c.destination)?,
                 epoch: Epoch(c.epoch),
+                lost: (c.lost != 0).then_some(Sequence(c.lost)),
             }),
             From::Answer(c) => Command::Answer(answer_from_proto(c)?),
             From::CreateInterface(c) => Command::CreateInterface(CreateInterface {
@@ -580,6 +589,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 config_version: c.config_version,
                 config: interface_config_from_entry(c.config.ok_or(DecodeError::Field("config"))?)?,
                 release_held: c.release_held,
+                discard: c.discard,
             }),
             From::DiscardDeadLetter(c) => Command::DiscardDeadLetter(DiscardDeadLetter {
                 interface: interface(&c.interface_id)?,
@@ -660,6 +670,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
             From::ResolveKey(c) => Command::ResolveKey(ResolveKey {
                 interface: interface(&c.interface_id)?,
                 key: message_key(&c.key)?.ok_or(DecodeError::Field("key"))?,
+                destination: c.destination.checked_sub(1).map(destination).transpose()?,
                 generation: c.generation,
                 decision: decision_from_proto(c.decision)?,
             }),
@@ -703,6 +714,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 payload: c.payload,
                 headers: headers(c.headers),
                 by_hand: c.by_hand,
+                fingerprint: c.fingerprint,
             }),
             From::AbandonOrder(c) => Command::AbandonOrder(AbandonOrder {
                 interface: interface(&c.interface_id)?,
@@ -725,6 +737,9 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
             }
             From::RaiseLevel(c) => Command::RaiseLevel(RaiseLevel {
                 level: FeatureLevel(c.level),
+            }),
+            From::ContinueWork(c) => Command::Continue(Continue {
+                interface: interface(&c.interface_id)?,
             }),
             From::RecordAction(c) => Command::RecordAction(RecordAction {
                 actor: c.actor,
@@ -770,6 +785,7 @@ fn resend_from_proto(message: &proto::ResendMessage) -> Result<ResendMessage, De
         body: BodyId::of(Sequence(message.origin)).edited(edits),
         payload_bytes: message.payload_bytes,
         header_rows: message.header_rows,
+        key: message_key(&message.key)?,
     })
 }
 

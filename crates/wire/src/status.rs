@@ -43,7 +43,10 @@ pub const fn reason_of(refusal: &Refusal) -> Reason {
         Refusal::ConfigVersion { .. } => Reason::ConfigVersion,
         Refusal::NotDrained { .. } => Reason::NotDrained,
         Refusal::DeferredTooLong { .. } => Reason::InvalidField,
-        Refusal::ReleasesHeld(_) | Refusal::KeyIsHeld(_) | Refusal::StillHeld(_) => Reason::Held,
+        Refusal::OvertakesHeld(_)
+        | Refusal::ReleasesHeld(_)
+        | Refusal::KeyIsHeld(_)
+        | Refusal::StillHeld(_) => Reason::Held,
         Refusal::NotFailed(_) | Refusal::KeyNotHeld => Reason::NotHeld,
         Refusal::StaleHold { .. } => Reason::Stale,
         Refusal::Acknowledged { .. } => Reason::Acknowledged,

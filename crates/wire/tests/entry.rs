@@ -104,6 +104,8 @@ fn config() -> impl Strategy<Value = InterfaceConfig> {
         max_attempts: n.0,
         max_in_flight: n.1,
         on_failure,
+        halt_after_failures: 0,
+        max_losses: 0,
     });
     let stages = prop::collection::vec(stage, 0..4);
     let destinations = prop::collection::vec(destination, 1..4);
@@ -258,6 +260,7 @@ fn deliveries() -> impl Strategy<Value = Command> {
             interface: i,
             destination: d,
             epoch: Epoch(epoch),
+            lost: None,
         })
     });
     let kind = prop_oneof![
@@ -303,6 +306,7 @@ fn changes() -> impl Strategy<Value = Command> {
                     config_version,
                     config,
                     release_held,
+                    discard: false,
                 })
             }
         ),
@@ -379,6 +383,7 @@ fn decisions() -> impl Strategy<Value = Command> {
                 key,
                 generation,
                 decision,
+                destination: None,
             })
         },
     );
@@ -434,6 +439,7 @@ fn orders() -> impl Strategy<Value = Command> {
                 payload,
                 headers,
                 by_hand,
+                fingerprint: Default::default(),
             })
         },
     );
@@ -485,6 +491,7 @@ fn delivered() -> impl Strategy<Value = ResendMessage> {
             body,
             payload_bytes: numbers.1,
             header_rows: numbers.2,
+            key: None,
         },
     )
 }

@@ -279,6 +279,7 @@ impl Node {
                 config_version: request.config_version,
                 config,
                 release_held: false,
+                discard: false,
             }));
         }
     }

@@ -7,7 +7,8 @@ use crate::config::OnFailure;
 use crate::ids::{DeadLetterKey, DestinationNumber, Epoch, Sequence};
 use crate::interface::{Destination, FailCause, Refused, Status, TryKind};
 use crate::invariants::UNFINISHED;
-use crate::limits::HOLD_MS;
+use crate::level::FeatureLevel;
+use crate::limits::{HOLD_MS, SCREENED_AHEAD};
 use crate::mutation::EventKind;
 use crate::reply::{Refusal, Reply};
 
@@ -15,6 +16,14 @@ use crate::reply::{Refusal, Reply};
 const NO_REASON: &str = "no reason given";
 /// Reason in the dead letter of a message that a person gave up.
 pub(super) const GIVEN_UP: &str = "given up for this destination by a person";
+
+/// Who has given up a destination's head.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum RejectedBy {
+    /// The receiver, or a limit.
+    Failure,
+    Operator,
+}
 
 impl CommandContext<'_> {
     pub(super) fn answer(&mut self, command: Answer) -> Result<Reply, Refusal> {
@@ -112,13 +121,35 @@ impl InterfaceContext<'_> {
         let checkpoint = self.destination(number).checkpoint;
         let moved = self.rules.checkpoint(checkpoint, through);
         if moved != checkpoint {
-            self.note_repeats(number);
-            self.advance(number, moved);
+            self.acknowledge(number, moved);
+        }
+    }
+
+    /// Moves a checkpoint because the receiver has everything through a sequence.
+    pub(super) fn acknowledge(&mut self, number: DestinationNumber, through: Sequence) {
+        self.note_repeats(number);
+        let destination = self.destination(number);
+        if destination.extension.failures_in_a_row > 0 {
+            // Acknowledging only skip markers says nothing about the receiver.
+            let sequences = destination.checkpoint.0 + 1..=through.0;
+            let slots = sequences.rev().take(SCREENED_AHEAD as usize);
+            let mut slots = slots.filter_map(|at| self.interface.slot(Sequence(at)));
+            if slots.any(|slot| slot.is_message_for(number)) {
+                self.set_failures_in_a_row(number, 0);
+            }
+        }
+        self.advance(number, through);
+    }
+
+    pub(super) fn set_failures_in_a_row(&mut self, number: DestinationNumber, failures: u32) {
+        if self.level >= FeatureLevel::V3 {
+            self.destination(number)
+                .change_details(|details| details.extension.failures_in_a_row = failures);
         }
     }
 
     /// Adds to the history of an acknowledged head that the receiver may have got it more than once.
-    pub(super) fn note_repeats(&mut self, number: DestinationNumber) {
+    fn note_repeats(&mut self, number: DestinationNumber) {
         let destination = self.destination(number);
         if destination.repeats == 0 {
             return;
@@ -190,7 +221,7 @@ impl InterfaceContext<'_> {
 
     /// Handles a receiver's refusal as the destination's `on_failure` says: the message becomes a dead letter, or the
     /// destination is held until a person decides or the time is up.
-    fn refuse_delivery(
+    pub(super) fn refuse_delivery(
         &mut self,
         number: DestinationNumber,
         sequence: Sequence,
@@ -198,8 +229,10 @@ impl InterfaceContext<'_> {
         attempts: u32,
     ) -> Result<(), Refusal> {
         let config = &self.interface.config.destinations[usize::from(number.0)];
-        if config.on_failure == OnFailure::Skip {
-            return self.reject_delivery(number, sequence, (cause, reason), attempts);
+        let goes_on = matches!(config.on_failure, OnFailure::Skip | OnFailure::HoldKey);
+        if goes_on && !self.interface.halts_under(&self.interface.config, number) {
+            let by = RejectedBy::Failure;
+            return self.reject_delivery(number, sequence, (cause, reason), attempts, by);
         }
         let at_ms = self.interface.time_ms(self.clock.cluster_time);
         let place = self.interface.destination_name(number).to_owned();
@@ -220,6 +253,7 @@ impl InterfaceContext<'_> {
         sequence: Sequence,
         (cause, reason): (FailCause, String),
         attempts: u32,
+        by: RejectedBy,
     ) -> Result<(), Refusal> {
         if self.interface.dead_letters_full() {
             let (count, bytes) = (
@@ -241,7 +275,16 @@ impl InterfaceContext<'_> {
             cause,
             reason: reason.clone(),
         };
-        self.dead_letter(key, failure, attempts, 0);
+        let extension = &self.destination(number).extension;
+        let (losses, failures) = (extension.losses, extension.failures_in_a_row);
+        self.dead_letter(key, failure, attempts, losses);
+        match by {
+            RejectedBy::Failure => {
+                self.set_failures_in_a_row(number, failures.saturating_add(1));
+                self.hold_refused_key(number, sequence);
+            }
+            RejectedBy::Operator => self.set_failures_in_a_row(number, 0),
+        }
         self.interface.touch_slot(sequence);
         let place = self.interface.destination_name(number).to_owned();
         self.event(sequence, EventKind::DeliveryRejected, place, reason);

@@ -90,7 +90,14 @@ impl CommandContext<'_> {
             Command::CreateInterface(_) => ("create", String::new()),
             Command::UpdateInterface(c) => {
                 let changes = interface.map(|there| there.config.changes(&c.config));
-                (update(interface, c), listed(changes.unwrap_or_default()))
+                let mut changes = changes.unwrap_or_default();
+                if c.discard {
+                    changes.insert(
+                        0,
+                        "discarding what removed destinations have not received".to_owned(),
+                    );
+                }
+                (update(interface, c), listed(changes))
             }
             Command::DeleteInterface(c) if c.discard => {
                 ("delete", "with everything that it had".to_owned())
@@ -103,9 +110,12 @@ impl CommandContext<'_> {
             Command::RedriveDeadLetters(c) => ("redrive", letters(&c.keys)),
             Command::Resolve(c) => (decision(&c.decision), at(c.sequence, c.destination)),
             Command::ResolveKey(c) => {
-                let held = interface.and_then(|there| there.held_keys.get(&c.key));
+                let held = interface.and_then(|there| there.holds(c.destination).get(&c.key));
                 let failed = held.map_or(Sequence::ZERO, |held| held.failed);
-                let detail = format!("the key that is held since sequence {failed} failed");
+                let detail = format!(
+                    "the key that is held since {} failed",
+                    at(failed, c.destination)
+                );
                 (decision(&c.decision), detail)
             }
             Command::Cancel(c) => ("cancel", at(c.sequence, c.destination)),
@@ -182,6 +192,7 @@ fn came_of(reply: &Reply) -> String {
         Reply::Configured { config_version, .. } => {
             format!("configuration version {config_version}")
         }
+        Reply::Discarding { left } => format!("{left} dead letters left, configuration unchanged"),
         Reply::Redriven { in_place: true, .. } => ", in place".to_owned(),
         Reply::Redriven { sequence, .. } | Reply::Ordered { sequence } => {
             format!(", as sequence {sequence}")

@@ -5,9 +5,10 @@
 use super::InterfaceContext;
 use crate::command::Edit;
 use crate::ids::{BodyId, Sequence};
-use crate::interface::{Contents, header_bytes};
+use crate::interface::{Contents, KeptBody, Slot, header_bytes};
 use crate::invariants::COUNTED;
-use crate::limits::{EDITS_MAX, STAGES_MAX};
+use crate::level::FeatureLevel;
+use crate::limits::{EDITS_MAX, FORGOTTEN_AT_ONCE, STAGES_MAX};
 use crate::mutation::{Key, Mutation, PayloadRow, Row};
 use crate::reply::Refusal;
 
@@ -58,16 +59,39 @@ impl InterfaceContext<'_> {
         *count -= 1;
         if *count == 0 {
             bodies.remove(&origin);
-            self.delete_unused_body(origin, header_rows);
-            self.forget_variant(origin);
+            self.forget_unused_origin(origin, header_rows);
         }
+    }
+
+    /// Deletes the bodies of an origin and forgets its id, as far as nothing needs them any more.
+    pub(super) fn forget_unused_origin(&mut self, origin: Sequence, header_rows: u64) {
+        self.delete_unused_body(origin, header_rows);
+        self.forget_variant(origin);
+    }
+
+    /// Keeps the bodies of a finished message that was made from another one for as long as if they were its own.
+    pub(super) fn keep_body(&mut self, sequence: Sequence, slot: &Slot) {
+        if self.level < FeatureLevel::V3 {
+            return;
+        }
+        let origin = slot.origin();
+        let before = self.interface.kept_bodies.get(origin);
+        let kept = KeptBody {
+            delivered_as: sequence,
+            header_rows: slot.header_rows | before.map_or(0, |kept| kept.header_rows),
+        };
+        self.interface.rare.kept_bodies.insert(origin, kept);
+        self.put(
+            Key::KeptBody(self.interface.id, origin),
+            Row::KeptBody(kept),
+        );
     }
 
     /// Deletes the bodies of an origin, unless a dead letter, a message made from it or its own unfinished message needs
     /// them, or the interface keeps the payloads of finished messages for longer.
     pub(super) fn delete_unused_body(&mut self, origin: Sequence, header_rows: u64) {
         let interface = &*self.interface;
-        if interface.bodies.contains_key(&origin) || origin > interface.bodies_forgotten_through {
+        if interface.has_body(BodyId::of(origin)) {
             return;
         }
         let Some(edits) = interface.edits.get(&origin).copied() else {
@@ -89,19 +113,76 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Stops keeping the payloads of finished messages up to `through`. Those that something still needs go later.
-    pub(super) fn forget_bodies(&mut self, through: Sequence) {
-        let interface = &mut *self.interface;
+    /// Forgets the payloads of finished messages that an interface still has from when it kept them.
+    pub(super) fn forget_unkept_bodies(&mut self) {
+        if self.interface.config.keep_payload_hours == 0 {
+            let through = self.interface.finished_through();
+            self.forget_bodies(through);
+            if self.interface.bodies_forgotten_through < through {
+                self.leave_work();
+            }
+        }
+    }
+
+    /// The last sequence up to `through` that one command reaches, if it has to look at each of these on the way.
+    pub(super) fn within_reach(
+        &self,
+        through: Sequence,
+        mut ascending: impl Iterator<Item = Sequence>,
+    ) -> Sequence {
+        if self.level < FeatureLevel::V3 {
+            return through;
+        }
+        let mut before = ascending
+            .by_ref()
+            .take_while(|sequence| *sequence <= through);
+        before
+            .nth(FORGOTTEN_AT_ONCE)
+            .map_or(through, |beyond| Sequence(beyond.0 - 1))
+    }
+
+    /// Stops keeping the payloads of finished messages up to `through`, or of as many as one command reaches. Those that
+    /// something still needs go later.
+    pub(super) fn forget_bodies(&mut self, mut through: Sequence) {
+        let interface = &*self.interface;
         let mut from = interface.bodies_forgotten_through.next();
         if through < from {
             return;
         }
-        interface.bodies_forgotten_through = through;
-        let needed = interface.bodies.range(from..=through);
-        let needed: Vec<Sequence> = needed.map(|(origin, _)| *origin).collect();
-        let edited = interface.edits.range(from..=through);
-        let edited = edited.map(|(origin, _)| *origin);
-        let unneeded = edited.filter(|origin| !interface.bodies.contains_key(origin));
+        let used = || interface.bodies.range(from..).map(|(origin, _)| *origin);
+        let letters = || {
+            interface
+                .dead_letters
+                .iter_from(from)
+                .map(|letter| letter.sequence)
+        };
+        let kept = || interface.kept_bodies.origins_from(from);
+        let deliveries = || interface.kept_bodies.by_delivery();
+        through = self.within_reach(through, used());
+        through = self.within_reach(through, letters());
+        through = self.within_reach(through, kept());
+        through = self.within_reach(through, deliveries().map(|(sequence, _)| sequence));
+        through = self.within_reach(
+            through,
+            interface.edits.range(from..).map(|(origin, _)| *origin),
+        );
+        let is_reached = |sequence: &Sequence| *sequence <= through;
+        let mut needed: Vec<Sequence> = used().take_while(is_reached).collect();
+        needed.extend(kept().take_while(is_reached));
+        needed.extend(
+            letters()
+                .take_while(is_reached)
+                .filter(|at| interface.body_uses(*at) > 0),
+        );
+        needed.sort_unstable();
+        needed.dedup();
+        let over = deliveries().take_while(|(sequence, _)| is_reached(sequence));
+        let over: Vec<Sequence> = over.map(|(_, origin)| origin).collect();
+        let edited = interface
+            .edits
+            .range(from..=through)
+            .map(|(origin, _)| *origin);
+        let unneeded = edited.filter(|origin| needed.binary_search(origin).is_err());
         for origin in unneeded.collect::<Vec<_>>() {
             self.interface.rare.edits.remove(&origin);
             self.delete(Key::Edits(self.interface.id, origin));
@@ -115,6 +196,13 @@ impl InterfaceContext<'_> {
                 });
             }
             from = needed.next();
+        }
+        self.interface.bodies_forgotten_through = through;
+        for origin in over {
+            if let Some(kept) = self.interface.rare.kept_bodies.remove(origin) {
+                self.delete(Key::KeptBody(self.interface.id, origin));
+                self.delete_unused_body(origin, kept.header_rows);
+            }
         }
     }
 }

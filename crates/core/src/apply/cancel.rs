@@ -14,9 +14,13 @@ impl CommandContext<'_> {
     pub(super) fn cancel(&mut self, command: &Cancel) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         let sequence = command.sequence;
+        let at = DeadLetterKey {
+            sequence,
+            destination: command.destination,
+        };
         match command.destination {
+            _ if context.waits_for_its_key(at) => context.cancel_kept(at),
             Some(number) => context.cancel_delivery(number, sequence)?,
-            None if context.waits_for_its_key(sequence) => context.cancel_kept(sequence),
             None => context.cancel_unreleased(sequence)?,
         }
         Ok(Reply::Done)
@@ -25,26 +29,27 @@ impl CommandContext<'_> {
 
 impl InterfaceContext<'_> {
     /// True if a released message is kept because of its key: it failed, or is parked.
-    fn waits_for_its_key(&self, sequence: Sequence) -> bool {
-        let at = DeadLetterKey::of(sequence);
-        let letter = self.interface.dead_letters.get(&at);
-        letter.is_some_and(|letter| self.interface.held_key_of(at, letter).is_some())
+    fn waits_for_its_key(&mut self, at: DeadLetterKey) -> bool {
+        let letter = self.letter(at);
+        letter.is_ok_and(|letter| self.interface.held_key_of(at, &letter).is_some())
     }
 
     /// Resolves the dead letter in which a message waits for its key.
-    fn cancel_kept(&mut self, sequence: Sequence) {
-        self.cancelled(sequence, String::new());
-        let at = DeadLetterKey::of(sequence);
-        let Some(letter) = self.interface.dead_letters.get(&at).cloned() else {
+    fn cancel_kept(&mut self, at: DeadLetterKey) {
+        let (sequence, scope) = (at.sequence, at.destination);
+        let place = scope.map_or("", |number| self.interface.destination_name(number));
+        self.cancelled(sequence, place.to_owned());
+        let Ok(letter) = self.letter(at) else {
             return self.broken(COUNTED);
         };
+        self.retain_id(letter.body.origin());
         let mut event = self.letter_event(sequence, &letter, WatchKind::Cancelled);
         self.remove_dead_letter(at);
         // Another destination may have refused the message from which it was made.
         event.may_come = self.has_others(sequence, event.origin);
-        self.tell(None, &[event]);
+        self.tell(scope, &[event]);
         if let Some(key) = letter.key() {
-            self.end_empty_hold(key.clone());
+            self.end_empty_hold(scope, key.clone());
         }
         self.release();
     }
@@ -124,6 +129,10 @@ impl InterfaceContext<'_> {
             destination.head_is_done();
         }
         self.begin_epoch(number);
+        // Screening may have stopped before it.
+        if self.interface.screens(number) {
+            self.release();
+        }
         Ok(())
     }
 }

@@ -1,8 +1,10 @@
 //! What a command can reach, and the ways in which it leaves a trace: rows, effects and events.
 
+use super::steps::Steps;
 use crate::effect::Effect;
 use crate::ids::{DestinationNumber, InterfaceId, Sequence, StageNumber};
 use crate::interface::Interface;
+use crate::letter_store::{DeadLetterStore, LetterCache};
 use crate::level::FeatureLevel;
 use crate::mutation::{ClockRow, EventKind, EventRow, Key, Mutation, Row};
 use crate::reply::Refusal;
@@ -24,6 +26,8 @@ pub(super) struct CommandContext<'a> {
     pub(super) rules: &'a dyn Rules,
     /// An invariant that the current command found broken.
     pub(super) broken: Option<&'static str>,
+    pub(super) store: &'a dyn DeadLetterStore,
+    pub(super) steps: Steps,
 }
 
 /// One interface, with everything else that a command needs.
@@ -43,6 +47,11 @@ pub(super) struct InterfaceContext<'a> {
     pub(super) events: &'a mut u32,
     pub(super) rules: &'a dyn Rules,
     pub(super) broken: &'a mut Option<&'static str>,
+    pub(super) store: &'a dyn DeadLetterStore,
+    pub(super) letters: &'a mut LetterCache,
+    pub(super) steps: &'a mut Steps,
+    /// True while appending a message releases nothing, because a release follows or is under way.
+    pub(super) defers_release: bool,
 }
 
 impl CommandContext<'_> {
@@ -83,6 +92,10 @@ impl CommandContext<'_> {
             events: self.events,
             rules: self.rules,
             broken: &mut self.broken,
+            store: self.store,
+            letters: &mut self.state.letters,
+            steps: &mut self.steps,
+            defers_release: false,
         })
     }
 }

@@ -1,10 +1,12 @@
 //! Corrections: new messages made of another payload under an id whose dead letter was discarded (guarantee 4).
 
 use super::InterfaceContext;
+use crate::command::Ingest;
 use crate::ids::{MessageId, Sequence};
 use crate::interface::DeadLetter;
 use crate::level::FeatureLevel;
 use crate::mutation::{EventKind, Key, Row};
+use crate::reply::Reply;
 use crate::variants::Variant;
 
 impl InterfaceContext<'_> {
@@ -37,8 +39,24 @@ impl InterfaceContext<'_> {
         }
     }
 
+    /// Accepts a message that was sent under `sent_as` and corrects `old`. It has a derived id of its own.
+    pub(super) fn accept_correction(
+        &mut self,
+        command: Ingest,
+        sent_as: MessageId,
+        old: Sequence,
+    ) -> Reply {
+        self.as_one_block(|context| {
+            let reply = context.accept(command, false);
+            context.corrected(sent_as, old);
+            let term = context.term_of_id(sent_as).into_iter().collect();
+            context.index(context.interface.last_sequence, term);
+            reply
+        })
+    }
+
     /// Notes that the message accepted last was sent under `sent_as` and corrects `old`.
-    pub(super) fn corrected(&mut self, sent_as: MessageId, old: Sequence) {
+    fn corrected(&mut self, sent_as: MessageId, old: Sequence) {
         let sequence = self.interface.last_sequence;
         let Some((message_id, digest)) = self.interface.identity_of(sequence) else {
             return;
@@ -53,6 +71,7 @@ impl InterfaceContext<'_> {
             digest,
             corrects: Some(old),
             discarded: false,
+            retained_since: None,
         };
         self.put_variant(sequence, variant);
         if self.interface.has_history(old) {
@@ -61,7 +80,7 @@ impl InterfaceContext<'_> {
         }
     }
 
-    fn put_variant(&mut self, sequence: Sequence, variant: Variant) {
+    pub(super) fn put_variant(&mut self, sequence: Sequence, variant: Variant) {
         self.interface.rare.variants.insert(sequence, variant);
         let key = Key::Variant(self.interface.id, sequence);
         self.put(key, Row::Variant(variant));

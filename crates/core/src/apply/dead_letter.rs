@@ -1,15 +1,14 @@
-//! `DiscardDeadLetter` and `RedriveDeadLetter`, and how a message becomes a dead letter.
+//! `RedriveDeadLetter`, and how a message becomes a dead letter.
 
 use super::{CommandContext, InterfaceContext};
-use crate::command::{DiscardDeadLetter, DiscardDeadLetters, RedriveDeadLetter};
-use crate::ids::{DeadLetterKey, MessageId, Sequence};
-use crate::interface::{DeadLetter, FailCause, GivenUp, Slot, Status};
+use crate::command::RedriveDeadLetter;
+use crate::ids::{DeadLetterKey, DestinationSet, MessageId, Sequence};
+use crate::interface::{DeadLetter, FailCause, LetterSummary, Slot, Status};
 use crate::invariants::{COUNTED, UNFINISHED};
 use crate::level::FeatureLevel;
 use crate::limits::DERIVED_IDS_TRIED;
 use crate::mutation::{EventKind, Key, Mutation, Row};
 use crate::reply::{Refusal, Reply};
-use crate::watch::WatchKind;
 
 /// Cause and reason of a message's failure.
 pub(super) struct Failure {
@@ -18,28 +17,6 @@ pub(super) struct Failure {
 }
 
 impl CommandContext<'_> {
-    pub(super) fn discard_dead_letter(
-        &mut self,
-        command: &DiscardDeadLetter,
-    ) -> Result<Reply, Refusal> {
-        let mut context = self.interface(command.interface)?;
-        if command.turn.is_some() {
-            context.check_decision(command.key.sequence, command.turn)?;
-        }
-        context.discard(&[command.key])
-    }
-
-    pub(super) fn discard_dead_letters(
-        &mut self,
-        command: DiscardDeadLetters,
-    ) -> Result<Reply, Refusal> {
-        let mut context = self.interface(command.interface)?;
-        let mut keys = command.keys;
-        keys.sort_unstable();
-        keys.dedup();
-        context.discard(&keys)
-    }
-
     pub(super) fn redrive_dead_letter(
         &mut self,
         command: RedriveDeadLetter,
@@ -66,7 +43,7 @@ impl CommandContext<'_> {
             let sequence = key.sequence;
             return Ok(Reply::Redriven { in_place, sequence });
         }
-        let letter = context.idle_dead_letter(key)?.clone();
+        let letter = context.idle_dead_letter(key)?;
         let sequence = context.interface.last_sequence.next();
         context.redrives(key, sequence);
         context.append(Slot::from_dead_letter(key, letter, message_id));
@@ -83,14 +60,40 @@ pub fn made_text(sequence: Sequence) -> String {
 }
 
 impl InterfaceContext<'_> {
+    /// The whole of a dead letter. It is read from the store once, if it is not in memory.
+    pub(super) fn letter(&mut self, key: DeadLetterKey) -> Result<DeadLetter, Refusal> {
+        let (id, unknown) = (self.interface.id, Refusal::UnknownDeadLetter(key));
+        if self.interface.dead_letters.get(key).is_none() {
+            return Err(unknown);
+        }
+        if let Some(letter) = self.letters.0.get(&(id, key)) {
+            return Ok(letter.clone());
+        }
+        let Some(letter) = self.store.dead_letter(id, key) else {
+            self.broken(COUNTED);
+            return Err(unknown);
+        };
+        self.letters.0.insert((id, key), letter.clone());
+        Ok(letter)
+    }
+
+    /// Stores a new or changed dead letter, and returns the summary that it replaces.
+    pub(super) fn put_letter(
+        &mut self,
+        key: DeadLetterKey,
+        letter: DeadLetter,
+    ) -> Option<LetterSummary> {
+        let id = self.interface.id;
+        let replaced = self.interface.rare.dead_letters.insert(key, &letter);
+        self.letters.0.insert((id, key), letter.clone());
+        self.put(Key::DeadLetter(id, key), Row::DeadLetter(letter));
+        replaced
+    }
+
     /// A dead letter that may be changed: it is neither being redriven, nor does it wait for a decision about its key.
-    pub(super) fn idle_dead_letter(&self, key: DeadLetterKey) -> Result<&DeadLetter, Refusal> {
-        let letter = self
-            .interface
-            .dead_letters
-            .get(&key)
-            .ok_or(Refusal::UnknownDeadLetter(key))?;
-        let held = self.interface.held_key_of(key, letter);
+    pub(super) fn idle_dead_letter(&mut self, key: DeadLetterKey) -> Result<DeadLetter, Refusal> {
+        let letter = self.letter(key)?;
+        let held = self.interface.held_key_of(key, &letter);
         if !self.rules.is_free_letter(held) {
             return Err(Refusal::KeyIsHeld(key.sequence));
         }
@@ -98,33 +101,6 @@ impl InterfaceContext<'_> {
             None => Ok(letter),
             Some(sequence) => Err(Refusal::BeingRedriven(sequence)),
         }
-    }
-
-    /// Resolves all of these dead letters or none. What is not released is released only once all of them are gone.
-    fn discard(&mut self, keys: &[DeadLetterKey]) -> Result<Reply, Refusal> {
-        for key in keys {
-            self.idle_dead_letter(*key)?;
-        }
-        for key in keys {
-            let letter = self.idle_dead_letter(*key)?.clone();
-            let (sequence, place) = (key.sequence, self.place_of(*key));
-            self.event(sequence, EventKind::Discarded, place, String::new());
-            let event = self.letter_event(sequence, &letter, WatchKind::Discarded);
-            self.tell(key.destination, &[event]);
-            self.remove_dead_letter(*key);
-            self.let_correct(&letter);
-            if key.is_in_place(self.interface.watermark) && self.level >= FeatureLevel::V2 {
-                self.mark_given_up(sequence, GivenUp::Discarded);
-            }
-        }
-        let decided = keys
-            .iter()
-            .find(|key| key.is_in_place(self.interface.watermark));
-        match decided {
-            Some(key) => self.decided_by_a_person(key.sequence),
-            None => self.release(),
-        }
-        Ok(Reply::Done)
     }
 
     /// An unused id for a message that the system makes from another one: derived from the old id and a count, skipping
@@ -149,11 +125,12 @@ impl InterfaceContext<'_> {
         Err(Refusal::DerivedIdsKnown(DERIVED_IDS_TRIED))
     }
 
-    pub(super) fn place_of(&self, key: DeadLetterKey) -> String {
-        match (key.destination, self.interface.dead_letters.get(&key)) {
-            (Some(destination), _) => self.interface.destination_name(destination).to_owned(),
-            (None, Some(letter)) => self.stage_name(letter.stage),
-            (None, None) => String::new(),
+    pub(super) fn place_of(&mut self, key: DeadLetterKey) -> String {
+        match key.destination {
+            Some(destination) => self.interface.destination_name(destination).to_owned(),
+            None => self
+                .letter(key)
+                .map_or_else(|_| String::new(), |letter| self.stage_name(letter.stage)),
         }
     }
 
@@ -166,23 +143,20 @@ impl InterfaceContext<'_> {
     }
 
     pub(super) fn mark_redriven(&mut self, key: DeadLetterKey, sequence: Sequence) {
-        let Some(mut letter) = self.interface.rare.dead_letters.remove(&key) else {
+        let Ok(mut letter) = self.letter(key) else {
             return self.broken(COUNTED);
         };
         self.interface.unindex_parked(key, &letter);
         letter.parked = false;
         letter.redriven_as = Some(sequence);
-        self.interface.rare.dead_letters.insert(key, letter.clone());
-        let row = Row::DeadLetter(letter);
-        self.put(Key::DeadLetter(self.interface.id, key), row);
+        self.put_letter(key, letter);
     }
 
     /// Puts the message back under its own sequence, with the contents that its dead letter has: nothing behind it was
     /// released yet. It is a person's decision, so failures in a row are counted anew.
     pub(super) fn redrive_in_place(&mut self, key: DeadLetterKey) {
         self.redrives(key, key.sequence);
-        let letter = self.interface.dead_letters.get(&key);
-        let contents = letter.map(DeadLetter::contents);
+        let contents = self.letter(key).ok().map(|letter| letter.contents());
         let (Some(slot), Some(contents)) = (self.interface.slot_mut(key.sequence), contents) else {
             return self.broken(UNFINISHED);
         };
@@ -236,6 +210,7 @@ impl InterfaceContext<'_> {
         let destination = key
             .destination
             .and_then(|at| self.interface.destination(at));
+        let destination = destination.filter(|there| there.checkpoint.next() == key.sequence);
         let contents = destination.and_then(|destination| destination.edited);
         let contents = contents.unwrap_or_else(|| slot.contents());
         let letter = DeadLetter {
@@ -263,7 +238,10 @@ impl InterfaceContext<'_> {
                 .interface
                 .outages(slot.stage)
                 .saturating_sub(slot.outages_before()),
-            details: slot.details.clone(),
+            details: slot.details.clone().map(|mut details| {
+                details.parked_for = DestinationSet::NONE;
+                details
+            }),
             parked: failure.cause == FailCause::HeldKey,
         };
         self.insert_dead_letter(key, letter);
@@ -275,39 +253,38 @@ impl InterfaceContext<'_> {
     /// Inserts a dead letter. One under the same key, which this message redrove, is replaced.
     fn insert_dead_letter(&mut self, key: DeadLetterKey, letter: DeadLetter) {
         let interface = &mut *self.interface;
-        interface.rare.dead_letter_bytes += u64::from(letter.payload_bytes);
-        interface.retain_body(letter.body.origin());
+        interface.count_dead_letter(key.sequence, letter.body, letter.payload_bytes);
         interface.index_parked(key, &letter);
-        interface.rare.known.insert(letter.message_id, key.sequence);
-        let id = interface.id;
-        let replaced = interface.rare.dead_letters.insert(key, letter.clone());
-        self.put(Key::DeadLetter(id, key), Row::DeadLetter(letter));
         self.totals.dead_letters += 1;
-        if let Some(replaced) = replaced {
+        if let Some(replaced) = self.put_letter(key, letter) {
             self.uncount_dead_letter(&replaced);
         }
     }
 
     /// Removes a dead letter that is resolved or replaced, and its body if nobody else needs it.
     pub(super) fn remove_dead_letter(&mut self, key: DeadLetterKey) {
-        let Some(letter) = self.interface.rare.dead_letters.remove(&key) else {
+        let is_parked = self
+            .interface
+            .dead_letters
+            .get(key)
+            .is_some_and(|letter| letter.parked);
+        if is_parked && let Ok(letter) = self.letter(key) {
+            self.interface.unindex_parked(key, &letter);
+        }
+        let Some(letter) = self.interface.rare.dead_letters.remove(key) else {
             return;
         };
         let id = self.interface.id;
-        self.interface.unindex_parked(key, &letter);
+        self.letters.0.remove(&(id, key));
         self.delete(Key::DeadLetter(id, key));
         self.uncount_dead_letter(&letter);
-        let gone = self
+        if self
             .interface
             .dead_letters_of(key.sequence)
             .next()
-            .is_none();
-        if !gone {
+            .is_some()
+        {
             return;
-        }
-        let sequence = key.sequence;
-        if self.interface.unheard(sequence).is_none() {
-            self.interface.forget_id(letter.message_id, sequence);
         }
         if key.sequence <= self.interface.forgotten_through {
             self.mutations.push(Mutation::Forget {
@@ -319,13 +296,17 @@ impl InterfaceContext<'_> {
     }
 
     /// Stops counting a dead letter, and releases its body.
-    fn uncount_dead_letter(&mut self, letter: &DeadLetter) {
+    fn uncount_dead_letter(&mut self, letter: &LetterSummary) {
         let bytes = u64::from(letter.payload_bytes);
         self.totals.dead_letters -= 1;
         match self.interface.dead_letter_bytes.checked_sub(bytes) {
             Some(left) => self.interface.rare.dead_letter_bytes = left,
             None => self.broken(COUNTED),
         }
-        self.release_body(letter.body.origin(), letter.header_rows);
+        let origin = letter.body.origin();
+        match origin == letter.sequence {
+            true => self.forget_unused_origin(origin, letter.header_rows()),
+            false => self.release_body(origin, letter.header_rows()),
+        }
     }
 }

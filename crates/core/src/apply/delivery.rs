@@ -1,7 +1,7 @@
 //! `SkipDelivery`, `ResumeDelivery` and `NoteDelivery`: decisions by a person about a destination's head, and notes
 //! about replies of a receiver to a message that is already settled.
 
-use super::answer::GIVEN_UP;
+use super::answer::{GIVEN_UP, RejectedBy};
 use super::{CommandContext, InterfaceContext};
 use crate::command::{NoteDelivery, ResumeDelivery, SkipDelivery};
 use crate::ids::{DestinationNumber, Turn};
@@ -18,7 +18,7 @@ impl CommandContext<'_> {
         context.check_message_at_head(number, sequence)?;
         let failure = (FailCause::DeliveryRejected, GIVEN_UP.to_owned());
         let attempts = context.destination(number).attempts;
-        context.reject_delivery(number, sequence, failure, attempts)?;
+        context.reject_delivery(number, sequence, failure, attempts, RejectedBy::Operator)?;
         let turn = context.destination(number).turn;
         Ok(Reply::Decided { turn })
     }

@@ -1,8 +1,10 @@
 //! Applies an entry: advances time and run, then applies its commands in order.
 
 use super::context::CommandContext;
+use super::steps::Steps;
 use crate::command::{Entry, RunPosition};
 use crate::effect::Effect;
+use crate::letter_store::{DeadLetterStore, NoStore};
 use crate::level::FeatureLevel;
 use crate::reply::Reply;
 use crate::rules::Rules;
@@ -15,9 +17,21 @@ impl State {
     /// Applies one entry by these rules: one reply per command, in order; effects are appended to `effects`.
     ///
     /// `index` is the entry's log index. Everything but simulations uses the rules of
-    /// [`Production`](crate::Production).
+    /// [`Production`](crate::Production). A state that has evicted dead letters needs [`State::apply_with`].
     pub fn apply(
         &mut self,
+        rules: &dyn Rules,
+        index: u64,
+        entry: Entry,
+        effects: &mut Vec<Effect>,
+    ) -> Vec<Reply> {
+        self.apply_with(&NoStore, rules, index, entry, effects)
+    }
+
+    /// The same, with the store from which evicted dead letters are read.
+    pub fn apply_with(
+        &mut self,
+        store: &dyn DeadLetterStore,
         rules: &dyn Rules,
         index: u64,
         entry: Entry,
@@ -39,6 +53,8 @@ impl State {
             level,
             rules,
             broken: None,
+            store,
+            steps: Steps::of_entry(rules),
         };
         let mut commands = entry.commands.into_iter();
         while commands.len() > 0 {

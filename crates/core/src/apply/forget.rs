@@ -2,7 +2,7 @@
 
 use super::CommandContext;
 use crate::command::ForgetFinished;
-use crate::ids::{DeadLetterKey, Sequence};
+use crate::ids::Sequence;
 use crate::mutation::Mutation;
 use crate::reply::{Refusal, Reply};
 
@@ -15,7 +15,7 @@ impl CommandContext<'_> {
         let (interface, now) = (&*context.interface, context.clock.cluster_time);
         let old = interface.bodies_over_through(now);
         context.forget_bodies(old);
-        let interface = &mut *context.interface;
+        let interface = &*context.interface;
         let through = command
             .through
             .min(Sequence(interface.known_from().0.saturating_sub(1)));
@@ -23,13 +23,22 @@ impl CommandContext<'_> {
         if through < from {
             return Ok(Reply::Done);
         }
-        let first = DeadLetterKey::of(from);
-        let last = DeadLetterKey::of(through.next());
-        let mut kept: Vec<Sequence> = interface
-            .dead_letters
-            .range(first..last)
-            .map(|(key, _)| key.sequence)
-            .collect();
+        let letters = || {
+            interface
+                .dead_letters
+                .iter_from(from)
+                .map(|letter| letter.sequence)
+        };
+        let mut through = context.within_reach(through, letters());
+        if interface.config.keep_payload_hours > 0 && interface.bodies_forgotten_through < old {
+            // The hours of these messages say when the rest of their payloads go.
+            through = through.min(interface.bodies_forgotten_through);
+        }
+        if through < from {
+            return Ok(Reply::Done);
+        }
+        let mut kept: Vec<Sequence> = letters().take_while(|at| *at <= through).collect();
+        let interface = &mut *context.interface;
         kept.dedup();
         interface.forgotten_through = through;
         if interface

@@ -3,7 +3,8 @@
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Grant, GrantEnd};
 use crate::ids::{DestinationNumber, Incarnation, Sequence};
-use crate::interface::{Destination, Holder};
+use crate::interface::{Destination, FailCause, Holder, TryKind};
+use crate::level::FeatureLevel;
 use crate::reply::{Refusal, Reply};
 
 impl CommandContext<'_> {
@@ -14,8 +15,7 @@ impl CommandContext<'_> {
         if let Some((incarnation, sequence)) = command.position {
             context.check_position(incarnation, sequence)?;
             if sequence > checkpoint {
-                context.note_repeats(number);
-                context.advance(number, sequence);
+                context.acknowledge(number, sequence);
             }
         }
         let destination = &mut context.interface.destinations[usize::from(number.0)];
@@ -35,9 +35,14 @@ impl CommandContext<'_> {
     pub(super) fn grant_end(&mut self, command: &GrantEnd) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         let destination = context.known_destination(command.destination)?;
-        if destination.epoch == command.epoch && destination.holder.is_some() {
-            context.interface.destinations[usize::from(command.destination.0)].holder = None;
-            context.destination_changed(command.destination);
+        let number = command.destination;
+        if destination.epoch == command.epoch
+            && let Some(holder) = context.destination(number).holder.take()
+        {
+            context.destination_changed(number);
+            if let Some(head) = command.lost.filter(|_| context.level >= FeatureLevel::V3) {
+                context.lose_consumer(number, head, &holder);
+            }
         }
         Ok(Reply::Done)
     }
@@ -51,6 +56,32 @@ impl InterfaceContext<'_> {
         self.interface
             .destination(number)
             .ok_or(Refusal::UnknownDestination(number.0))
+    }
+
+    /// Counts that a consumer vanished while a message may have been in flight. The next one gets that message alone, so
+    /// that it is not blamed for what a later one does to consumers.
+    fn lose_consumer(&mut self, number: DestinationNumber, head: Sequence, holder: &Holder) {
+        // An answer may have come first.
+        if self.check_released(head).is_err() || self.check_message_at_head(number, head).is_err() {
+            return;
+        }
+        let reason = format!(
+            "consumer {} vanished with the message in flight",
+            holder.name
+        );
+        let at = self.clock.wall_time;
+        let max_losses = self.interface.config.destinations[usize::from(number.0)].max_losses;
+        let destination = self.destination(number);
+        let losses = destination.extension.losses.saturating_add(1);
+        destination.change_details(|details| details.extension.losses = losses);
+        destination.repeats = destination.repeats.saturating_add(1);
+        destination.tried(TryKind::Lost, at, &reason);
+        destination.reason.clone_from(&reason);
+        if max_losses > 0 && losses >= max_losses {
+            let (failure, attempts) = ((FailCause::DeliveryLosses, reason), destination.attempts);
+            // At the dead letters' cap it stays the head, and the next loss tries again.
+            let _ = self.refuse_delivery(number, head, failure, attempts);
+        }
     }
 
     fn check_position(&self, incarnation: Incarnation, sequence: Sequence) -> Result<(), Refusal> {

@@ -57,13 +57,10 @@ impl CommandContext<'_> {
             }
             return Err(Refusal::IsOrder(sent_as));
         }
-        let reply = context.accept(command, sent == Sent::New);
-        if let Some(old) = corrects {
-            context.corrected(sent_as, old);
-            let term = context.term_of_id(sent_as).into_iter().collect();
-            context.index(context.interface.last_sequence, term);
-        }
-        Ok(reply)
+        Ok(match corrects {
+            Some(old) => context.accept_correction(command, sent_as, old),
+            None => context.accept(command, sent == Sent::New),
+        })
     }
 
     pub(super) fn refuse_ingest(&mut self, command: RefuseIngest) -> Result<Reply, Refusal> {
@@ -275,8 +272,11 @@ impl InterfaceContext<'_> {
         let mut terms = Vec::new();
         if origin != sequence {
             interface.retain_body(origin);
-            if let Some(made_as) = interface.made_as(sequence, &slot) {
-                interface.rare.made.insert(made_as);
+            let starts_screening = slot.redrive_of().and_then(|at| at.destination);
+            let starts_screening = starts_screening.filter(|number| !interface.screens(*number));
+            interface.index_reentered(sequence, &slot);
+            if let Some(number) = starts_screening {
+                interface.screen_from_watermark(number);
             }
             terms.push(Term::origin(origin));
             terms.extend(slot.key().map(Term::key));

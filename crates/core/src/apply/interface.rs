@@ -7,6 +7,7 @@ use crate::effect::Effect;
 use crate::ids::{Sequence, StageNumber};
 use crate::interface::{Interface, destination_number};
 use crate::level::FeatureLevel;
+use crate::limits::STEPS_PER_ENTRY;
 use crate::mutation::{Key, Mutation};
 use crate::reply::{Refusal, Reply};
 use std::sync::Arc;
@@ -43,8 +44,17 @@ impl CommandContext<'_> {
         if given != current {
             return Err(Refusal::ConfigVersion { given, current });
         }
-        context.check_drained_for(&command.config)?;
-        context.check_held(&command.config, command.release_held)?;
+        if command.discard && context.only_removes_destinations(&command.config) {
+            context.check_drained_but_for_removed(&command.config)?;
+            let left = context.discard_letters_of_removed()?;
+            if left > 0 {
+                context.release();
+                return Ok(Reply::Discarding { left });
+            }
+        } else {
+            context.check_drained_for(&command.config)?;
+            context.check_held(&command.config, command.release_held)?;
+        }
         context.set_paused(command.config.paused);
         for gone in command.config.destinations.len()..context.interface.destinations.len() {
             context.delete(Key::Destination(
@@ -58,12 +68,29 @@ impl CommandContext<'_> {
         let keeps_payloads = |config: &InterfaceConfig| config.keep_payload_hours > 0;
         let ends_keeping =
             keeps_payloads(&context.interface.config) && !keeps_payloads(&command.config);
-        // Records name destinations by number: what is sent once more must not go to another one.
-        if ends_keeping || !context.keeps_destinations(&command.config) {
+        let renumbers = !context.keeps_destinations(&command.config);
+        // Records name destinations by number, and below level 3 nothing says which one had a number before: what is
+        // sent once more must not go to another one.
+        if context.level < FeatureLevel::V3 && (ends_keeping || renumbers) {
             context.forget_bodies(context.interface.finished_through());
         }
+        if renumbers && !context.interface.redelivered.is_empty() {
+            context.interface.rare.redelivered.clear();
+        }
         let held_before = context.held_head();
-        context.interface.configure(command.config);
+        let numbers = (0..context.interface.destinations.len()).map(destination_number);
+        let unscreened: Vec<_> = numbers
+            .filter(|number| !renumbers && !context.interface.screens(*number))
+            .collect();
+        context.interface.configure(command.config, context.level);
+        for number in unscreened {
+            context.interface.screen_from_watermark(number);
+        }
+        if context.level >= FeatureLevel::V3 {
+            // Messages may have waited only for a destination that is gone.
+            context.finish();
+            context.forget_unkept_bodies();
+        }
         if context.level == FeatureLevel::V1 {
             // It kept no such thing, and another node may have applied this entry with it.
             for destination in &mut context.interface.destinations {
@@ -116,12 +143,17 @@ impl CommandContext<'_> {
             totals.dedup_messages -= u64::from(interface.config.dedup_messages);
             totals.unheard -= unheard;
             totals.dead_letters -= dead_letters;
+            totals.discarded -= interface.variants.retained();
+            self.state.letters.0.retain(|(of, _), _| *of != id);
             // The leader waits for the ends of those that are open.
             let orders = interface.orders.keys().copied();
             self.effects.extend(orders.map(|order| Effect::Order {
                 interface: id,
                 order,
             }));
+            if undelivered + dead_letters > STEPS_PER_ENTRY {
+                self.state.deleted.push(interface);
+            }
         }
         self.state.mutations.push(Mutation::Drop(id));
         self.effects.push(Effect::Interface { interface: id });
@@ -137,6 +169,16 @@ impl InterfaceContext<'_> {
             Some(held) if !release_held => Err(Refusal::ReleasesHeld(held)),
             _ => Ok(()),
         }
+    }
+
+    /// True if a configuration removes destinations and keeps the stages, at a feature level that can discard for that.
+    fn only_removes_destinations(&self, config: &InterfaceConfig) -> bool {
+        let before = &self.interface.config;
+        let mut destinations = before.destinations.iter();
+        let stages = before.stages.iter().map(|stage| &stage.name);
+        self.level >= FeatureLevel::V3
+            && destinations.any(|there| config.destination_number(&there.name).is_none())
+            && stages.eq(config.stages.iter().map(|stage| &stage.name))
     }
 
     /// True if every destination keeps its number.

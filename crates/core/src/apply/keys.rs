@@ -7,13 +7,15 @@ use crate::command::{Decision, ResolveKey};
 use crate::ids::{DeadLetterKey, DestinationNumber, MessageId, MessageKey, Sequence};
 use crate::interface::{FailCause, HeldKey, Saved, Slot, Status};
 use crate::invariants::{COUNTED, UNFINISHED};
+use crate::level::FeatureLevel;
+use crate::limits::{PARKED_MAX, STEPS_PER_ENTRY};
 use crate::mutation::{EventKind, Key, Row};
 use crate::reply::{Refusal, Reply};
 
 /// A message that is to enter again at the tail.
 pub(super) struct Reentry {
     /// Its origin, by which a block is ordered.
-    origin: Sequence,
+    pub(super) origin: Sequence,
     /// Its sequence until now.
     pub(super) sequence: Sequence,
     /// The destination whose dead letter it is; `None` for a message of its own.
@@ -25,125 +27,187 @@ pub(super) struct Reentry {
 impl CommandContext<'_> {
     pub(super) fn resolve_key(&mut self, command: ResolveKey) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
-        let held = context.interface.held_keys.get(&command.key).cloned();
+        let scope = command.destination;
+        let held = context.interface.holds(scope).get(&command.key).cloned();
         let held = held.ok_or(Refusal::KeyNotHeld)?;
         let (given, current) = (command.generation, held.generation);
         if !context.rules.is_current_hold(current, given) {
             return Err(Refusal::StaleHold { given, current });
         }
-        let mut members: Vec<Sequence> = context.interface.parked(&command.key).collect();
-        let failed = DeadLetterKey::of(held.failed);
+        let mut members: Vec<Sequence> = context.interface.parked(scope, &command.key).collect();
+        let failed = DeadLetterKey {
+            sequence: held.failed,
+            destination: scope,
+        };
         // A person may have cancelled it.
-        let is_there = context.interface.dead_letters.contains_key(&failed);
+        let is_there = context.interface.dead_letters.get(failed).is_some();
         match command.decision {
             Decision::Edit(_) if !is_there => return Err(Refusal::UnknownDeadLetter(failed)),
             Decision::Retry | Decision::Edit(_) if is_there => members.push(held.failed),
             _ => {}
         }
-        members.extend(context.unreleased_of(&command.key));
-        context.check_room(members.len())?;
-        let block = context.block(members)?;
+        // A destination's backlog may be full because of this very hold. What it has not reached yet is moved when it does.
+        if scope.is_none() {
+            members.extend(context.unreleased_of(&command.key));
+            context.check_room(members.len())?;
+        }
+        let block = context.block(scope, members)?;
         if let Decision::Edit(edit) = command.decision {
             context.edit_dead_letter(failed, edit)?;
         }
-        context.interface.rare.held_keys.remove(&command.key);
-        context.delete(Key::HeldKey(command.interface, command.key));
         let first = context.interface.last_sequence.next();
         let messages = block.len() as u64;
-        context.reenter(block);
+        match scope {
+            None => {
+                context.end_hold(None, command.key);
+                context.reenter(block);
+            }
+            // In this order the destination never stops screening.
+            Some(_) => context.as_one_block(|context| {
+                context.reenter(block);
+                context.end_hold(scope, command.key);
+            }),
+        }
         context.release();
         Ok(Reply::Reentered { first, messages })
     }
 }
 
 impl InterfaceContext<'_> {
-    /// Holds the key of a failed message that is being released, or parks a message whose key is held already.
-    pub(super) fn release_keyed(&mut self, sequence: Sequence) {
+    /// Prepares the release of a message with a key. Returns false if it can't be released yet.
+    pub(super) fn release_keyed(&mut self, sequence: Sequence) -> bool {
+        if self.keep_order_of_key(sequence).is_err() {
+            // The next attempt derives other ids.
+            self.leave_work();
+            return false;
+        }
+        let slot = self.interface.slot(sequence);
+        if let Some(entry) = slot.and_then(|slot| self.interface.made_as(sequence, slot)) {
+            self.interface.rare.made.remove(&entry);
+        }
+        true
+    }
+
+    /// Holds the key of a failed message that is being released, parks a message whose key is held already, or moves one
+    /// behind the earlier origins of its key that have re-entered.
+    fn keep_order_of_key(&mut self, sequence: Sequence) -> Result<(), Refusal> {
         let interface = &*self.interface;
         let Some(slot) = interface.slot(sequence) else {
-            return;
+            return Ok(());
         };
         let failed = matches!(slot.status, Status::Failed(_)) && slot.given_up().is_none();
         if !failed && slot.status != Status::Ready {
-            return;
+            return Ok(());
         }
-        match slot.key().cloned() {
-            Some(_) if self.rules.parks(interface.parks(slot)) => self.park(sequence),
-            Some(key) if failed && interface.config.hold_key => self.hold_key(key, sequence),
-            _ => {}
+        let hold_key = interface.config.hold_key;
+        if self.rules.parks(interface.parks(slot)) {
+            self.park(sequence);
+        } else if failed {
+            if let Some(key) = slot.key().filter(|_| hold_key).cloned() {
+                self.hold_key(None, key, sequence);
+            }
+        } else if hold_key && self.level >= FeatureLevel::V3 && interface.overtakes(slot) {
+            let block = self.block(None, vec![sequence])?;
+            self.reenter(block);
         }
+        Ok(())
     }
 
-    fn hold_key(&mut self, key: MessageKey, failed: Sequence) {
+    /// Holds a key for one destination, or for all.
+    pub(super) fn hold_key(
+        &mut self,
+        scope: Option<DestinationNumber>,
+        key: MessageKey,
+        failed: Sequence,
+    ) {
         self.interface.rare.key_holds += 1;
         let held = HeldKey {
             generation: self.interface.key_holds,
             since: self.clock.wall_time,
             failed,
         };
-        self.tell_held(failed, None);
-        let row = Row::HeldKey(held.clone());
-        self.put(Key::HeldKey(self.interface.id, key.clone()), row);
-        self.interface.rare.held_keys.insert(key, held);
+        self.tell_held(failed, scope);
+        self.put(
+            self.hold_row(scope, key.clone()),
+            Row::HeldKey(held.clone()),
+        );
+        self.interface.insert_hold(scope, key, held);
+    }
+
+    fn hold_row(&self, scope: Option<DestinationNumber>, key: MessageKey) -> Key {
+        match scope {
+            None => Key::HeldKey(self.interface.id, key),
+            Some(number) => Key::DestinationHold(self.interface.id, number, key),
+        }
+    }
+
+    fn end_hold(&mut self, scope: Option<DestinationNumber>, key: MessageKey) {
+        self.interface.remove_hold(scope, &key);
+        self.delete(self.hold_row(scope, key));
+        if let Some(number) = scope {
+            self.destination_changed(number);
+        }
     }
 
     /// Ends the hold of a key if nothing is kept for it any more: later messages would wait for no decision.
-    pub(super) fn end_empty_hold(&mut self, key: MessageKey) {
-        let interface = &mut *self.interface;
-        let failed = interface
-            .held_keys
-            .get(&key)
-            .map(|held| DeadLetterKey::of(held.failed));
-        let has_failed = failed.is_some_and(|failed| interface.dead_letters.contains_key(&failed));
-        if !has_failed && interface.parked_count(&key) == 0 {
-            interface.rare.held_keys.remove(&key);
-            self.delete(Key::HeldKey(self.interface.id, key));
+    pub(super) fn end_empty_hold(&mut self, scope: Option<DestinationNumber>, key: MessageKey) {
+        if self.interface.first_held_origin(scope, &key).is_none() {
+            self.end_hold(scope, key);
         }
+    }
+
+    /// Makes the dead letter of a message that failed wait for the decision about its key.
+    pub(super) fn park_failed(&mut self, at: DeadLetterKey) {
+        let Ok(mut letter) = self.letter(at) else {
+            return self.broken(COUNTED);
+        };
+        letter.parked = true;
+        self.interface.index_parked(at, &letter);
+        self.put_letter(at, letter);
+    }
+
+    /// Keeps a message that has not failed in a dead letter, which waits for the decision about its key.
+    pub(super) fn park_ready(&mut self, at: DeadLetterKey) {
+        let failure = Failure {
+            cause: FailCause::HeldKey,
+            reason: "an earlier message of its key failed".to_owned(),
+        };
+        self.dead_letter(at, failure, 0, 0);
     }
 
     /// Keeps a message of a held key as it is, in a dead letter. A skip marker is released in its place.
     fn park(&mut self, sequence: Sequence) {
         let at = DeadLetterKey::of(sequence);
-        let id = self.interface.id;
         let Some(slot) = self.interface.slot_mut(sequence) else {
             return;
         };
         let failed = matches!(slot.status, Status::Failed(_));
         slot.status = Status::Parked;
         match failed {
-            true => {
-                let letter = self.interface.rare.dead_letters.get_mut(&at);
-                let Some(letter) = letter else {
-                    return self.broken(COUNTED);
-                };
-                letter.parked = true;
-                let letter = letter.clone();
-                self.interface.index_parked(at, &letter);
-                self.put(Key::DeadLetter(id, at), Row::DeadLetter(letter));
-            }
-            false => {
-                let failure = Failure {
-                    cause: FailCause::HeldKey,
-                    reason: "an earlier message of its key failed".to_owned(),
-                };
-                self.dead_letter(at, failure, 0, 0);
-            }
+            true => self.park_failed(at),
+            false => self.park_ready(at),
         }
         let place = String::new();
         self.event(sequence, EventKind::Parked, place, String::new());
         self.interface.touch_slot(sequence);
     }
 
-    /// Unreleased messages of a key that may still be delivered.
+    /// Unreleased messages of a key that may still be delivered. From feature level 3 on only the first ones of a long
+    /// window: the others move behind the block when they are released.
     fn unreleased_of(&self, key: &MessageKey) -> Vec<Sequence> {
         let rules = self.rules;
-        let unreleased = self.interface.unreleased();
+        let (looked_at, most) = match self.level >= FeatureLevel::V3 {
+            true => (STEPS_PER_ENTRY as usize, PARKED_MAX),
+            false => (usize::MAX, usize::MAX),
+        };
+        let unreleased = self.interface.unreleased().take(looked_at);
         let of_key = unreleased.filter(|(_, slot)| goes_on(slot) && rules.is_of_key(slot, key));
-        of_key.map(|(sequence, _)| sequence).collect()
+        of_key.map(|(sequence, _)| sequence).take(most).collect()
     }
 
     /// The messages that have to enter again because a stage now gives one of them a key: unreleased ones of that key
-    /// with earlier origins stand behind it, as after a hold.
+    /// with earlier origins stand behind it, as after a hold. From feature level 3 on there are none: each moves once, at
+    /// its release.
     pub(super) fn block_behind(
         &mut self,
         assigned: Assigned,
@@ -153,18 +217,13 @@ impl InterfaceContext<'_> {
         let Some(slot) = interface.slot(assigned.sequence) else {
             return Ok(Vec::new());
         };
-        if !interface.config.hold_key || slot.key() == Some(key) {
+        if self.level >= FeatureLevel::V3 || !interface.config.hold_key || slot.key() == Some(key) {
             return Ok(Vec::new());
         }
         // Only what was made from others can have an earlier origin than a message before it.
-        let overtaken = |(_, there): &(MessageKey, Sequence)| {
-            let there = interface.slot(*there);
-            there.is_some_and(|there| goes_on(there) && there.origin() < slot.origin())
-        };
-        let from = (key.clone(), assigned.sequence);
-        let behind = interface.made.range(from..);
-        let mut of_key = behind.take_while(|(there, _)| there == key);
-        if !of_key.any(overtaken) {
+        let earlier = |class| interface.made_before(class, key, slot.origin());
+        let overtaken = |(at, there): (Sequence, &Slot)| at >= assigned.sequence && goes_on(there);
+        if !earlier(false).chain(earlier(true)).any(overtaken) {
             return Ok(Vec::new());
         }
         let mut members = self.unreleased_of(key);
@@ -174,12 +233,19 @@ impl InterfaceContext<'_> {
         };
         members.retain(follows);
         members.push(assigned.sequence);
-        self.block(members)
+        self.block(None, members)
     }
 
     /// Orders messages by their origins, and gives each the id under which it enters again.
-    fn block(&mut self, members: Vec<Sequence>) -> Result<Vec<Reentry>, Refusal> {
-        let keys = members.into_iter().map(DeadLetterKey::of);
+    fn block(
+        &mut self,
+        destination: Option<DestinationNumber>,
+        members: Vec<Sequence>,
+    ) -> Result<Vec<Reentry>, Refusal> {
+        let keys = members.into_iter().map(|sequence| DeadLetterKey {
+            sequence,
+            destination,
+        });
         let mut block = self.block_of_letters(keys)?;
         let rules = self.rules;
         block.sort_by_key(|entry| rules.place_in_block(entry.origin, entry.sequence));
@@ -196,7 +262,7 @@ impl InterfaceContext<'_> {
     ) -> Result<Vec<Reentry>, Refusal> {
         let mut block = Vec::new();
         for key in keys {
-            let letter = self.interface.dead_letters.get(&key);
+            let letter = self.interface.dead_letters.get(key);
             let letter = letter.map(|letter| (letter.body.origin(), letter.message_id));
             let slot = self.interface.slot(key.sequence);
             let slot = slot.map(|slot| (slot.origin(), slot.message_id));
@@ -224,6 +290,10 @@ impl InterfaceContext<'_> {
 
     /// Appends messages at the tail, one after the other. Those that are not released leave a skip marker behind.
     pub(super) fn reenter(&mut self, block: Vec<Reentry>) {
+        self.as_one_block(|context| context.append_block(block));
+    }
+
+    fn append_block(&mut self, block: Vec<Reentry>) {
         for entry in &block {
             self.leave(entry.sequence);
         }
@@ -233,8 +303,8 @@ impl InterfaceContext<'_> {
                 destination: entry.destination,
             };
             let next = self.interface.last_sequence.next();
-            match self.interface.dead_letters.get(&at).cloned() {
-                Some(letter) if letter.redriven_as.is_none() => {
+            match self.letter(at) {
+                Ok(letter) if letter.redriven_as.is_none() => {
                     self.redrives(at, next);
                     self.append(Slot::from_dead_letter(at, letter, entry.message_id));
                 }
@@ -263,11 +333,14 @@ impl InterfaceContext<'_> {
     /// Appends an unreleased message once more, in the stage that it is in.
     fn move_slot(&mut self, sequence: Sequence, message_id: MessageId) {
         let next = self.interface.last_sequence.next();
-        let Some(old) = self.interface.slot_mut(sequence) else {
+        let Some(old) = self.interface.slot(sequence) else {
             return self.broken(UNFINISHED);
         };
         let mut slot = old.clone();
-        old.past.change(|past| past.redrive_of = None);
+        let redelivered = self.interface.redelivered_as(sequence, old);
+        self.interface.change_made(sequence, |old| {
+            old.past.change(|past| past.redrive_of = None)
+        });
         slot.message_id = message_id;
         slot.session = None;
         slot.saved = Saved::Never;
@@ -277,6 +350,9 @@ impl InterfaceContext<'_> {
         let reason = made_text(next);
         self.event(sequence, EventKind::Redriven, String::new(), reason);
         self.append(slot);
+        if let Some(entry) = redelivered {
+            self.interface.rare.redelivered.remove(&entry);
+        }
     }
 }
 

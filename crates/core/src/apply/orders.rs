@@ -1,13 +1,15 @@
 //! Orders built from parts: `BeginOrder`, `AddItems`, `FinishOrder`, `AbandonOrder` and `ExpireOrder`.
 //!
 //! An order has no sequence before it is finished, so nobody sees a part of it. Once it has one, every further call about
-//! it is answered with that.
+//! it is answered with that, and the leader compares the call with the order's fingerprint. After its dead letter was
+//! discarded, an order may be begun again to correct it (guarantee 4).
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{AbandonOrder, AddItems, BeginOrder, ExpireOrder, FinishOrder, Ingest};
 use crate::effect::Effect;
-use crate::ids::MessageId;
-use crate::interface::{Order, OrderItem, OrderRow};
+use crate::ids::{MessageId, Sequence};
+use crate::interface::{Order, OrderItem, OrderRow, Sent};
+use crate::level::FeatureLevel;
 use crate::limits::{ORDER_ITEMS_MAX, ORDERS_MAX};
 use crate::mutation::{Key, Row};
 use crate::reply::{Refusal, Reply};
@@ -18,7 +20,9 @@ impl CommandContext<'_> {
     pub(super) fn begin_order(&mut self, command: BeginOrder) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         let order = command.order;
-        if let Some(sequence) = context.interface.newest_of(order) {
+        let corrects =
+            context.level >= FeatureLevel::V3 && context.interface.may_be_corrected(order);
+        if let Some(sequence) = context.finished_as(order).filter(|_| !corrects) {
             return Ok(Reply::Ordered { sequence });
         }
         if context.interface.orders.contains_key(&order) {
@@ -45,7 +49,7 @@ impl CommandContext<'_> {
     pub(super) fn add_items(&mut self, command: AddItems) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         let id = command.order;
-        if let Some(sequence) = context.interface.newest_of(id) {
+        if let Some(sequence) = context.finished_as(id) {
             return Ok(Reply::Ordered { sequence });
         }
         let bytes_max = u64::from(context.interface.config.payload_bytes_max);
@@ -100,7 +104,7 @@ impl CommandContext<'_> {
     pub(super) fn finish_order(&mut self, command: FinishOrder) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         let id = command.order;
-        if let Some(sequence) = context.interface.newest_of(id) {
+        if let Some(sequence) = context.finished_as(id) {
             return Ok(Reply::Ordered { sequence });
         }
         let order = context.open_order(id, command.by_hand)?;
@@ -109,10 +113,21 @@ impl CommandContext<'_> {
             return Err(Refusal::OrderItems { given, there });
         }
         let key = order.row.key.clone();
+        let (message_id, corrects) = match context.interface.sent(id, command.digest) {
+            Sent::New => (id, None),
+            Sent::Correction(old) => (context.derived_id(id)?, Some(old)),
+            Sent::Known { sequence, .. }
+                if context.interface.digest_of(sequence) == Some(command.digest) =>
+            {
+                context.remove_order(id);
+                return Ok(Reply::Ordered { sequence });
+            }
+            Sent::Known { sequence, .. } => return Err(Refusal::ConflictingPayload(sequence)),
+        };
         context.remove_order(id);
         let message = Ingest {
             interface: command.interface,
-            message_id: id,
+            message_id,
             digest: command.digest,
             payload: command.payload,
             headers: command.headers,
@@ -120,16 +135,24 @@ impl CommandContext<'_> {
             session: None,
             key,
         };
-        match context.accept(message, true) {
-            Reply::Ingested { sequence, .. } => Ok(Reply::Ordered { sequence }),
-            other => Ok(other),
+        let reply = match corrects {
+            Some(old) => context.accept_correction(message, id, old),
+            None => context.accept(message, true),
+        };
+        let Reply::Ingested { sequence, .. } = reply else {
+            return Ok(reply);
+        };
+        if context.level >= FeatureLevel::V3 {
+            let row = Row::Fingerprint(command.fingerprint);
+            context.put(Key::Fingerprint(command.interface, sequence), row);
         }
+        Ok(Reply::Ordered { sequence })
     }
 
     pub(super) fn abandon_order(&mut self, command: &AbandonOrder) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         let id = command.order;
-        if let Some(sequence) = context.interface.newest_of(id) {
+        if let Some(sequence) = context.finished_as(id) {
             return Ok(Reply::Ordered { sequence });
         }
         if context.interface.orders.contains_key(&id) {
@@ -157,6 +180,12 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
+    /// The sequence that an order has, unless it is open again to be corrected.
+    fn finished_as(&self, id: MessageId) -> Option<Sequence> {
+        let sequence = self.interface.newest_of(id);
+        sequence.filter(|_| !self.interface.orders.contains_key(&id))
+    }
+
     /// An order that can still be changed: by its producer while its time is not over, later only `by_hand`.
     fn open_order(&self, id: MessageId, by_hand: bool) -> Result<&Order, Refusal> {
         let order = self.interface.orders.get(&id);

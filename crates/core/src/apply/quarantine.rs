@@ -76,6 +76,7 @@ impl InterfaceContext<'_> {
     /// invariant must hold.
     fn repair(&mut self) -> Result<Reply, Refusal> {
         self.interface.derive();
+        self.derive_parked();
         let variants: Vec<_> = self.interface.variants.sequences().collect();
         for sequence in variants {
             self.forget_variant(sequence);
@@ -102,6 +103,20 @@ impl InterfaceContext<'_> {
         self.effect(Effect::Interface { interface: id });
         self.interface.resume(self.effects);
         Ok(Reply::Done)
+    }
+
+    fn derive_parked(&mut self) {
+        self.interface.rare.parked.clear();
+        let parked = self
+            .interface
+            .dead_letters
+            .iter()
+            .filter(|letter| letter.parked);
+        for at in parked.map(|letter| letter.at()).collect::<Vec<_>>() {
+            if let Ok(letter) = self.letter(at) {
+                self.interface.index_parked(at, &letter);
+            }
+        }
     }
 
     /// Gives new ids to redrives whose id belongs to another message.

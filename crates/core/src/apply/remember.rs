@@ -141,9 +141,7 @@ impl InterfaceContext<'_> {
         for (sequence, unheard) in gone {
             self.totals.unheard -= 1;
             self.delete(Key::Unheard(id, sequence));
-            if self.interface.dead_letters_of(sequence).next().is_none() {
-                self.interface.forget_id(unheard.message_id, sequence);
-            }
+            self.interface.forget_id(unheard.message_id, sequence);
             self.forget_variant(sequence);
         }
     }
@@ -184,6 +182,7 @@ impl InterfaceContext<'_> {
             gone.extend(session.unheard.drain(..old));
         }
         self.forget_unheard(gone);
+        self.release_old_ids();
         let interface = &mut *self.interface;
         let at_rest = interface.slots.is_empty() && interface.remembered.is_empty();
         if at_rest && interface.unheard_messages() == 0 {

@@ -5,6 +5,7 @@ use super::{CommandContext, InterfaceContext};
 use crate::command::{RedriveDeadLetters, Resend, ResendMessage};
 use crate::ids::{DeadLetterKey, DestinationNumber, MessageId, StageNumber, Turn};
 use crate::interface::{Details, Past, Saved, Slot, Status};
+use crate::level::FeatureLevel;
 use crate::mutation::EventKind;
 use crate::reply::{Refusal, Reply};
 
@@ -25,7 +26,12 @@ impl CommandContext<'_> {
         let in_place = |key: &DeadLetterKey| key.is_in_place(watermark);
         let (in_place, at_the_tail): (Vec<_>, Vec<_>) = keys.into_iter().partition(in_place);
         context.check_room(at_the_tail.len())?;
-        let block = context.block_of_letters(at_the_tail.into_iter())?;
+        let mut block = context.block_of_letters(at_the_tail.into_iter())?;
+        let by_origin = context.level >= FeatureLevel::V3;
+        if by_origin {
+            let rules = context.rules;
+            block.sort_by_key(|entry| rules.place_in_block(entry.origin, entry.sequence));
+        }
         let messages = block.len() as u64;
         for key in in_place {
             context.redrive_in_place(key);
@@ -36,6 +42,7 @@ impl CommandContext<'_> {
             watermark,
             first,
             messages,
+            by_origin,
         })
     }
 
@@ -51,15 +58,27 @@ impl CommandContext<'_> {
             if !interface.has_body(message.body) || !interface.has_history(message.sequence) {
                 return Err(Refusal::Trimmed(message.sequence));
             }
+            let follows_held = |scope| {
+                let key = message
+                    .key
+                    .as_ref()
+                    .filter(|_| context.level >= FeatureLevel::V3);
+                key.is_some_and(|key| interface.follows_held(scope, key, message.body.origin()))
+            };
+            if follows_held(None) || follows_held(Some(command.destination)) {
+                return Err(Refusal::OvertakesHeld(message.sequence));
+            }
         }
         context.check_room(command.messages.len())?;
         let ids = command.messages.iter();
         let ids = ids.map(|message| context.derived_id(message.message_id));
         let ids: Vec<MessageId> = ids.collect::<Result<_, _>>()?;
         let first = context.interface.last_sequence.next();
-        for (message, message_id) in command.messages.iter().zip(ids) {
-            context.resend_one(command.destination, message, message_id);
-        }
+        context.as_one_block(|context| {
+            for (message, message_id) in command.messages.iter().zip(ids) {
+                context.resend_one(command.destination, message, message_id);
+            }
+        });
         Ok(Reply::Reentered {
             first,
             messages: command.messages.len() as u64,
@@ -81,6 +100,10 @@ impl InterfaceContext<'_> {
         let stages = self.interface.config.stages.len();
         let details = Details {
             resend_of: Some(message.sequence),
+            key: message
+                .key
+                .clone()
+                .filter(|_| self.level >= FeatureLevel::V3),
             ..Details::default()
         };
         self.append(Slot {

@@ -151,7 +151,8 @@ impl InterfaceContext<'_> {
             slot.past.set_outages_before(outages);
         }
         if let Some(key) = key {
-            self.interface.set_key(sequence, key);
+            self.interface
+                .change_made(sequence, |slot| slot.details_mut().key = Some(key));
         }
         if let Some(payload) = payload {
             self.put(

@@ -1,12 +1,13 @@
-//! `Resolve`: a decision about a message that failed and is not released, or that a destination's receiver refused.
+//! `Resolve`: a decision about a message that failed or is delayed and is not released, or that a destination's receiver refused.
 
-use super::answer::GIVEN_UP;
+use super::answer::{GIVEN_UP, RejectedBy};
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Decision, Edit, Resolve};
 use crate::ids::{DeadLetterKey, DestinationNumber, Sequence, Turn};
 use crate::interface::{FailCause, GivenUp, Refused, Slot, Status, Wait};
 use crate::invariants::UNFINISHED;
-use crate::mutation::{EventKind, Key, Row};
+use crate::level::FeatureLevel;
+use crate::mutation::EventKind;
 use crate::reply::{Refusal, Reply};
 
 impl CommandContext<'_> {
@@ -32,6 +33,12 @@ impl InterfaceContext<'_> {
     ) -> Result<Turn, Refusal> {
         let at = DeadLetterKey::of(sequence);
         let (current, status) = self.check_decision(sequence, given)?;
+        if matches!(decision, Decision::Retry)
+            && self.level >= FeatureLevel::V3
+            && self.end_delay(sequence)
+        {
+            return Ok(current);
+        }
         if !matches!(status, Status::Failed(_)) {
             return Err(Refusal::NotFailed(sequence));
         }
@@ -143,18 +150,12 @@ impl InterfaceContext<'_> {
         at: DeadLetterKey,
         edit: Edit,
     ) -> Result<(), Refusal> {
-        let origin = self.interface.dead_letters.get(&at);
-        let origin = origin.map(|letter| letter.body.origin());
-        let contents = self.store_edit(origin.ok_or(Refusal::UnknownDeadLetter(at))?, edit)?;
-        let rare = &mut *self.interface.rare;
-        let Some(letter) = rare.dead_letters.get_mut(&at) else {
-            return Err(Refusal::UnknownDeadLetter(at));
-        };
-        let bytes = &mut rare.dead_letter_bytes;
+        let mut letter = self.letter(at)?;
+        let contents = self.store_edit(letter.body.origin(), edit)?;
+        let bytes = &mut self.interface.rare.dead_letter_bytes;
         *bytes = *bytes - u64::from(letter.payload_bytes) + u64::from(contents.payload_bytes);
         letter.set_contents(contents);
-        let row = Row::DeadLetter(letter.clone());
-        self.put(Key::DeadLetter(self.interface.id, at), row);
+        self.put_letter(at, letter);
         let place = self.place_of(at);
         self.event(at.sequence, EventKind::Edited, place, String::new());
         Ok(())
@@ -182,13 +183,19 @@ impl InterfaceContext<'_> {
             Decision::Skip => {
                 let cause = refused.map_or(FailCause::DeliveryRejected, |refused| refused.cause);
                 let failure = (cause, GIVEN_UP.to_owned());
-                self.reject_delivery(number, sequence, failure, attempts)?;
+                self.reject_delivery(number, sequence, failure, attempts, RejectedBy::Operator)?;
             }
             Decision::TimeUp => {
                 let refused = refused.filter(|refused| self.is_over(number, *refused));
                 let refused = refused.ok_or(Refusal::StillHeld(sequence))?;
                 let reason = self.destination(number).reason.clone();
-                self.reject_delivery(number, sequence, (refused.cause, reason), attempts)?;
+                self.reject_delivery(
+                    number,
+                    sequence,
+                    (refused.cause, reason),
+                    attempts,
+                    RejectedBy::Failure,
+                )?;
             }
         }
         Ok(self.destination(number).turn)
@@ -224,7 +231,11 @@ impl InterfaceContext<'_> {
         let destination = self.destination(number);
         destination.suspended_until = destination.suspended_until.min(now);
         if destination.refused.is_some() {
-            destination.change_details(|details| details.refused = None);
+            destination.change_details(|details| {
+                details.refused = None;
+                details.extension.losses = 0;
+                details.extension.failures_in_a_row = 0;
+            });
             destination.attempts = 0;
         }
         self.begin_epoch(number);

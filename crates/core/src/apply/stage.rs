@@ -113,6 +113,38 @@ impl InterfaceContext<'_> {
         Ok(())
     }
 
+    /// Lets a message be assigned now that was deferred or backs off, and has its stage probed now if that is suspended.
+    /// Returns false if it waits for no time.
+    pub(super) fn end_delay(&mut self, sequence: Sequence) -> bool {
+        let now = self.clock.cluster_time;
+        let slot = self.interface.slot(sequence);
+        let Some(stage) = slot
+            .filter(|slot| self.interface.is_delayed(slot, now))
+            .map(|slot| slot.stage)
+        else {
+            return false;
+        };
+        if let Some(slot) = self
+            .interface
+            .slot_mut(sequence)
+            .filter(|slot| slot.not_before > now)
+        {
+            slot.set_back(|by| by.not_before = now);
+        }
+        if self.interface.outage(stage).is_some() {
+            let state = self.interface.rare.stages.get_mut(&stage);
+            if let Some(outage) = state.and_then(|state| state.outage.as_mut()) {
+                outage.until = outage.until.min(now);
+            }
+            self.stage_changed(stage);
+        }
+        let reason = "an operator ended its delay".to_owned();
+        self.event(sequence, EventKind::Retried, self.stage_name(stage), reason);
+        self.interface.touch_slot(sequence);
+        self.work(sequence);
+        true
+    }
+
     fn fail_at_deadline(&mut self, sequence: Sequence) {
         let slot = self.interface.slot(sequence);
         let details = slot.and_then(|slot| slot.details.as_deref());

@@ -83,7 +83,7 @@ impl InterfaceContext<'_> {
                     sequence,
                     destination: Some(number),
                 };
-                let letter = self.interface.dead_letters.get(&at);
+                let letter = self.interface.dead_letters.get(at);
                 let cause = letter.map_or(FailCause::DeliveryRejected, |letter| letter.cause);
                 WatchKind::Skipped(Status::Failed(cause))
             }
@@ -144,10 +144,10 @@ impl InterfaceContext<'_> {
 
     /// True if something else is kept that was made from the same message as this one.
     pub(super) fn has_others(&self, sequence: Sequence, origin: Sequence) -> bool {
-        let needed = self.interface.bodies.get(&origin).copied().unwrap_or(0);
+        let needed = self.interface.body_uses(origin);
         // A message that was made from another needs that one's body itself, until it is finished.
         let is_one = origin != sequence && self.interface.slot(sequence).is_some();
-        needed > u32::from(is_one)
+        needed > usize::from(is_one)
     }
 
     fn watch_event(

@@ -1,12 +1,15 @@
-//! Dead letters, and the bodies that they need.
+//! Dead letters: the stored row, and the summary of it that stays in memory.
 
 use super::{Details, FailCause, Interface};
 use crate::ids::{
-    BodyId, DeadLetterKey, DestinationSet, Digest, MessageId, MessageKey, Sequence, StageNumber,
-    WallTime,
+    BodyId, DeadLetterKey, DestinationNumber, DestinationSet, Digest, MessageId, MessageKey,
+    Sequence, StageNumber, WallTime,
 };
+use crate::limits::DESTINATIONS_MAX;
+use crate::sorted_blocks::{Keyed, SortedBlocks};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
+use std::collections::BTreeMap;
 
 /// A failed message kept for a person.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,15 +66,185 @@ impl DeadLetter {
     }
 }
 
+/// What ingest, reports and answers need of a dead letter. The rest is read from the store when an operator asks.
+#[derive(Clone, Copy, Debug)]
+pub struct LetterSummary {
+    /// The sequence of the message that failed.
+    pub sequence: Sequence,
+    /// Its id.
+    pub message_id: MessageId,
+    /// Hash of the ingested bytes.
+    pub digest: Digest,
+    /// Its payload and headers.
+    pub body: BodyId,
+    /// Length of its payload in bytes.
+    pub payload_bytes: u32,
+    /// Cause of the failure.
+    pub cause: FailCause,
+    /// True while it waits for the decision about its key.
+    pub parked: bool,
+    /// The destination's number + 1; 0 for a failure in a stage.
+    destination: u8,
+    /// The number of its highest header row + 1.
+    header_rows: u8,
+}
+
+const _: () = assert!(
+    size_of::<LetterSummary>() == 56,
+    "there may be ten million of them"
+);
+
+impl LetterSummary {
+    fn of(at: DeadLetterKey, letter: &DeadLetter) -> Self {
+        Self {
+            sequence: at.sequence,
+            message_id: letter.message_id,
+            digest: letter.digest,
+            body: letter.body,
+            payload_bytes: letter.payload_bytes,
+            cause: letter.cause,
+            parked: letter.parked,
+            destination: at.destination.map_or(0, |number| number.0 + 1),
+            header_rows: (u64::BITS - letter.header_rows.leading_zeros()) as u8,
+        }
+    }
+
+    /// The dead letter that it summarises.
+    #[must_use]
+    pub fn at(&self) -> DeadLetterKey {
+        DeadLetterKey {
+            sequence: self.sequence,
+            destination: self.destination.checked_sub(1).map(DestinationNumber),
+        }
+    }
+
+    /// A bit set that includes all its header rows.
+    pub(crate) fn header_rows(&self) -> u64 {
+        u64::MAX
+            .checked_shr(u64::BITS - u32::from(self.header_rows))
+            .unwrap_or(0)
+    }
+}
+
+impl Keyed for LetterSummary {
+    type Key = DeadLetterKey;
+
+    fn key(&self) -> DeadLetterKey {
+        self.at()
+    }
+}
+
+impl Keyed for (MessageId, Sequence) {
+    type Key = Self;
+
+    fn key(&self) -> Self {
+        *self
+    }
+}
+
+/// The summaries of an interface's dead letters, by sequence; a message's own comes before those of its destinations.
+#[derive(Clone, Debug)]
+pub struct DeadLetters {
+    summaries: SortedBlocks<LetterSummary>,
+    /// Their ids, which ingest recognises.
+    ids: SortedBlocks<(MessageId, Sequence)>,
+    /// The sequences that redrive some of them now.
+    redriven: BTreeMap<DeadLetterKey, Sequence>,
+    /// Their number for each destination.
+    of_destinations: [u32; DESTINATIONS_MAX],
+}
+
+impl DeadLetters {
+    pub(crate) const fn new() -> Self {
+        Self {
+            summaries: SortedBlocks::new(),
+            ids: SortedBlocks::new(),
+            redriven: BTreeMap::new(),
+            of_destinations: [0; DESTINATIONS_MAX],
+        }
+    }
+
+    /// Their number.
+    #[must_use]
+    pub const fn len(&self) -> usize {
+        self.summaries.len()
+    }
+
+    /// True if there are none.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// One of them.
+    #[must_use]
+    pub fn get(&self, at: DeadLetterKey) -> Option<&LetterSummary> {
+        self.summaries.get(at)
+    }
+
+    /// All of them, in order.
+    pub fn iter(&self) -> impl Iterator<Item = &LetterSummary> {
+        self.summaries.iter()
+    }
+
+    /// Those of a sequence and of all later ones.
+    pub fn iter_from(&self, sequence: Sequence) -> impl Iterator<Item = &LetterSummary> {
+        self.summaries.iter_from(DeadLetterKey::of(sequence))
+    }
+
+    /// The sequence of the message that redrives one now.
+    #[must_use]
+    pub fn redriven_as(&self, at: DeadLetterKey) -> Option<Sequence> {
+        self.redriven.get(&at).copied()
+    }
+
+    /// Number of those that belong to a destination.
+    pub(crate) fn of_destination(&self, number: DestinationNumber) -> u64 {
+        self.of_destinations[usize::from(number.0)].into()
+    }
+
+    /// The sequence of the one with an id.
+    pub(crate) fn sequence_of(&self, message_id: MessageId) -> Option<Sequence> {
+        let (id, sequence) = self.ids.iter_from((message_id, Sequence::ZERO)).next()?;
+        (*id == message_id).then_some(*sequence)
+    }
+
+    /// Adds the summary of a dead letter, and returns the one that it replaces.
+    pub(crate) fn insert(
+        &mut self,
+        at: DeadLetterKey,
+        letter: &DeadLetter,
+    ) -> Option<LetterSummary> {
+        let replaced = self.remove(at);
+        self.summaries.insert(LetterSummary::of(at, letter));
+        self.ids.insert((letter.message_id, at.sequence));
+        self.redriven
+            .extend(letter.redriven_as.map(|sequence| (at, sequence)));
+        if let Some(number) = at.destination {
+            self.of_destinations[usize::from(number.0)] += 1;
+        }
+        replaced
+    }
+
+    pub(crate) fn remove(&mut self, at: DeadLetterKey) -> Option<LetterSummary> {
+        let removed = self.summaries.remove(at)?;
+        self.redriven.remove(&at);
+        if let Some(number) = at.destination {
+            self.of_destinations[usize::from(number.0)] -= 1;
+        }
+        let next = self.iter_from(at.sequence).next();
+        if next.is_none_or(|next| next.sequence != at.sequence) {
+            self.ids.remove((removed.message_id, at.sequence));
+        }
+        Some(removed)
+    }
+}
+
 impl Interface {
     /// The dead letters of one sequence: its own, or those of its destinations.
-    pub fn dead_letters_of(
-        &self,
-        sequence: Sequence,
-    ) -> impl Iterator<Item = (&DeadLetterKey, &DeadLetter)> {
-        let from = DeadLetterKey::of(sequence);
-        let to = DeadLetterKey::of(sequence.next());
-        self.dead_letters.range(from..to)
+    pub fn dead_letters_of(&self, sequence: Sequence) -> impl Iterator<Item = &LetterSummary> {
+        let letters = self.dead_letters.iter_from(sequence);
+        letters.take_while(move |letter| letter.sequence == sequence)
     }
 
     /// Returns true if the dead letters are at their cap: then no failed message is released, so that none is lost.
@@ -81,14 +254,16 @@ impl Interface {
             || self.dead_letter_bytes > self.config.dead_letter_bytes_max
     }
 
-    /// True while a body is stored, if it ever was: something needs it, or it is kept for a while.
-    pub(crate) fn has_body(&self, body: BodyId) -> bool {
-        let origin = body.origin();
-        origin > self.bodies_forgotten_through || self.bodies.contains_key(&origin)
-    }
-
-    /// Adds a reference to an origin's bodies, for a dead letter or a message made from it.
-    pub(crate) fn retain_body(&mut self, origin: Sequence) {
-        *self.rare.bodies.entry(origin).or_default() += 1;
+    /// Counts a dead letter's bytes and its use of a body.
+    pub(crate) fn count_dead_letter(
+        &mut self,
+        sequence: Sequence,
+        body: BodyId,
+        payload_bytes: u32,
+    ) {
+        self.rare.dead_letter_bytes += u64::from(payload_bytes);
+        if body.origin() != sequence {
+            self.retain_body(body.origin());
+        }
     }
 }

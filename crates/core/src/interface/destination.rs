@@ -2,7 +2,7 @@
 
 use super::{Contents, FailCause};
 use crate::ids::{ClusterTime, ConsumerId, DestinationNumber, Epoch, Sequence, Turn, WallTime};
-use crate::limits::{TRIES_MAX, TRY_REASON_BYTES_MAX};
+use crate::limits::{RENUMBERINGS_MAX, TRIES_MAX, TRY_REASON_BYTES_MAX};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::ops::Deref;
 
@@ -49,6 +49,35 @@ pub struct DestinationDetails {
     pub edited: Option<Contents>,
     /// The watermark when its number began to mean this destination: only later messages are for it.
     pub since: Sequence,
+    /// What feature level 3 added. A row has it only where it is not the default.
+    #[serde(skip)]
+    pub extension: DestinationExtension,
+}
+
+/// State of a destination that exists only from feature level 3 on.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DestinationExtension {
+    /// Consumers that vanished while checkpoint + 1 may have been in flight.
+    pub losses: u32,
+    /// Messages that the receiver has refused since it last accepted one or an operator decided.
+    pub failures_in_a_row: u32,
+    /// The last sequence whose outcome has been counted and reported to watches, while that is below the checkpoint.
+    pub reported_through: Option<Sequence>,
+    /// The last sequence that was screened for held keys; see [`Interface::sendable_through`](super::Interface::sendable_through).
+    pub screened_through: Sequence,
+    /// The numbers that it had before its current one, oldest first.
+    pub earlier_numbers: Vec<Renumbered>,
+}
+
+/// The number by which the records of some sequences name a destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Renumbered {
+    /// The sequence before the first.
+    pub after: Sequence,
+    /// The last sequence.
+    pub through: Sequence,
+    /// The number.
+    pub number: DestinationNumber,
 }
 
 /// Those of a destination that has none.
@@ -57,6 +86,13 @@ static NONE: DestinationDetails = DestinationDetails {
     refused: None,
     edited: None,
     since: Sequence::ZERO,
+    extension: DestinationExtension {
+        losses: 0,
+        failures_in_a_row: 0,
+        reported_through: None,
+        screened_through: Sequence::ZERO,
+        earlier_numbers: Vec::new(),
+    },
 };
 
 impl DestinationDetails {
@@ -119,6 +155,8 @@ pub enum TryKind {
     Sent,
     /// The receiver refused it for good, and the destination is held for that.
     Rejected,
+    /// The consumer vanished, and the message may have reached the receiver.
+    Lost,
 }
 
 /// Holder of a grant.
@@ -143,6 +181,47 @@ impl Destination {
         self.suspended_until == ClusterTime::NEVER
     }
 
+    /// The last sequence whose outcome has been counted and reported to watches.
+    pub(crate) fn reported_through(&self) -> Sequence {
+        self.extension.reported_through.unwrap_or(self.checkpoint)
+    }
+
+    /// The number that it had when a sequence was released, if its number is `current` now. `None` if it did not exist
+    /// then.
+    #[must_use]
+    pub fn number_at(
+        &self,
+        sequence: Sequence,
+        current: DestinationNumber,
+    ) -> Option<DestinationNumber> {
+        if sequence > self.since {
+            return Some(current);
+        }
+        let mut earlier = self.extension.earlier_numbers.iter();
+        let then = earlier.find(|then| then.after < sequence && sequence <= then.through);
+        then.map(|then| then.number)
+    }
+
+    /// Notes the number that it had through a sequence. Numbers that no record has any more are dropped.
+    pub(crate) fn remember_number(
+        &mut self,
+        number: DestinationNumber,
+        through: Sequence,
+        forgotten: Sequence,
+    ) {
+        let after = self.since;
+        self.change_details(|details| {
+            let earlier = &mut details.extension.earlier_numbers;
+            earlier.push(Renumbered {
+                after,
+                through,
+                number,
+            });
+            earlier.retain(|then| then.through > forgotten.max(then.after));
+            earlier.drain(..earlier.len().saturating_sub(RENUMBERINGS_MAX));
+        });
+    }
+
     /// Keeps the result of an attempt for people; the oldest one is dropped.
     pub(crate) fn tried(&mut self, kind: TryKind, at: WallTime, reason: &str) {
         let cut = reason.floor_char_boundary(TRY_REASON_BYTES_MAX);
@@ -164,6 +243,10 @@ impl Destination {
             self.change_details(|details| {
                 *details = DestinationDetails {
                     since: details.since,
+                    extension: DestinationExtension {
+                        losses: 0,
+                        ..std::mem::take(&mut details.extension)
+                    },
                     ..DestinationDetails::default()
                 };
             });
@@ -174,7 +257,7 @@ impl Destination {
     pub(crate) fn change_details(&mut self, change: impl FnOnce(&mut DestinationDetails)) {
         let mut details = self.details.take().unwrap_or_default();
         change(&mut details);
-        self.details = details.boxed();
+        self.details = (*details != NONE).then_some(details);
     }
 }
 

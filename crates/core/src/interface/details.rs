@@ -26,6 +26,9 @@ pub struct Details {
     pub given_up: Option<GivenUp>,
     /// Destinations for which it was cancelled after its release.
     pub cancelled_for: DestinationSet,
+    /// Destinations for which it was parked after its release. Since feature level 3.
+    #[serde(skip)]
+    pub parked_for: DestinationSet,
 }
 
 /// Who gave up a failed message.

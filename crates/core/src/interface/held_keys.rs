@@ -1,8 +1,9 @@
 //! Keys that are held because a message of theirs failed, and the messages parked behind it.
 
 use super::{DeadLetter, Interface};
-use crate::ids::{DeadLetterKey, MessageKey, Sequence, WallTime};
+use crate::ids::{DeadLetterKey, DestinationNumber, MessageKey, Sequence, WallTime};
 use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A key whose messages are parked until a person decides.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -15,17 +16,88 @@ pub struct HeldKey {
     pub failed: Sequence,
 }
 
+/// The origins and sequences of the messages parked for each key.
+pub(crate) type ParkedByKey = BTreeMap<MessageKey, BTreeSet<(Sequence, Sequence)>>;
+
+static NO_HOLDS: BTreeMap<MessageKey, HeldKey> = BTreeMap::new();
+
+/// In all of these, a `scope` is the destination for which keys are held, or `None` for failures in a stage.
 impl Interface {
+    /// The keys that are held in a scope.
+    #[must_use]
+    pub fn holds(&self, scope: Option<DestinationNumber>) -> &BTreeMap<MessageKey, HeldKey> {
+        match scope {
+            None => &self.held_keys,
+            Some(number) => self.destination_holds.get(&number).unwrap_or(&NO_HOLDS),
+        }
+    }
+
+    /// The scopes in which keys are held, in order.
+    pub fn hold_scopes(&self) -> impl Iterator<Item = Option<DestinationNumber>> {
+        let stages = (!self.held_keys.is_empty()).then_some(None);
+        stages
+            .into_iter()
+            .chain(self.destination_holds.keys().copied().map(Some))
+    }
+
+    /// Number of holds of keys in all scopes.
+    #[must_use]
+    pub fn held_key_count(&self) -> usize {
+        self.hold_scopes()
+            .map(|scope| self.holds(scope).len())
+            .sum()
+    }
+
+    /// Number of parked messages in all scopes.
+    #[must_use]
+    pub fn parked_total(&self) -> usize {
+        self.parked
+            .values()
+            .flat_map(BTreeMap::values)
+            .map(BTreeSet::len)
+            .sum()
+    }
+
+    fn parked_of(
+        &self,
+        scope: Option<DestinationNumber>,
+        key: &MessageKey,
+    ) -> Option<&BTreeSet<(Sequence, Sequence)>> {
+        self.parked.get(&scope)?.get(key)
+    }
+
     /// The sequences of the messages parked for a key, in order of their origins.
-    pub fn parked(&self, key: &MessageKey) -> impl Iterator<Item = Sequence> {
-        let of_key = self.parked.get(key).into_iter().flatten();
+    pub fn parked(
+        &self,
+        scope: Option<DestinationNumber>,
+        key: &MessageKey,
+    ) -> impl Iterator<Item = Sequence> {
+        let of_key = self.parked_of(scope, key).into_iter().flatten();
         of_key.map(|(_, sequence)| *sequence)
     }
 
     /// Number of messages parked for a key.
     #[must_use]
-    pub fn parked_count(&self, key: &MessageKey) -> usize {
-        self.parked.get(key).map_or(0, |of_key| of_key.len())
+    pub fn parked_count(&self, scope: Option<DestinationNumber>, key: &MessageKey) -> usize {
+        self.parked_of(scope, key).map_or(0, BTreeSet::len)
+    }
+
+    /// The earliest origin among the messages that wait for the decision about a key; `None` if there are none.
+    pub(crate) fn first_held_origin(
+        &self,
+        scope: Option<DestinationNumber>,
+        key: &MessageKey,
+    ) -> Option<Sequence> {
+        let failed = self.dead_letters.get(DeadLetterKey {
+            sequence: self.holds(scope).get(key)?.failed,
+            destination: scope,
+        });
+        let failed = failed.map(|letter| letter.body.origin());
+        let parked = self.parked_of(scope, key).and_then(BTreeSet::first);
+        failed
+            .into_iter()
+            .chain(parked.map(|(origin, _)| *origin))
+            .min()
     }
 
     /// The key whose hold a dead letter belongs to: only a decision about the key changes it then.
@@ -36,14 +108,40 @@ impl Interface {
         letter: &'a DeadLetter,
     ) -> Option<&'a MessageKey> {
         let key = letter.key()?;
-        let held = self.held_keys.get(key)?;
-        let belongs = at.destination.is_none() && (letter.parked || held.failed == at.sequence);
-        belongs.then_some(key)
+        let held = self.holds(at.destination).get(key)?;
+        (letter.parked || held.failed == at.sequence).then_some(key)
+    }
+
+    pub(crate) fn insert_hold(
+        &mut self,
+        scope: Option<DestinationNumber>,
+        key: MessageKey,
+        held: HeldKey,
+    ) {
+        let holds = match scope {
+            None => &mut self.rare.held_keys,
+            Some(number) => self.rare.destination_holds.entry(number).or_default(),
+        };
+        holds.insert(key, held);
+    }
+
+    pub(crate) fn remove_hold(&mut self, scope: Option<DestinationNumber>, key: &MessageKey) {
+        let Some(number) = scope else {
+            self.rare.held_keys.remove(key);
+            return;
+        };
+        if let Some(holds) = self.rare.destination_holds.get_mut(&number) {
+            holds.remove(key);
+            if holds.is_empty() {
+                self.rare.destination_holds.remove(&number);
+            }
+        }
     }
 
     pub(crate) fn index_parked(&mut self, at: DeadLetterKey, letter: &DeadLetter) {
         if let (true, Some(key)) = (letter.parked, letter.key()) {
-            let of_key = self.rare.parked.entry(key.clone()).or_default();
+            let of_scope = self.rare.parked.entry(at.destination).or_default();
+            let of_key = of_scope.entry(key.clone()).or_default();
             of_key.insert((letter.body.origin(), at.sequence));
         }
     }
@@ -52,11 +150,17 @@ impl Interface {
         let Some(key) = letter.key().filter(|_| letter.parked) else {
             return;
         };
-        if let Some(of_key) = self.rare.parked.get_mut(key) {
+        let Some(of_scope) = self.rare.parked.get_mut(&at.destination) else {
+            return;
+        };
+        if let Some(of_key) = of_scope.get_mut(key) {
             of_key.remove(&(letter.body.origin(), at.sequence));
             if of_key.is_empty() {
-                self.rare.parked.remove(key);
+                of_scope.remove(key);
             }
+        }
+        if of_scope.is_empty() {
+            self.rare.parked.remove(&at.destination);
         }
     }
 }

@@ -1,9 +1,9 @@
 //! Messages that ingest recognises by their id (guarantee 4).
 
 use super::{Interface, Slot, Slots};
-use crate::hours::is_over;
+use crate::hours::{hour_of, is_over};
 use crate::id_index::IdIndex;
-use crate::ids::{ClusterTime, Digest, MessageId, MessageKey, ProducerSession, Sequence};
+use crate::ids::{ClusterTime, Digest, MessageId, ProducerSession, Sequence};
 use crate::limits::DEDUP_HOURS;
 use crate::remembered::{DERIVED, Finished, NOBODY, Remembered};
 use crate::session::{Session, Unheard};
@@ -59,38 +59,12 @@ impl Interface {
         self.variants.get(slot.origin())?.corrects
     }
 
-    /// The place among [`Rare::made`](super::Rare::made) of an unreleased message, if it belongs there.
-    pub(crate) fn made_as(
-        &self,
-        sequence: Sequence,
-        slot: &Slot,
-    ) -> Option<(MessageKey, Sequence)> {
-        let is_made = sequence > self.watermark && slot.origin() != sequence;
-        Some((slot.key().filter(|_| is_made)?.clone(), sequence))
-    }
-
-    /// Gives an unreleased message a key, in place of the one that it has.
-    pub(crate) fn set_key(&mut self, sequence: Sequence, key: MessageKey) {
-        let before = self
-            .slot(sequence)
-            .and_then(|slot| self.made_as(sequence, slot));
-        if let Some(before) = before {
-            self.rare.made.remove(&before);
-        }
-        if let Some(slot) = self.slot_mut(sequence) {
-            slot.details_mut().key = Some(key);
-        }
-        let after = self
-            .slot(sequence)
-            .and_then(|slot| self.made_as(sequence, slot));
-        if let Some(after) = after {
-            self.rare.made.insert(after);
-        }
-    }
-
     /// True while a message is known, or a redrive of it can still be delivered.
     pub(crate) fn keeps(&self, sequence: Sequence) -> bool {
-        self.identity_of(sequence).is_some() || self.bodies.contains_key(&sequence)
+        let variant = self.variants.get(sequence);
+        variant.is_some_and(|variant| variant.retained_since.is_some())
+            || self.identity_of(sequence).is_some()
+            || self.bodies.contains_key(&sequence)
     }
 
     /// The sequence of a known message with this id of its own: an undelivered one, an unresolved dead letter, one of the
@@ -105,6 +79,7 @@ impl Interface {
         let sequences = of_id.map(|place| messages.sequence(place));
         let here = sequences.min_by_key(|at| (is_made(at), *at));
         here.or_else(|| self.known.get(&message_id).copied())
+            .or_else(|| self.dead_letters.sequence_of(message_id))
     }
 
     fn messages(&self) -> Messages<'_> {
@@ -183,6 +158,22 @@ impl Interface {
         newest.map_or_else(|| self.sequence_of(id), |(sequence, _)| Some(sequence))
     }
 
+    /// The messages that producers sent under an id, the newest first.
+    #[must_use]
+    pub fn all_of(&self, id: MessageId) -> Vec<Sequence> {
+        let variants: Vec<_> = self.variants.of(id).map(|(sequence, _)| sequence).collect();
+        match variants.is_empty() {
+            true => self.sequence_of(id).into_iter().collect(),
+            false => variants,
+        }
+    }
+
+    /// True if another payload under this id would correct a message whose dead letter was discarded.
+    pub(crate) fn may_be_corrected(&self, id: MessageId) -> bool {
+        let newest = self.variants.of(id).next();
+        newest.is_some_and(|(_, variant)| variant.discarded)
+    }
+
     /// Returns the id of a known message, and the hash of its ingested bytes.
     pub(crate) fn identity_of(&self, sequence: Sequence) -> Option<(MessageId, Digest)> {
         if let Some(slot) = self.slot(sequence) {
@@ -195,7 +186,7 @@ impl Interface {
             return Some((unheard.message_id, unheard.digest));
         }
         let letter = self.dead_letters_of(sequence).next();
-        letter.map(|(_, letter)| (letter.message_id, letter.digest))
+        letter.map(|letter| (letter.message_id, letter.digest))
     }
 
     /// The variant that a known message is, or would be if another payload came under its id.
@@ -208,6 +199,7 @@ impl Interface {
                 digest,
                 corrects: None,
                 discarded: false,
+                retained_since: None,
             })
         };
         self.variants.get(sequence).copied().or_else(first)
@@ -292,8 +284,10 @@ impl Interface {
             let oldest = session.unheard.front();
             oldest.is_some_and(|(_, unheard)| old(unheard.hour))
         };
+        let discarded = self.variants.oldest_retained();
         self.remembered.counted() > self.kept_max(share)
             || oldest.is_some_and(old)
+            || discarded.is_some_and(|(since, _)| old(hour_of(since)))
             || self.sessions.iter().any(unheard)
     }
 
@@ -309,19 +303,16 @@ impl Interface {
         self.index_ids();
         self.rare.known.clear();
         self.rare.bodies.clear();
-        self.rare.parked.clear();
         self.rare.dead_letter_bytes = 0;
-        let letters = std::mem::take(&mut self.rare.dead_letters);
-        for (key, letter) in &letters {
-            self.index_parked(*key, letter);
-            self.rare.known.insert(letter.message_id, key.sequence);
-            self.retain_body(letter.body.origin());
-            self.rare.dead_letter_bytes += u64::from(letter.payload_bytes);
+        for letter in self.dead_letters.iter().copied().collect::<Vec<_>>() {
+            self.count_dead_letter(letter.sequence, letter.body, letter.payload_bytes);
         }
-        self.rare.dead_letters = letters;
         let unreleased = self.unreleased();
         let made = unreleased.filter_map(|(sequence, slot)| self.made_as(sequence, slot));
         self.rare.made = made.collect();
+        let slots = self.slots();
+        let redelivered = slots.filter_map(|(sequence, slot)| self.redelivered_as(sequence, slot));
+        self.rare.redelivered = redelivered.collect();
         for session in &self.sessions {
             for (sequence, unheard) in &session.unheard {
                 self.rare.known.insert(unheard.message_id, *sequence);

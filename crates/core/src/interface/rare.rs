@@ -1,7 +1,10 @@
 //! What only some interfaces have.
 
-use super::{DeadLetter, HeldKey, Interface, Order, Producer, Quarantine, StageState};
-use crate::ids::{DeadLetterKey, MessageId, MessageKey, Sequence, StageNumber};
+use super::held_keys::ParkedByKey;
+use super::kept_bodies::KeptBodies;
+use super::reentered::Reentered;
+use super::{DeadLetters, HeldKey, Interface, Order, Producer, Quarantine, StageState};
+use crate::ids::{DestinationNumber, MessageId, MessageKey, Sequence, StageNumber};
 use crate::variants::Variants;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,8 +16,8 @@ use std::ops::{Deref, DerefMut};
 pub struct Rare {
     /// Stages that had an outage.
     pub stages: BTreeMap<StageNumber, StageState>,
-    /// Dead letters by sequence; a message's own comes before those of its destinations.
-    pub dead_letters: BTreeMap<DeadLetterKey, DeadLetter>,
+    /// Summaries of the dead letters.
+    pub dead_letters: DeadLetters,
     /// Bytes of the dead letters' payloads.
     pub dead_letter_bytes: u64,
     /// Orders that have no sequence yet.
@@ -25,21 +28,28 @@ pub struct Rare {
     pub expired_orders: usize,
     /// Numbered producers by name.
     pub producers: BTreeMap<String, Producer>,
-    /// Ids that ingest must recognise beside those of the last messages: those of dead letters, and of finished messages
-    /// whose answers may not have been heard.
+    /// Ids of finished messages whose answers may not have been heard.
     pub(crate) known: BTreeMap<MessageId, Sequence>,
     /// Messages that came under one id with different payloads.
     pub(crate) variants: Variants,
-    /// Number of dead letters, and of unfinished messages made from others, that need the body stored under a sequence.
+    /// Number of unfinished messages made from an origin, and of dead letters of such messages, that need its bodies.
     pub(crate) bodies: BTreeMap<Sequence, u32>,
-    /// Unreleased messages that were made from others, by their keys. Those without a key are not here.
-    pub(crate) made: BTreeSet<(MessageKey, Sequence)>,
+    /// Origins whose bodies are kept because a message made from them was delivered.
+    pub(crate) kept_bodies: KeptBodies,
+    /// Unreleased messages with a key that were made from others, by whether they are a second delivery.
+    pub(crate) made: BTreeSet<Reentered<bool>>,
+    /// Messages with a key that redrive a destination's dead letter, until that destination is past them.
+    pub(crate) redelivered: BTreeSet<Reentered<DestinationNumber>>,
     /// Number of edits of each origin that has any.
     pub(crate) edits: BTreeMap<Sequence, u16>,
     /// Keys whose messages are parked.
     pub held_keys: BTreeMap<MessageKey, HeldKey>,
-    /// Messages parked for each held key, by origin and sequence.
-    pub(crate) parked: BTreeMap<MessageKey, BTreeSet<(Sequence, Sequence)>>,
+    /// Keys whose messages are parked for one destination. Destinations without any are not here.
+    pub(crate) destination_holds: BTreeMap<DestinationNumber, BTreeMap<MessageKey, HeldKey>>,
+    /// Messages parked for each held key, for all destinations or for one.
+    pub(crate) parked: BTreeMap<Option<DestinationNumber>, ParkedByKey>,
+    /// True from when a command ran out of steps until a [`Continue`](crate::Continue) has done the rest.
+    pub has_work_left: bool,
     /// Number of holds of keys so far.
     pub key_holds: u64,
     /// Number of ids derived so far for messages that the system made.
@@ -54,7 +64,7 @@ pub struct Rare {
 /// Those of an interface that has none.
 static NONE: Rare = Rare {
     stages: BTreeMap::new(),
-    dead_letters: BTreeMap::new(),
+    dead_letters: DeadLetters::new(),
     dead_letter_bytes: 0,
     orders: BTreeMap::new(),
     order_bytes: 0,
@@ -67,6 +77,10 @@ static NONE: Rare = Rare {
     edits: BTreeMap::new(),
     held_keys: BTreeMap::new(),
     parked: BTreeMap::new(),
+    destination_holds: BTreeMap::new(),
+    has_work_left: false,
+    kept_bodies: KeptBodies::new(),
+    redelivered: BTreeSet::new(),
     key_holds: 0,
     redrives: 0,
     quarantine: None,

@@ -91,6 +91,8 @@ pub enum FailCause {
     Deadline,
     /// It did not fail: it is parked because its key is held.
     HeldKey,
+    /// The destination's `max_losses` were used up.
+    DeliveryLosses,
 }
 
 impl Status {
@@ -173,14 +175,32 @@ impl Slot {
         self.details.as_deref()?.given_up
     }
 
-    /// Its outcome for one destination: it may have been cancelled for that one after its release.
+    /// Its outcome for one destination: it may have been cancelled or parked for that one after its release.
     #[must_use]
     pub fn status_for(&self, destination: DestinationNumber) -> Status {
-        let details = self.details.as_deref();
-        match details.is_some_and(|details| details.cancelled_for.contains(destination)) {
-            true => Status::Cancelled,
-            false => self.status,
+        match self.details.as_deref() {
+            Some(details) if details.cancelled_for.contains(destination) => Status::Cancelled,
+            Some(details) if details.parked_for.contains(destination) => Status::Parked,
+            _ => self.status,
         }
+    }
+
+    /// True if it is meant for a destination, and is a message there rather than a skip marker.
+    pub(crate) fn is_message_for(&self, destination: DestinationNumber) -> bool {
+        self.destinations.contains(destination) && self.status_for(destination) == Status::Ready
+    }
+
+    /// True if it was made for one destination, which had refused, parked or received it before.
+    pub(crate) fn is_second_delivery(&self) -> bool {
+        self.redrive_of()
+            .is_some_and(|key| key.destination.is_some())
+            || self.is_resend()
+    }
+
+    pub(crate) fn is_resend(&self) -> bool {
+        self.details
+            .as_deref()
+            .is_some_and(|details| details.resend_of.is_some())
     }
 
     /// False if it surely has no dead letter, whatever its status is now: one that was parked or failed in a stage has

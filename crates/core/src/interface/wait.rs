@@ -2,7 +2,7 @@
 
 use super::{GivenUp, Interface, Refused, Slot, Status, destination_number};
 use crate::config::{InterfaceConfig, OnFailure};
-use crate::ids::{ClusterTime, DestinationNumber, Sequence};
+use crate::ids::{ClusterTime, DestinationNumber, MessageKey, Sequence};
 use crate::limits::PARKED_MAX;
 
 /// What keeps the first unreleased message, and everything behind it, from being released.
@@ -22,7 +22,7 @@ impl OnFailure {
     /// What those behind a failure wait for, if it happened at `failed_at_ms` by the interface's clock.
     const fn wait(self, failed_at_ms: u64) -> Option<Wait> {
         match self {
-            Self::Skip => None,
+            Self::Skip | Self::HoldKey => None,
             Self::Hold { ms } => Some(Wait::Until(failed_at_ms.saturating_add(ms))),
             Self::HoldThenHalt { .. } | Self::Halt => Some(Wait::Person),
         }
@@ -37,12 +37,12 @@ impl Interface {
             Status::Pending => return Some(Wait::Stage),
             Status::Failed(_) if slot.given_up() == Some(GivenUp::Discarded) => true,
             Status::Failed(_) => match self.decision_of(slot, &self.config) {
-                None => !self.dead_letters_full() && (!self.parks(slot) || self.may_park(slot)),
+                None => {
+                    !self.dead_letters_full() && (!self.parks(slot) || self.may_park(None, slot))
+                }
                 decision => return decision,
             },
-            Status::Ready => {
-                !self.parks(slot) || self.may_park(slot) && self.fits_among_dead_letters(slot)
-            }
+            Status::Ready => !self.parks(slot) || self.has_capacity_to_park(None, slot),
             Status::Filtered | Status::Cancelled | Status::Parked => true,
         };
         (!has_room).then_some(Wait::DeadLetters)
@@ -72,7 +72,7 @@ impl Interface {
     /// milliseconds; `None` if only a person ends it.
     #[must_use]
     pub fn held_until_ms(&self, number: DestinationNumber, refused: Refused) -> Option<u64> {
-        held_until_ms(&self.config, number, refused)
+        self.held_until_ms_under(&self.config, number, refused)
     }
 
     /// True if a configuration ends a hold at once that goes on under the current one; names what is held.
@@ -94,7 +94,7 @@ impl Interface {
             .filter_map(|(number, there)| {
                 let (number, refused) = (destination_number(number), there.refused?);
                 let holds = |config| {
-                    let until_ms = held_until_ms(config, number, refused);
+                    let until_ms = self.held_until_ms_under(config, number, refused);
                     until_ms.is_none_or(|until_ms| time_ms < until_ms)
                 };
                 (holds(&self.config) && !holds(config)).then(|| there.checkpoint.next())
@@ -105,40 +105,91 @@ impl Interface {
 
     /// True if a message that is READY or failed is parked when it is released: its key is held.
     pub(crate) fn parks(&self, slot: &Slot) -> bool {
-        !self.held_keys.is_empty()
-            && slot.given_up().is_none()
-            && slot
-                .key()
-                .is_some_and(|key| self.held_keys.contains_key(key))
+        if self.held_keys.is_empty() || slot.given_up().is_some() {
+            return false;
+        }
+        let Some(key) = slot.key().filter(|key| self.held_keys.contains_key(key)) else {
+            return false;
+        };
+        // Parking these would let what their destination has not reached yet overtake them.
+        let for_destination = slot.redrive_of().and_then(|at| at.destination);
+        let keeps_its_place =
+            slot.is_resend() || for_destination.is_some_and(|number| self.holds_keys_for(number));
+        !keeps_its_place || self.follows_held(None, key, slot.origin())
     }
 
-    fn may_park(&self, slot: &Slot) -> bool {
+    /// True if a key is held, and an origin is not before all the messages that wait for the decision.
+    pub(crate) fn follows_held(
+        &self,
+        scope: Option<DestinationNumber>,
+        key: &MessageKey,
+        origin: Sequence,
+    ) -> bool {
+        self.first_held_origin(scope, key)
+            .is_some_and(|first| first <= origin)
+    }
+
+    /// True if a READY message can be parked, for all destinations or for one, within the caps.
+    pub(crate) fn has_capacity_to_park(
+        &self,
+        scope: Option<DestinationNumber>,
+        slot: &Slot,
+    ) -> bool {
+        self.may_park(scope, slot) && self.fits_among_dead_letters(slot)
+    }
+
+    fn may_park(&self, scope: Option<DestinationNumber>, slot: &Slot) -> bool {
         let key = slot.key();
-        key.is_none_or(|key| self.parked_count(key) < PARKED_MAX)
+        key.is_none_or(|key| self.parked_count(scope, key) < PARKED_MAX)
+    }
+
+    /// True if an unreleased message waits for a time to pass before it is assigned: it was deferred, backs off, or its
+    /// stage is suspended.
+    #[must_use]
+    pub fn is_delayed(&self, slot: &Slot, now: ClusterTime) -> bool {
+        let outage = self.outage(slot.stage);
+        slot.status == Status::Pending
+            && (slot.not_before > now || outage.is_some_and(|outage| outage.until > now))
+    }
+
+    /// True if one more refusal halts a destination under a configuration, whatever its `on_failure` says.
+    #[must_use]
+    pub fn halts_under(&self, config: &InterfaceConfig, number: DestinationNumber) -> bool {
+        let config = config.destinations.get(usize::from(number.0));
+        let limit = config.map_or(0, |config| config.halt_after_failures);
+        let failures = self
+            .destination(number)
+            .map_or(0, |there| there.extension.failures_in_a_row);
+        limit > 0 && failures >= limit - 1
+    }
+
+    fn held_until_ms_under(
+        &self,
+        config: &InterfaceConfig,
+        number: DestinationNumber,
+        refused: Refused,
+    ) -> Option<u64> {
+        let halts = self.halts_under(config, number);
+        let config = config
+            .destinations
+            .get(usize::from(number.0))
+            .filter(|_| !halts)?;
+        match config.on_failure.wait(refused.at_ms) {
+            None => Some(refused.at_ms),
+            Some(Wait::Until(until_ms)) => Some(until_ms),
+            Some(_) => None,
+        }
     }
 
     /// True if the dead letters have room for a message, which takes the place of the one that it redrives.
     fn fits_among_dead_letters(&self, slot: &Slot) -> bool {
         let redriven = slot.redrive_of();
-        let redriven = redriven.and_then(|key| self.dead_letters.get(key));
+        let redriven = redriven.and_then(|key| self.dead_letters.get(*key));
         let letters = self.dead_letters.len() + usize::from(redriven.is_none());
         let gone_bytes = redriven.map_or(0, |letter| u64::from(letter.payload_bytes));
         let bytes =
             self.dead_letter_bytes.saturating_sub(gone_bytes) + u64::from(slot.payload_bytes);
         letters <= self.config.dead_letters_max as usize
             && bytes <= self.config.dead_letter_bytes_max
-    }
-}
-
-fn held_until_ms(
-    config: &InterfaceConfig,
-    number: DestinationNumber,
-    refused: Refused,
-) -> Option<u64> {
-    let config = config.destinations.get(usize::from(number.0))?;
-    match config.on_failure.wait(refused.at_ms) {
-        None => Some(refused.at_ms),
-        Some(Wait::Until(until_ms)) => Some(until_ms),
-        Some(_) => None,
     }
 }

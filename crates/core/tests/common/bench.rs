@@ -1,5 +1,5 @@
 //! Runs the state machine, its store, the naive model and a second replica in lockstep: every entry is applied to all
-//! of them, and the results are compared.
+//! of them, and the results are compared. The naive model is that of feature level 2, and is left behind at a raise.
 
 use super::compare;
 use super::compare_store;
@@ -8,8 +8,8 @@ use super::model::Model;
 use super::store::Store;
 use super::watched::Watched;
 use ordo_core::{
-    Entry, InterfaceId, MessageId, Production, Reply, RunPosition, Sequence, State, Status,
-    invariants,
+    Entry, FeatureLevel, InterfaceId, MessageId, Reply, Rules, RunPosition, Sequence, State,
+    Status, invariants,
 };
 use std::collections::BTreeMap;
 
@@ -30,6 +30,26 @@ pub enum Replica {
     Restarts,
 }
 
+/// The rules of production, with so many steps for a command and none to share; 0 for the real numbers.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct FewSteps(pub u64);
+
+impl Rules for FewSteps {
+    fn steps_per_entry(&self) -> u64 {
+        match self.0 {
+            0 => ordo_core::Production.steps_per_entry(),
+            _ => 0,
+        }
+    }
+
+    fn steps_per_command(&self) -> u64 {
+        match self.0 {
+            0 => ordo_core::Production.steps_per_command(),
+            steps => steps,
+        }
+    }
+}
+
 /// All components that are compared.
 #[derive(Default)]
 pub struct Bench {
@@ -42,12 +62,13 @@ pub struct Bench {
     account: Account,
     /// Log index of the last entry.
     pub index: u64,
+    pub steps: FewSteps,
 }
 
 impl Bench {
     /// The position that follows the last one.
     pub fn next_position(&self) -> RunPosition {
-        let last = self.model.position;
+        let last = self.state.position();
         RunPosition {
             term: last.term.max(1),
             run: last.run.max(1),
@@ -62,20 +83,24 @@ impl Bench {
         let mut effects = Vec::new();
         let replies = self
             .state
-            .apply(&Production, self.index, entry.clone(), &mut effects);
-        let expected = self.model.apply(entry);
-        assert_eq!(replies, expected, "replies to {entry:?}");
+            .apply(&self.steps, self.index, entry.clone(), &mut effects);
+        let is_modelled = self.state.level() == FeatureLevel::V2;
+        if is_modelled {
+            assert_eq!(replies, self.model.apply(entry), "replies to {entry:?}");
+        }
         if let Err(violation) = invariants::check(&self.state) {
             panic!("after {entry:?}: {violation}");
         }
-        compare::state(&self.state, &self.model);
         let now = Watched::of(&self.state);
         now.explained_since(&before, &effects);
         now.resumed_by(&self.state.resume());
         self.store.take(&mut self.state);
-        compare_store::store(&self.store, &self.state, &self.model);
-        self.account
-            .add(self.index, &self.store, &self.state, &self.model);
+        if is_modelled {
+            compare::state(&self.state, &self.model);
+            compare_store::store(&self.store, &self.state, &self.model);
+            self.account
+                .add(self.index, &self.store, &self.state, &self.model);
+        }
         self.outcomes_stay();
         self.replicate(entry, &replies, replica);
         replies
@@ -108,9 +133,13 @@ impl Bench {
     /// A replica that writes in other batches, and restarts in between, gives the same answers and stores the same
     /// rows.
     fn replicate(&mut self, entry: &Entry, expected: &[Reply], replica: Replica) {
-        let replies = self
-            .replica
-            .apply(&Production, self.index, entry.clone(), &mut Vec::new());
+        let replies = self.replica.apply_with(
+            &self.replica_store,
+            &self.steps,
+            self.index,
+            entry.clone(),
+            &mut Vec::new(),
+        );
         assert_eq!(
             replies, expected,
             "the other replica's replies to {entry:?}"
@@ -124,13 +153,14 @@ impl Bench {
             Replica::Writes | Replica::Restarts => {}
         }
         self.replica_store.take(&mut self.replica);
+        self.replica.evict_dead_letters();
         assert_eq!(
             self.replica_store.texts(),
             self.store.texts(),
             "the replicas' stores"
         );
         if replica == Replica::Restarts {
-            self.replica = self.replica_store.load();
+            self.replica = self.replica_store.load_evicted();
             let suspects = self.replica.suspects();
             let suspects: Vec<_> = suspects.map(|(_, invariant)| invariant).collect();
             assert!(suspects.is_empty(), "loaded: {suspects:?} do not hold");

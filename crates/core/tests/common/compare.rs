@@ -56,7 +56,7 @@ pub fn state(state: &State, model: &Model) {
         orders(interface, modelled);
         slots(interface, modelled);
         destinations(interface, modelled);
-        dead_letters(interface, modelled);
+        dead_letters(state, interface, modelled);
         known(interface, modelled);
         sights(interface, modelled);
     }
@@ -186,10 +186,10 @@ fn held_keys(interface: &Interface, modelled: &InterfaceModel) {
         let mut parked: Vec<_> = parked.map(|l| (l.message.root, l.key.0)).collect();
         parked.sort_unstable();
         let parked: Vec<_> = parked.into_iter().map(|(_, sequence)| sequence).collect();
-        let seen: Vec<_> = interface.parked(&expected.key).map(|s| s.0).collect();
+        let seen: Vec<_> = interface.parked(None, &expected.key).map(|s| s.0).collect();
         assert_eq!(seen, parked, "parked messages in order of their origins");
         assert_eq!(
-            interface.parked_count(&expected.key),
+            interface.parked_count(None, &expected.key),
             parked.len(),
             "number of them"
         );
@@ -343,11 +343,12 @@ fn destinations(interface: &Interface, modelled: &InterfaceModel) {
     }
 }
 
-fn dead_letters(interface: &Interface, modelled: &InterfaceModel) {
-    let keys: BTreeSet<_> = interface.dead_letters.keys().map(key).collect();
+fn dead_letters(state: &State, interface: &Interface, modelled: &InterfaceModel) {
+    let letters = super::store::letters(state, interface.id);
+    let keys: BTreeSet<_> = letters.iter().map(|(at, _)| key(at)).collect();
     let expected: BTreeSet<_> = modelled.letters.iter().map(|letter| letter.key).collect();
     assert_eq!(keys, expected, "dead letters");
-    for (there, letter) in &interface.dead_letters {
+    for (there, letter) in &letters {
         let expected = modelled.letter(key(there)).expect("the keys are the same");
         let at = |what: &str| format!("{what} of dead letter {there:?}");
         assert_eq!(letter.message_id, expected.message.id, "{}", at("id"));

@@ -27,7 +27,7 @@ pub fn store(store: &Store, state: &State, model: &Model) {
                 slot.stage.0
             );
         }
-        for (there, letter) in &interface.dead_letters {
+        for (there, letter) in &super::store::letters(state, interface.id) {
             let expected = modelled.letter(key(there)).expect("compared already");
             // A dead letter that is being redriven shares its body with the redrive, which may change it.
             if expected.redriven_as.is_none() {

@@ -83,7 +83,7 @@ fn granted(interface: InterfaceId, destination: u8) -> Command {
 /// Turns steps into entries, by looking at the state.
 pub struct Driver {
     pub bench: Bench,
-    time: u64,
+    pub time: u64,
     /// Number of entries so far.
     entries: u64,
 }
@@ -117,13 +117,13 @@ impl Driver {
         there.map_or_else(new, |interface| interface.id)
     }
 
-    fn entry(
+    pub fn entry(
         &mut self,
         position: RunPosition,
         time: u64,
         commands: Vec<Command>,
         replica: Replica,
-    ) {
+    ) -> Vec<ordo_core::Reply> {
         let entry = Entry {
             cluster_time: ClusterTime(time),
             wall_time: WallTime(1_700_000_000_000 + time),
@@ -131,12 +131,12 @@ impl Driver {
             commands,
             level: ordo_core::FeatureLevel::BASE,
         };
-        self.bench.apply(&entry, replica);
         self.entries += 1;
+        self.bench.apply(&entry, replica)
     }
 
     pub fn step(&mut self, step: &Step) {
-        let (last, next) = (self.bench.model.position, self.bench.next_position());
+        let (last, next) = (self.bench.state.position(), self.bench.next_position());
         let position = match step.place {
             Place::Next => next,
             Place::Gap => RunPosition {

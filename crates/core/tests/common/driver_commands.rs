@@ -106,6 +106,9 @@ impl Driver {
                     interface,
                     destination,
                     epoch: epoch(there, destination, *old),
+                    lost: there
+                        .and_then(|i| i.destination(destination))
+                        .map(|d| d.checkpoint.next()),
                 })
             }
             Op::Answer {
@@ -209,6 +212,7 @@ impl Driver {
                 config_version: there.map_or(1, |i| i.config_version) - u64::from(*old),
                 config: there.map_or_else(InterfaceConfig::default, |i| changed(i, *change)),
                 release_held: *release_held,
+                discard: *release_held,
             }),
             // Refused where there is one of that name.
             Op::Create { name } => Command::CreateInterface(CreateInterface {
@@ -311,10 +315,12 @@ impl Driver {
                 })
             }
             Op::ResolveKey { which, old, choice } => {
-                let held: Vec<_> = there?.held_keys.iter().collect();
-                let (key, generation) = match pick(&held, *which) {
-                    Some((key, held)) => (key.clone(), held.generation),
-                    None if also_senseless => (key_of(0)?, 1),
+                let there = there?;
+                let holds = |scope| there.holds(scope).iter().map(move |hold| (scope, hold));
+                let held: Vec<_> = there.hold_scopes().flat_map(holds).collect();
+                let (destination, key, generation) = match pick(&held, *which) {
+                    Some((scope, (key, held))) => (scope, key.clone(), held.generation),
+                    None if also_senseless => (None, key_of(0)?, 1),
                     None => return None,
                 };
                 // The leader never ends the hold of a key.
@@ -325,6 +331,7 @@ impl Driver {
                 Command::ResolveKey(ResolveKey {
                     interface,
                     key,
+                    destination,
                     generation: generation - u64::from(*old),
                     decision: decision(choice),
                 })
@@ -335,9 +342,10 @@ impl Driver {
                 destination: destination.map(|number| destination_of(there, number)),
             }),
             Op::RedriveMany { which, off } => {
-                let keys = there?.dead_letters.keys().enumerate();
+                let keys = there?.dead_letters.iter().enumerate();
                 let chosen = keys.filter(|(at, _)| which & (1 << (at % 16)) != 0);
-                let mut keys: Vec<_> = chosen.map(|(_, key)| *key).rev().collect();
+                let mut keys: Vec<_> = chosen.map(|(_, letter)| letter.at()).collect();
+                keys.reverse();
                 if *off {
                     keys.extend(letter_key(there?, *which, true));
                 }
@@ -426,6 +434,7 @@ fn order(
             payload: vec![id; 3].into(),
             headers: Vec::new(),
             by_hand,
+            fingerprint: Default::default(),
         }),
         Part::Abandon => Command::AbandonOrder(AbandonOrder {
             interface,
@@ -477,7 +486,7 @@ fn message_id(there: Option<&Interface>, id: u8) -> MessageId {
     let (Some(there), Some(derived)) = (there, id.checked_sub(DERIVED)) else {
         return own;
     };
-    let letters = there.dead_letters.values().map(|letter| letter.message_id);
+    let letters = there.dead_letters.iter().map(|letter| letter.message_id);
     let slots = there.slots().map(|(_, slot)| slot.message_id);
     let olds: Vec<_> = letters.chain(slots).take(3).collect();
     let old = pick(&olds, u16::from(derived / 4)).unwrap_or(own);
@@ -525,7 +534,11 @@ pub fn pick<T: Copy>(among: &[T], which: u16) -> Option<T> {
 }
 
 fn letter_key(there: &Interface, which: u16, off: bool) -> Option<DeadLetterKey> {
-    let keys: Vec<_> = there.dead_letters.keys().copied().collect();
+    let keys: Vec<_> = there
+        .dead_letters
+        .iter()
+        .map(|letter| letter.at())
+        .collect();
     let key = pick(&keys, which)?;
     let sequence = Sequence(key.sequence.0 + u64::from(off));
     Some(DeadLetterKey { sequence, ..key })

@@ -10,6 +10,7 @@ pub mod compare_told;
 pub mod driver;
 pub mod driver_commands;
 pub mod driver_reports;
+pub mod key_order;
 pub mod model;
 pub mod model_commands;
 pub mod model_delivery;

@@ -292,7 +292,7 @@ impl Message {
 /// The time at which a failed message is given up: at once, later, or only by a person.
 pub fn held_until(on_failure: OnFailure, failed_at: u64) -> Option<u64> {
     match on_failure {
-        OnFailure::Skip => Some(failed_at),
+        OnFailure::Skip | OnFailure::HoldKey => Some(failed_at),
         OnFailure::Hold { ms } => Some(failed_at + ms),
         OnFailure::HoldThenHalt { .. } | OnFailure::Halt => None,
     }

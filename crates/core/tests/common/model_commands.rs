@@ -117,7 +117,7 @@ impl Model {
             | Command::Operate(_)
             | Command::RecordAction(_) => unreachable!("answered above"),
             Command::RepairInterface(_) => Reply::Done,
-            Command::QuarantineInterface(_) | Command::RaiseLevel(_) => {
+            Command::QuarantineInterface(_) | Command::RaiseLevel(_) | Command::Continue(_) => {
                 unreachable!("no choice is it")
             }
         };

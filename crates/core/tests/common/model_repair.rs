@@ -144,6 +144,7 @@ impl InterfaceModel {
             watermark,
             first,
             messages,
+            by_origin: Default::default(),
         })
     }
 

@@ -23,6 +23,9 @@
 //! time +MS|-MS                                   lost (a proposal)          position TERM.RUN.N (of the next one)
 //! see DESTINATION | slot SEQUENCE | letters | stored SEQUENCE | known a | watermark | counts DESTINATION
 //! reason DESTINATION | tries DESTINATION | corrects SEQUENCE | waits | stage STAGE | held | state SEQUENCE
+//! raise | steps N | continue                     at level 3: delivery_on_failure=hold:key delivery_losses=
+//!                                               delivery_halt_after=, update .. discard, end .. lost=SEQUENCE,
+//!                                               resolve_key .. for=his, held for=his
 //! watch [all] (since the last time) | find id=a|id_of=SEQUENCE|key=..|header=k:v|origin=SEQUENCE
 //! ```
 
@@ -54,7 +57,7 @@ pub fn play(text: &str) -> Scenario {
             continue;
         }
         let (line, expected) = line.split_once("->").unwrap_or((line, ""));
-        let words = Words(line.split_whitespace().collect());
+        let words = Words::of(line);
         let answer = scenario.line(&words);
         let expected = expected.split_whitespace().collect::<Vec<_>>().join(" ");
         assert_eq!(answer, expected, "to: {line}");
@@ -65,7 +68,7 @@ pub fn play(text: &str) -> Scenario {
 #[derive(Default)]
 pub struct Scenario {
     pub bench: Bench,
-    interface: Option<InterfaceId>,
+    pub interface: Option<InterfaceId>,
     time: u64,
     position: Option<RunPosition>,
     /// The names from which ids were derived.
@@ -77,6 +80,10 @@ pub struct Scenario {
 pub struct Words<'a>(Vec<&'a str>);
 
 impl<'a> Words<'a> {
+    pub fn of(line: &'a str) -> Self {
+        Self(line.split_whitespace().collect())
+    }
+
     pub fn at(&self, i: usize) -> &'a str {
         self.0
             .get(i)
@@ -195,6 +202,10 @@ impl Scenario {
                 self.time = self.time.saturating_add_signed(ms);
                 String::new()
             }
+            "steps" => {
+                self.bench.steps.0 = words.number(1);
+                String::new()
+            }
             "lost" => {
                 let next = self.position.unwrap_or_else(|| self.bench.next_position());
                 self.position = Some(RunPosition {
@@ -263,7 +274,9 @@ impl Scenario {
                 watermark,
                 first,
                 messages,
+                ..
             } => format!("in place above {watermark}, {messages} from {first}"),
+            Reply::Discarding { left } => format!("{left} left"),
             Reply::Order { items, bytes } => format!("{items} items {bytes} bytes"),
             Reply::Ordered { sequence } => format!("ordered as {sequence}"),
             Reply::Refused(refusal) => format!("refused: {refusal}"),
@@ -324,6 +337,13 @@ impl Scenario {
                 interface: self.id(words),
                 destination: self.destination(words.at(1)),
                 epoch: self.epoch(words),
+                lost: words.value_number("lost").map(Sequence),
+            }),
+            "raise" => Command::RaiseLevel(ordo_core::RaiseLevel {
+                level: ordo_core::FeatureLevel::LATEST,
+            }),
+            "continue" => Command::Continue(ordo_core::Continue {
+                interface: self.id(words),
             }),
             "ack" | "again" | "refused" | "unavailable" => self.answer(words),
             "skip" => Command::SkipDelivery(SkipDelivery {
@@ -362,6 +382,7 @@ impl Scenario {
                 config_version: words.value_number("version").expect("version="),
                 config: config(words),
                 release_held: words.has("release_held"),
+                discard: words.has("discard"),
             }),
             "delete" => Command::DeleteInterface(DeleteInterface {
                 interface: self.id(words),
@@ -374,11 +395,13 @@ impl Scenario {
             "resolve" => self.resolve(words),
             "resolve_key" => {
                 let key = MessageKey::new(words.at(1).as_bytes()).expect("a key is short");
-                let held = self.interface().held_keys.get(&key);
+                let destination = words.value("for").map(|name| self.destination(name));
+                let held = self.interface().holds(destination).get(&key);
                 let generation = held.map_or(0, |held| held.generation);
                 Command::ResolveKey(ResolveKey {
                     interface: self.id(words),
                     key,
+                    destination,
                     generation: words.value_number("hold").unwrap_or(generation),
                     decision: words.decision(),
                 })
@@ -481,6 +504,7 @@ impl Scenario {
                 body: record.and_then(|r| r.body).unwrap_or(BodyId::of(sequence)),
                 payload_bytes: record.map_or(0, |r| r.payload_bytes),
                 header_rows: record.map_or(0, |r| r.header_rows),
+                key: record.and_then(|r| r.details.as_ref()?.key.clone()),
             }
         };
         sequences.map(Sequence).map(message).collect()

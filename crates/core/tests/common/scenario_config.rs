@@ -31,6 +31,8 @@ pub fn config(words: &Words<'_>) -> InterfaceConfig {
         let attempts = words.value_number("delivery_attempts");
         destination.max_attempts = attempts.unwrap_or(destination.max_attempts);
         destination.on_failure = on_failure(words.value("delivery_on_failure"));
+        destination.max_losses = words.value_number("delivery_losses").unwrap_or(0);
+        destination.halt_after_failures = words.value_number("delivery_halt_after").unwrap_or(0);
     }
     config.dedup_messages = words.value_number("dedup").unwrap_or(config.dedup_messages);
     config.dead_letters_max = words
@@ -62,6 +64,7 @@ fn on_failure(words: Option<&str>) -> OnFailure {
     match words[..] {
         [] | ["skip"] => OnFailure::Skip,
         ["halt"] => OnFailure::Halt,
+        ["hold", "key"] => OnFailure::HoldKey,
         ["hold", time] => OnFailure::Hold { ms: ms(time) },
         ["hold", time, "halt"] => OnFailure::HoldThenHalt { ms: ms(time) },
         _ => panic!("{words:?}: no such on_failure"),

@@ -19,7 +19,7 @@ impl Scenario {
                 sequence.map_or("no".to_owned(), |s| s.to_string())
             }
             "letters" => {
-                let letter = |(key, letter): (&DeadLetterKey, &ordo_core::DeadLetter)| {
+                let letter = |(key, letter): &(DeadLetterKey, ordo_core::DeadLetter)| {
                     let place = key.destination.map(|d| interface.destination_name(d));
                     let place = place.map_or(String::new(), |name| format!("/{name}"));
                     let as_ = letter
@@ -27,8 +27,7 @@ impl Scenario {
                         .map_or(String::new(), |s| format!(" as {s}"));
                     format!("{}{place} {:?}{as_}", key.sequence, letter.cause)
                 };
-                interface
-                    .dead_letters
+                super::store::letters(&self.bench.state, interface.id)
                     .iter()
                     .map(letter)
                     .collect::<Vec<_>>()
@@ -41,8 +40,11 @@ impl Scenario {
             }
             "stage" => self.stage_state(self.stage(words.at(1))),
             "held" => {
-                let held = interface.held_keys.iter().map(|(key, held)| {
-                    let parked = interface.parked(key).map(|sequence| format!(" {sequence}"));
+                let scope = words.value("for").map(|name| self.destination(name));
+                let held = interface.holds(scope).iter().map(|(key, held)| {
+                    let parked = interface
+                        .parked(scope, key)
+                        .map(|sequence| format!(" {sequence}"));
                     let key = String::from_utf8_lossy(key.bytes()).into_owned();
                     let (generation, failed) = (held.generation, held.failed);
                     format!("{key} {generation} {failed}:{}", parked.collect::<String>())
@@ -94,7 +96,7 @@ impl Scenario {
     fn see(&self, number: DestinationNumber) -> String {
         let interface = self.interface();
         let destination = interface.destination(number).expect("it was named");
-        let released = destination.checkpoint.0 + 1..=interface.watermark.0;
+        let released = destination.checkpoint.0 + 1..=interface.sendable_through(number).0;
         let one = |sequence: u64| {
             let slot = interface
                 .slot(Sequence(sequence))

@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use ordo_core::{
-    AuditRow, BodyId, EventKind, Header, InterfaceId, Key, Mutation, PayloadRow, Record, Row,
-    Sequence, State, Term, WatchEvent, WatchRow, merge_headers,
+    AuditRow, BodyId, DeadLetter, DeadLetterKey, DeadLetterStore, EventKind, Header, InterfaceId,
+    Key, Mutation, PayloadRow, Record, Row, Sequence, State, Term, WatchEvent, WatchRow,
+    merge_headers,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +41,7 @@ impl Store {
                     from,
                     through,
                 } => self.rows.retain(|key, _| match key {
-                    Key::Record(id, at) | Key::Event(id, at, _, _) => {
+                    Key::Record(id, at) | Key::Event(id, at, _, _) | Key::Fingerprint(id, at) => {
                         *id != interface || *at < from || *at > through
                     }
                     _ => true,
@@ -73,6 +74,12 @@ impl Store {
     /// The state after a restart.
     pub fn load(&self) -> State {
         State::load(self.rows.iter().map(|(k, v)| (k.clone(), v.clone())))
+            .expect("what the state wrote is a state")
+    }
+
+    /// The same with the dead letters left in the store, as a node has it.
+    pub fn load_evicted(&self) -> State {
+        State::load_evicted(self.rows.iter().map(|(k, v)| (k.clone(), v.clone())))
             .expect("what the state wrote is a state")
     }
 
@@ -197,6 +204,15 @@ impl Store {
     }
 }
 
+impl DeadLetterStore for Store {
+    fn dead_letter(&self, interface: InterfaceId, key: DeadLetterKey) -> Option<DeadLetter> {
+        match self.rows.get(&Key::DeadLetter(interface, key))? {
+            Row::DeadLetter(letter) => Some(letter.clone()),
+            _ => panic!("another row under a dead letter's key"),
+        }
+    }
+}
+
 /// `Debug` hides the values of headers.
 fn text(row: &Row) -> String {
     match row {
@@ -206,4 +222,20 @@ fn text(row: &Row) -> String {
         }
         row => format!("{row:?}"),
     }
+}
+
+/// The whole of each dead letter of an interface, from a state that has never evicted any.
+pub fn letters(state: &State, id: InterfaceId) -> Vec<(DeadLetterKey, DeadLetter)> {
+    let summaries = state
+        .interface(id)
+        .into_iter()
+        .flat_map(|there| there.dead_letters.iter());
+    let whole = |at| {
+        state
+            .dead_letter(&ordo_core::NoStore, id, at)
+            .expect("it is in memory")
+    };
+    summaries
+        .map(|letter| (letter.at(), whole(letter.at())))
+        .collect()
 }

@@ -3,6 +3,7 @@
 use super::events::{
     Content, DeliverPush, Delivery, DestinationKey, LastSeen, SubscribeEvent, SubscriptionKey,
 };
+use ordo_core::limits::PASSED_AT_ONCE;
 use ordo_core::{
     ConsumerId, Destination, DestinationNumber, Epoch, Incarnation, Interface, Sequence, Slot,
 };
@@ -34,6 +35,8 @@ pub(crate) struct DeliveryQueue {
     pub(super) active: Option<Active>,
     /// The last sequence that may have been sent under earlier epochs.
     pub(super) sent_before: Sequence,
+    /// The epoch under which sending stopped last, and the last sequence that may have been sent under it.
+    pub(super) last_sent: (Epoch, Sequence),
     /// Time at which the holder was last seen, while it has no subscription here.
     pub(super) absent_since: Instant,
     /// A holder that gave the grant back: nobody waits for it to return.
@@ -97,6 +100,7 @@ impl DeliveryQueue {
             subscribers: VecDeque::new(),
             active: None,
             sent_before,
+            last_sent: Default::default(),
             absent_since: now,
             given_back: None,
             proposing: false,
@@ -227,6 +231,7 @@ impl DeliveryQueue {
     fn stop(&mut self) {
         if let Some(active) = self.active.take() {
             self.sent_before = self.sent_before.max(active.sent);
+            self.last_sent = (active.epoch, active.sent);
         }
     }
 
@@ -275,9 +280,21 @@ impl DeliveryQueue {
         }
         let capacity = capacity as usize;
         let room = capacity.saturating_sub(active.unacknowledged.len());
-        let waiting = interface.watermark.0.saturating_sub(active.sent.0);
+        let number = self.key.destination;
+        let head = || interface.slot(destination.checkpoint.next());
+        if interface.has_work_left && head().is_some_and(|head| !head.destinations.contains(number))
+        {
+            // Only the head can be refused, and the checkpoint has not reached it yet.
+            return;
+        }
+        let last = interface.sendable_through(number);
+        let waiting = last.0.saturating_sub(active.sent.0);
         let mut deliveries = Vec::with_capacity(room.min(PUSH_MAX).min(waiting as usize));
-        while active.unacknowledged.len() < capacity && active.sent < interface.watermark {
+        while active.unacknowledged.len() < capacity && active.sent < last {
+            let ahead = active.sent.0.saturating_sub(destination.checkpoint.0);
+            if ahead >= PASSED_AT_ONCE + active.unacknowledged.len() as u64 {
+                break;
+            }
             let sequence = active.sent.next();
             let Some(slot) = interface.slot(sequence) else {
                 break;
@@ -382,7 +399,7 @@ fn delivery(
     let skip = |reason| {
         let dead_letter = interface
             .dead_letters_of(sequence)
-            .any(|(key, _)| key.destination.is_none_or(|d| d == number));
+            .any(|letter| letter.at().destination.is_none_or(|d| d == number));
         Content::Skip {
             reason,
             dead_letter,

@@ -307,6 +307,8 @@ pub enum Tag {
     GrantEnd(DestinationKey),
     /// The end of the time for which an interface, or one of its destinations, was held.
     TimeUp(InterfaceId, Period),
+    /// Work that earlier entries have left.
+    Continue,
 }
 
 /// An event for the leader's loops.

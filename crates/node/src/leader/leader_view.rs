@@ -3,7 +3,9 @@
 use super::dispatcher::{Dispatcher, Now};
 use super::events::{DestinationKey, MessageRef};
 use super::releaser::Releaser;
-use ordo_core::{ClusterTime, InterfaceId, Sequence, State};
+use ordo_core::{
+    ClusterTime, DeadLetter, DeadLetterKey, DeadLetterStore, InterfaceId, Sequence, State,
+};
 
 /// A read-only view of the state and of the leader's work in flight, at one applied index.
 pub struct LeaderView<'a> {
@@ -12,6 +14,7 @@ pub struct LeaderView<'a> {
     /// The last applied log index.
     pub applied_index: u64,
     pub(crate) now: Now,
+    pub(crate) store: &'a dyn DeadLetterStore,
     /// The leader's loops; `None` where this node does not lead.
     pub(crate) loops: Option<(&'a Dispatcher, &'a Releaser)>,
 }
@@ -34,6 +37,7 @@ impl<'a> LeaderView<'a> {
         Self {
             state,
             applied_index: 0,
+            store: &ordo_core::NoStore,
             now: Now {
                 instant: tokio::time::Instant::now(),
                 cluster,
@@ -48,6 +52,12 @@ impl LeaderView<'_> {
     #[must_use]
     pub const fn cluster_time(&self) -> ClusterTime {
         self.now.cluster
+    }
+
+    /// The whole of a dead letter. It may be read from the disk while the machine thread waits, so this is for a few.
+    #[must_use]
+    pub fn dead_letter(&self, interface: InterfaceId, key: DeadLetterKey) -> Option<DeadLetter> {
+        self.state.dead_letter(self.store, interface, key)
     }
 
     /// The worker that holds a message now.

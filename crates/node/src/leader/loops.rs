@@ -228,6 +228,7 @@ impl Loops {
     fn leader_view<'a>(&'a self, view: View<'a>) -> LeaderView<'a> {
         LeaderView {
             state: view.state,
+            store: view.store,
             applied_index: view.applied_index,
             now: self.now(view.state),
             loops: self

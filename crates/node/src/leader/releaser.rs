@@ -4,6 +4,7 @@
 //! and the consumers that wait. Nothing is sent before its grant is applied, and nothing while the leader can't be sure
 //! that it still leads.
 
+use super::continuations::Continuations;
 use super::deadlines::Deadlines;
 use super::delivery_queue::{DeliveryQueue, GrantPhase, Subscriber};
 use super::dispatcher::Now;
@@ -44,6 +45,7 @@ pub(crate) struct Releaser {
     sent: FixedMap<DestinationKey, Sequence>,
     suspended: Deadlines<ClusterTime, DestinationKey>,
     holds: Holds,
+    continuations: Continuations,
     deadlines: Deadlines<Instant, DestinationKey>,
     /// Queues that may have something to send.
     changed: Vec<DestinationKey>,
@@ -57,6 +59,7 @@ impl Releaser {
     pub(crate) fn new(state: &State, now: Now) -> Self {
         let mut releaser = Self::default();
         for interface in state.interfaces() {
+            releaser.continuations.follow(interface);
             releaser
                 .holds
                 .follow(state, (interface.id, Period::Message));
@@ -80,7 +83,11 @@ impl Releaser {
                 }
                 releaser.follow_suspension(state, key, now);
                 if destination.holder.is_some() {
-                    releaser.queue(interface, key, now);
+                    let queue = releaser.queue(interface, key, now);
+                    if destination.is_open(now.cluster) {
+                        // The leader before may have sent it.
+                        queue.last_sent = (destination.epoch, interface.sendable_through(number));
+                    }
                     releaser.settle(state, key, now);
                 }
             }
@@ -112,6 +119,7 @@ impl Releaser {
         let Some(interface) = state.interface(id) else {
             return;
         };
+        self.continuations.follow(interface);
         for number in 0..interface.destinations.len() {
             let destination = DestinationNumber(u8::try_from(number).unwrap_or(u8::MAX));
             let key = DestinationKey {
@@ -348,7 +356,11 @@ impl Releaser {
             gone.end(Reason::Epoch, text);
         }
         queue.proposing = true;
+        let head = destination.checkpoint.next();
+        let (sent_under, sent_through) = queue.last_sent;
+        let is_lost = !left && sent_under == destination.epoch && head <= sent_through;
         let end = GrantEnd {
+            lost: is_lost.then_some(head),
             interface: key.interface,
             destination: key.destination,
             epoch: destination.epoch,
@@ -414,6 +426,11 @@ impl Releaser {
                 let place = (*interface, *period);
                 return self.holds.replied(state, place, result, now.cluster);
             }
+            Tag::Continue => {
+                return self
+                    .continuations
+                    .replied(state, result.is_ok(), now.cluster);
+            }
             Tag::Losses(_) | Tag::Stages => return,
         };
         let Some(queue) = self.queues.get_mut(&key) else {
@@ -465,6 +482,8 @@ impl Releaser {
     /// Looks at silent holders, and at suspensions and holds that are over.
     pub(crate) fn tick(&mut self, state: &State, now: Now) {
         self.proposals.extend(self.holds.tick(state, now.cluster));
+        self.proposals
+            .extend(self.continuations.tick(state, now.cluster));
         while let Some(key) = self.suspended.pop_due(now.cluster) {
             self.note_change(key);
         }
@@ -525,6 +544,7 @@ impl Releaser {
                 .next()
                 .into_iter()
                 .chain(self.holds.next())
+                .chain(self.continuations.next())
                 .min(),
         )
     }
@@ -538,6 +558,9 @@ impl Releaser {
     pub(crate) fn interface(&mut self, state: &State, id: InterfaceId, now: Now) {
         self.holds.follow(state, (id, Period::Message));
         let orders = state.interface(id).into_iter();
+        orders
+            .clone()
+            .for_each(|interface| self.continuations.follow(interface));
         for order in orders.flat_map(|interface| interface.orders.keys()) {
             self.order(state, id, *order);
         }

@@ -298,6 +298,7 @@ impl World {
             config_version,
             config: config.clone(),
             release_held: false,
+            discard: false,
         };
         self.apply(vec![Command::UpdateInterface(update)]);
     }

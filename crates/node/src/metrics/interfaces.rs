@@ -103,7 +103,7 @@ impl Blocked {
         let config = &interface.config;
         Self {
             held: matches!(wait, Some(Wait::Person | Wait::Until(_)))
-                || !interface.held_keys.is_empty()
+                || interface.held_key_count() > 0
                 || interface.expired_orders > 0
                 || destinations
                     .clone()
@@ -159,11 +159,8 @@ impl Survey {
         for (count, (_, is_so)) in self.counts.iter_mut().zip(blocked.causes()) {
             *count += u64::from(is_so);
         }
-        self.held_keys += interface.held_keys.len() as u64;
-        let parked = interface.held_keys.keys();
-        self.parked += parked
-            .map(|key| interface.parked_count(key) as u64)
-            .sum::<u64>();
+        self.held_keys += interface.held_key_count() as u64;
+        self.parked += interface.parked_total() as u64;
         let oldest_ms = first.map(|slot| slot.accepted_at.0);
         // Those in which nothing waits come last.
         let at = (oldest_ms.unwrap_or(u64::MAX), interface.id);

@@ -7,6 +7,7 @@ mod decisions;
 mod deliveries;
 mod explain;
 mod find;
+mod fingerprint;
 mod held;
 mod interfaces;
 mod letter_search;
@@ -15,6 +16,7 @@ mod orders;
 mod overtaken;
 mod producers;
 mod repairs;
+mod update;
 
 use super::{failed, lead, not_leader, stopped};
 use crate::admission::AdmissionPermit;

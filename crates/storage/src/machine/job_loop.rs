@@ -252,6 +252,8 @@ impl<O: Observer> MachineLoop<O> {
         let began = Instant::now();
         let written = store.write(&mut mutations, applied.clone())?;
         self.took(Step::Write, began);
+        self.state.evict_dead_letters();
+        self.drop_deleted();
         mutations.shrink_to(MUTATIONS_KEPT);
         self.mutations = mutations;
         self.applied = applied;
@@ -284,6 +286,17 @@ impl<O: Observer> MachineLoop<O> {
         Ok(())
     }
 
+    /// Frees the memory of large deleted interfaces on another thread: millions of messages take too long for this one.
+    fn drop_deleted(&mut self) {
+        let deleted = self.state.take_deleted();
+        if !deleted.is_empty() && self.store.driver() == crate::Driver::Threads {
+            // If no thread can be started they are dropped here.
+            let _ = std::thread::Builder::new()
+                .name("ordo-drop".to_owned())
+                .spawn(move || drop(deleted));
+        }
+    }
+
     fn apply_entry(
         &mut self,
         entry: Entry,
@@ -303,7 +316,9 @@ impl<O: Observer> MachineLoop<O> {
                         index,
                         what: error.to_string(),
                     })?;
-                Ok(self.state.apply(self.options.rules, index, entry, effects))
+                Ok(self
+                    .state
+                    .apply_with(&self.store, self.options.rules, index, entry, effects))
             }
         }
     }

@@ -10,6 +10,8 @@ use ordo_core::{Key, Slot};
 const INDEX_BYTES: u64 = 9;
 /// A finished message that is known for deduplication.
 const KNOWN_BYTES: u64 = 33;
+/// The summary of a dead letter, with its entry in the index of ids.
+const DEAD_LETTER_BYTES: u64 = 80;
 /// An interface without messages.
 const INTERFACE_BYTES: u64 = 512;
 /// Any other row that is loaded.
@@ -27,6 +29,7 @@ pub(super) fn state_bytes(
         match key {
             Key::Slot(..) => size_of::<Slot>() as u64 + INDEX_BYTES,
             Key::Record(..) => KNOWN_BYTES + INDEX_BYTES,
+            Key::DeadLetter(..) => DEAD_LETTER_BYTES,
             Key::Config(..) => INTERFACE_BYTES,
             _ => ROW_BYTES,
         }

@@ -43,7 +43,7 @@ pub(crate) fn put_mutations(mutations: &[Mutation], batch: &mut dyn Batch) {
                 from,
                 through,
             } if from <= through => {
-                for kind in [keys::RECORD, keys::EVENT] {
+                for kind in [keys::RECORD, keys::EVENT, keys::FINGERPRINT] {
                     let (first, end) = keys::sequence_range(kind, *interface, *from, *through);
                     batch.delete_range(&first, &end);
                 }
@@ -164,6 +164,8 @@ mod tests {
         for number in [0, u8::MAX] {
             keys.push(Key::Stage(id, StageNumber(number)));
             keys.push(Key::Destination(id, DestinationNumber(number)));
+            let key = MessageKey::new(&[number]).unwrap();
+            keys.push(Key::DestinationHold(id, DestinationNumber(number), key));
         }
         for at in [Sequence(1), Sequence((1 << 48) - 1)] {
             let letter = DeadLetterKey {
@@ -176,6 +178,8 @@ mod tests {
                 Key::Unheard(id, at),
                 Key::Variant(id, at),
                 Key::Edits(id, at),
+                Key::KeptBody(id, at),
+                Key::Fingerprint(id, at),
                 Key::Record(id, at),
                 Key::Event(id, at, u64::MAX, u32::MAX),
             ]);
@@ -188,11 +192,12 @@ mod tests {
     fn nothing_is_left_of_a_dropped_interface_and_everything_of_its_neighbours() {
         let ids = [0, 1, 2, 0xff, 0x100, u128::MAX - 1, u128::MAX].map(id);
         let mut there: Vec<Key> = ids.into_iter().flat_map(of_interface).collect();
-        there.extend([Key::Clock, Key::WatchHours, Key::AuditChain]);
+        there.extend([Key::Clock, Key::Level, Key::WatchHours, Key::AuditChain]);
         there.extend([Key::Watch(u64::MAX, u32::MAX), Key::Audit(u64::MAX)]);
         let kinds: BTreeSet<u8> = Keys::with(&there).0.iter().map(|key| key[0]).collect();
         let known = [
             keys::CLOCK,
+            keys::LEVEL,
             keys::WATCH_HOURS,
             keys::AUDIT_CHAIN,
             keys::WATCH,

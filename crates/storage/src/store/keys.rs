@@ -21,6 +21,7 @@
 //! | `2e` | stage | interface 16, stage 1 |
 //! | `30` | destination | interface 16, destination 1 |
 //! | `38` | producer | interface 16, name |
+//! | `3b` | destination hold | interface 16, destination 1, key |
 //! | `3c` | held key | interface 16, key |
 //! | `3d` | order | interface 16, order 16 |
 //! | `3e` | order item | interface 16, order 16, item 4 |
@@ -29,11 +30,13 @@
 //! | `58` | unheard | interface 16, sequence 8 |
 //! | `5c` | variant | interface 16, sequence 8 |
 //! | `5e` | edits | interface 16, sequence 8 |
+//! | `5f` | kept body | interface 16, sequence 8 |
 //! | `60` | payload | interface 16, sequence 8; of an edit then its number 2 |
 //! | `64` | order part | interface 16, order 16, item 4 |
 //! | `68` | headers | interface 16, sequence 8, row 1; of an edit `ff` and its number 2 before the row |
 //! | `70` | record | interface 16, sequence 8 |
 //! | `78` | event | interface 16, sequence 8, log index 8, number 4 |
+//! | `79` | fingerprint | interface 16, sequence 8 |
 //! | `7a` | term | interface 16, hour 4, term 16, sequence 8 |
 //! | `80` | watch | log index 8, event 4 |
 //! | `88` | audit | number 8 |
@@ -66,6 +69,7 @@ pub(crate) const TERM_HOURS: u8 = 0x2d;
 pub(crate) const STAGE: u8 = 0x2e;
 pub(crate) const DESTINATION: u8 = 0x30;
 pub(crate) const PRODUCER: u8 = 0x38;
+pub(crate) const DESTINATION_HOLD: u8 = 0x3b;
 pub(crate) const HELD_KEY: u8 = 0x3c;
 pub(crate) const ORDER: u8 = 0x3d;
 pub(crate) const ORDER_ITEM: u8 = 0x3e;
@@ -74,11 +78,13 @@ pub(crate) const SLOT: u8 = 0x50;
 pub(crate) const UNHEARD: u8 = 0x58;
 pub(crate) const VARIANT: u8 = 0x5c;
 pub(crate) const EDITS: u8 = 0x5e;
+pub(crate) const KEPT_BODY: u8 = 0x5f;
 pub(crate) const PAYLOAD: u8 = 0x60;
 pub(crate) const ORDER_PART: u8 = 0x64;
 pub(crate) const HEADERS: u8 = 0x68;
 pub(crate) const RECORD: u8 = 0x70;
 pub(crate) const EVENT: u8 = 0x78;
+pub(crate) const FINGERPRINT: u8 = 0x79;
 pub(crate) const TERM: u8 = 0x7a;
 pub(crate) const WATCH: u8 = 0x80;
 pub(crate) const AUDIT: u8 = 0x88;
@@ -93,6 +99,7 @@ pub(crate) const OF_INTERFACES: &[u8] = &[
     STAGE,
     DESTINATION,
     PRODUCER,
+    DESTINATION_HOLD,
     HELD_KEY,
     ORDER,
     ORDER_ITEM,
@@ -101,16 +108,25 @@ pub(crate) const OF_INTERFACES: &[u8] = &[
     UNHEARD,
     VARIANT,
     EDITS,
+    KEPT_BODY,
     PAYLOAD,
     ORDER_PART,
     HEADERS,
     RECORD,
     EVENT,
+    FINGERPRINT,
     TERM,
 ];
 
 /// The kinds of rows whose keys have a name or an id of the user's in them; the others have short ones.
-pub(crate) const WITH_NAMES: &[u8] = &[PRODUCER, HELD_KEY, ORDER, ORDER_ITEM, ORDER_PART];
+pub(crate) const WITH_NAMES: &[u8] = &[
+    PRODUCER,
+    DESTINATION_HOLD,
+    HELD_KEY,
+    ORDER,
+    ORDER_ITEM,
+    ORDER_PART,
+];
 
 /// The kinds of rows that are only written before a flush: until then the state in memory is ahead of them.
 pub(crate) const OF_MEMORY: &[u8] = &[CLOCK, CONFIG, COUNTERS, HOURS, STAGE, DESTINATION, SLOT];
@@ -161,6 +177,11 @@ pub fn encode(key: &Key, out: &mut Vec<u8>) {
             interface(out, PRODUCER, *id);
             out.extend_from_slice(name.as_bytes());
         }
+        Key::DestinationHold(id, number, key) => {
+            interface(out, DESTINATION_HOLD, *id);
+            out.push(number.0);
+            out.extend_from_slice(key.bytes());
+        }
         Key::HeldKey(id, key) => {
             interface(out, HELD_KEY, *id);
             out.extend_from_slice(key.bytes());
@@ -176,6 +197,8 @@ pub fn encode(key: &Key, out: &mut Vec<u8>) {
         Key::Unheard(id, at) => sequence(out, UNHEARD, *id, *at),
         Key::Variant(id, at) => sequence(out, VARIANT, *id, *at),
         Key::Edits(id, at) => sequence(out, EDITS, *id, *at),
+        Key::KeptBody(id, at) => sequence(out, KEPT_BODY, *id, *at),
+        Key::Fingerprint(id, at) => sequence(out, FINGERPRINT, *id, *at),
         Key::Payload(id, body) => {
             sequence(out, PAYLOAD, *id, body.origin());
             if body.edits() > 0 {
@@ -274,6 +297,10 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
         STAGE => Key::Stage(id, StageNumber(rest.byte()?)),
         DESTINATION => Key::Destination(id, DestinationNumber(rest.byte()?)),
         PRODUCER => Key::Producer(id, rest.text()?),
+        DESTINATION_HOLD => {
+            let number = DestinationNumber(rest.byte()?);
+            Key::DestinationHold(id, number, MessageKey::new(std::mem::take(&mut rest.0))?)
+        }
         HELD_KEY => Key::HeldKey(id, MessageKey::new(std::mem::take(&mut rest.0))?),
         DEAD_LETTER => {
             let sequence = rest.sequence()?;
@@ -297,6 +324,8 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
         ORDER_ITEM => Key::OrderItem(id, rest.message()?, rest.number()?),
         ORDER_PART => Key::OrderPart(id, rest.message()?, rest.number()?),
         EDITS => Key::Edits(id, rest.sequence()?),
+        KEPT_BODY => Key::KeptBody(id, rest.sequence()?),
+        FINGERPRINT => Key::Fingerprint(id, rest.sequence()?),
         PAYLOAD => {
             let body = BodyId::of(rest.sequence()?);
             match rest.0.is_empty() {

@@ -4,10 +4,16 @@
 //! that replicas hold the same bytes. The row's kind is part of its key. Fields that a kind got later are at its end, and
 //! have their defaults in rows written before. A configuration is stored as log entries have it, in the protocol's form.
 //!
+//! What feature level 3 added to a kind is an *extension*: it follows the other fields, under the next version, only where
+//! it is not the default. So until the level is raised every row has the bytes that version 0.1 writes.
+//!
 //! A payload is stored as it was ingested. A payload that a stage wrote is followed by that stage's number + 1 (one
 //! byte) and [`MARK`]; an ingested payload that happens to end in the mark is followed by 0 and the mark.
 
-use ordo_core::{ConfigRow, Key, PayloadRow, Row};
+use ordo_core::{
+    ConfigRow, CountersRow, Destination, DestinationDetails, DestinationSet, Details, Key,
+    PayloadRow, Record, Row, Slot, Variant,
+};
 use ordo_wire::convert::{interface_config_from_entry, interface_config_to_proto};
 use ordo_wire::v1;
 use prost::Message as _;
@@ -35,7 +41,7 @@ const CONFIG_AS_PROTO: u8 = 3;
 /// Version of the configurations before, which had the time limits for work behind their other fields.
 const CONFIG_WITH_WORK: u8 = 2;
 /// The highest version of any kind.
-const HIGHEST: u8 = 4;
+const HIGHEST: u8 = 5;
 /// Marks the end of a payload that is followed by a row number. Random bytes, drawn once.
 const MARK: [u8; 16] = [
     0x9f, 0xb4, 0x52, 0xc5, 0x9f, 0xe6, 0xe5, 0x1c, 0x8c, 0xf2, 0x7a, 0xb7, 0xf1, 0x56, 0x60, 0xf7,
@@ -60,25 +66,26 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
         Row::Level(row) => encode_fields(row, out),
         Row::Config(row) => encode_config(row, out),
         Row::Quarantine(row) => encode_fields(row, out),
-        Row::Counters(row) => encode_grown(row, COUNTERS, out),
+        Row::Counters(row) => encode_extended(row, COUNTERS, &row.work_left_after, out),
         Row::Hours(row) => encode_fields(row, out),
         Row::Stage(row) => encode_fields(row, out),
-        Row::Destination(row) => encode_grown(row, DESTINATION, out),
+        Row::Destination(row) => encode_extended(row, DESTINATION, &row.extension, out),
         Row::Producer(row) => encode_fields(row, out),
         Row::HeldKey(row) => encode_fields(row, out),
         Row::Order(row) => encode_fields(row, out),
         Row::OrderItem(key, item) => encode_fields(&(key, item), out),
-        Row::OrderPart(payload) => {
+        Row::OrderPart(payload) | Row::Fingerprint(payload) => {
             out.clear();
             out.extend_from_slice(payload);
         }
         Row::DeadLetter(row) => encode_grown(row, DEAD_LETTER, out),
-        Row::Slot(row) => encode_grown(row, SLOT, out),
+        Row::Slot(row) => encode_extended(row, SLOT, &parked_for(row.details.as_deref()), out),
         Row::Unheard(row) => encode_fields(row, out),
-        Row::Variant(row) => encode_fields(row, out),
+        Row::Variant(row) => encode_extended(row, &[], &row.retained_since, out),
         Row::Edits(row) => encode_fields(row, out),
+        Row::KeptBody(row) => encode_fields(row, out),
         Row::Headers(row) => encode_fields(row, out),
-        Row::Record(row) => encode_grown(row, RECORD, out),
+        Row::Record(row) => encode_extended(row, RECORD, &parked_for(row.details.as_deref()), out),
         Row::Event(row) => encode_fields(row, out),
         Row::Term => encode_fields(&(), out),
         Row::AuditChain(row) => encode_fields(row, out),
@@ -105,12 +112,27 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
         Key::Level => Row::Level(decode_fields(bytes)?),
         Key::Config(..) => Row::Config(decode_config(bytes)?),
         Key::Quarantine(..) => Row::Quarantine(decode_fields(bytes)?),
-        Key::Counters(..) => Row::Counters(decode_grown(bytes, COUNTERS)?),
+        Key::Counters(..) => Row::Counters(decode_extended(
+            bytes,
+            COUNTERS,
+            |row: &mut CountersRow, after| row.work_left_after = after,
+        )?),
         Key::Hours(..) | Key::TermHours(..) | Key::WatchHours => Row::Hours(decode_fields(bytes)?),
         Key::Stage(..) => Row::Stage(decode_fields(bytes)?),
-        Key::Destination(..) => Row::Destination(decode_grown(bytes, DESTINATION)?),
+        Key::Destination(..) => Row::Destination(decode_extended(
+            bytes,
+            DESTINATION,
+            |row: &mut Destination, extension| {
+                let details = row.details.take().unwrap_or_default();
+                row.details = DestinationDetails {
+                    extension,
+                    ..*details
+                }
+                .boxed();
+            },
+        )?),
         Key::Producer(..) => Row::Producer(decode_fields(bytes)?),
-        Key::HeldKey(..) => Row::HeldKey(decode_fields(bytes)?),
+        Key::HeldKey(..) | Key::DestinationHold(..) => Row::HeldKey(decode_fields(bytes)?),
         Key::Order(..) => Row::Order(decode_fields(bytes)?),
         Key::OrderItem(..) => {
             let (key, item) = decode_fields(bytes)?;
@@ -118,13 +140,23 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
         }
         Key::OrderPart(..) => Row::OrderPart(bytes.to_vec().into()),
         Key::DeadLetter(..) => Row::DeadLetter(decode_grown(bytes, DEAD_LETTER)?),
-        Key::Slot(..) => Row::Slot(decode_grown(bytes, SLOT)?),
+        Key::Slot(..) => Row::Slot(decode_extended(bytes, SLOT, |row: &mut Slot, set| {
+            row.details.get_or_insert_default().parked_for = set
+        })?),
         Key::Unheard(..) => Row::Unheard(decode_fields(bytes)?),
-        Key::Variant(..) => Row::Variant(decode_fields(bytes)?),
+        Key::Variant(..) => {
+            Row::Variant(decode_extended(bytes, &[], |row: &mut Variant, since| {
+                row.retained_since = since
+            })?)
+        }
         Key::Edits(..) => Row::Edits(decode_fields(bytes)?),
+        Key::KeptBody(..) => Row::KeptBody(decode_fields(bytes)?),
+        Key::Fingerprint(..) => Row::Fingerprint(bytes.to_vec().into()),
         Key::Payload(..) => Row::Payload(payload_of(bytes.to_vec())),
         Key::Headers(..) => Row::Headers(decode_fields(bytes)?),
-        Key::Record(..) => Row::Record(decode_grown(bytes, RECORD)?),
+        Key::Record(..) => Row::Record(decode_extended(bytes, RECORD, |row: &mut Record, set| {
+            row.details.get_or_insert_default().parked_for = set
+        })?),
         Key::Event(..) => Row::Event(decode_fields(bytes)?),
         Key::Term(..) => {
             decode_fields::<()>(bytes)?;
@@ -198,6 +230,41 @@ pub(crate) fn encode_fields<T: Serialize>(fields: &T, out: &mut Vec<u8>) {
 fn encode_grown<T: Serialize>(fields: &T, grew: Grew, out: &mut Vec<u8>) {
     encode_fields(fields, out);
     out[0] = VERSION + grew.len() as u8;
+}
+
+/// The same, for a kind that may have an extension.
+fn encode_extended<T: Serialize, E: Serialize + Default + PartialEq>(
+    fields: &T,
+    grew: Grew,
+    extension: &E,
+    out: &mut Vec<u8>,
+) {
+    if *extension == E::default() {
+        return encode_grown(fields, grew, out);
+    }
+    encode_grown(&(fields, extension), grew, out);
+    out[0] += 1;
+}
+
+/// Decodes the output of [`encode_extended`]; `extend` gives the row its extension, if it has one.
+fn decode_extended<T: DeserializeOwned, E: DeserializeOwned + Default + PartialEq>(
+    bytes: &[u8],
+    grew: Grew,
+    extend: fn(&mut T, E),
+) -> Result<T, RowError> {
+    let Some(fields) = bytes.strip_prefix(&[VERSION + grew.len() as u8 + 1]) else {
+        return decode_grown(bytes, grew);
+    };
+    let (mut row, extension): (T, E) = read(fields, bytes.len())?;
+    if extension == E::default() {
+        return Err(RowError::Unreadable(bytes.len()));
+    }
+    extend(&mut row, extension);
+    Ok(row)
+}
+
+fn parked_for(details: Option<&Details>) -> DestinationSet {
+    details.map_or(DestinationSet::NONE, |details| details.parked_for)
 }
 
 /// Decodes the output of [`encode_grown`], of this version or of one before.

@@ -125,8 +125,15 @@ fn check_orders(orders: &Interface, store: &StateStore) {
     check_body((orders, store), 11, "good kiwis", &phone);
 
     let shop = Some(DestinationNumber(0));
-    let letters = orders.dead_letters.iter();
-    let letters = letters.map(|(key, letter)| {
+    let whole = |at| {
+        (
+            at,
+            store.stored_dead_letter(orders.id, at).unwrap().unwrap(),
+        )
+    };
+    let letters = orders.dead_letters.iter().map(|letter| whole(letter.at()));
+    let letters: Vec<_> = letters.collect();
+    let letters = letters.iter().map(|(key, letter)| {
         let redriven_as = letter.redriven_as.map(|sequence| sequence.0);
         (
             key.sequence.0,

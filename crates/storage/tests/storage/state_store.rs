@@ -80,7 +80,8 @@ fn everything(state: &State, store: &StateStore) -> Vec<String> {
             .map(|(_, slot)| (slot.body, slot.header_rows));
         let letters = interface
             .dead_letters
-            .values()
+            .iter()
+            .map(|letter| state.dead_letter(store, id, letter.at()).unwrap())
             .map(|letter| (letter.body, letter.header_rows));
         for (body, header_rows) in slots.chain(letters) {
             let found = store

@@ -262,8 +262,8 @@ fn message_key(n: u64) -> Option<MessageKey> {
 
 fn redrive_or_discard(random: &mut Random, interface: &Interface) -> Option<Command> {
     let at = random.below(interface.dead_letters.len().max(1) as u64);
-    let (key, _) = interface.dead_letters.iter().nth(at as usize)?;
-    let (interface, key, turn) = (interface.id, *key, None);
+    let key = interface.dead_letters.iter().nth(at as usize)?.at();
+    let (interface, key, turn) = (interface.id, key, None);
     Some(match random.below(3) {
         0 => Command::DiscardDeadLetter(DiscardDeadLetter {
             interface,
@@ -309,11 +309,17 @@ fn decide(random: &mut Random, interface: &Interface) -> Option<Command> {
                 key: key.clone(),
                 generation: held.generation,
                 decision: decision(random),
+                destination: None,
             })
         }
         _ => Command::RedriveDeadLetters(RedriveDeadLetters {
             interface: id,
-            keys: interface.dead_letters.keys().take(3).copied().collect(),
+            keys: interface
+                .dead_letters
+                .iter()
+                .take(3)
+                .map(|letter| letter.at())
+                .collect(),
         }),
     })
 }

@@ -243,6 +243,7 @@ fn costs(size: Size) -> Vec<Cost> {
             config_version: version,
             config: config.clone(),
             release_held: false,
+            discard: false,
         })]);
         version += 1;
     }));

@@ -140,6 +140,8 @@ fn count_record(
         account.refused += 1;
     } else if details.is_some_and(|details| details.cancelled_for.contains(number)) {
         account.cancelled += 1;
+    } else if details.is_some_and(|details| details.parked_for.contains(number)) {
+        account.parked += 1;
     } else {
         count(account, record.status);
     }

@@ -1,9 +1,13 @@
 //! Dead letters: list, show, discard, redrive.
 
 use super::super::bytes_of;
+use super::super::response_size::{ResponseSize, shorten_history};
+use super::decisions::unexpected;
 use super::letter_search::Search;
 use super::messages::{Past, events_of, history, stage_of, store_failed};
+use super::overtaken::Again;
 use super::{Admin, limit_of, sequence_of};
+use crate::leader::LeaderView;
 use ordo_core::{
     Command, DeadLetter, DeadLetterKey, DiscardDeadLetter, FailCause, Interface, InterfaceId,
     RedriveDeadLetter, Refusal, Reply, Sequence, Turn,
@@ -11,7 +15,8 @@ use ordo_core::{
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::convert::{headers_to_proto, key_to_proto};
 use ordo_wire::status::Failure;
-use ordo_wire::v1::{self, DeadLetterCause, Reason};
+use ordo_wire::v1::{self, DeadLetterCause};
+use prost::Message as _;
 use std::sync::Arc;
 
 impl Admin {
@@ -24,11 +29,20 @@ impl Admin {
         let search = Search {
             filter,
             limit: limit_of(request.limit),
-            idle_only: false,
+            ..Search::default()
         };
         let after = Sequence(request.after_sequence);
         let letters = self.search_letters((name, interface), after, search, letter_to_proto);
-        let letters = letters.await?;
+        let mut letters = letters.await?;
+        let fits = ResponseSize::page().count(&letters.found);
+        // Those of one sequence stay together.
+        if let Some(last) = letters.found[..fits].last().map(|letter| letter.sequence) {
+            let end = letters
+                .found
+                .partition_point(|letter| letter.sequence <= last);
+            letters.more |= end < letters.found.len();
+            letters.found.truncate(end);
+        }
         Ok(v1::ListDeadLettersResponse {
             dead_letters: letters.found,
             more: letters.more,
@@ -42,19 +56,12 @@ impl Admin {
         let (id, key) = self
             .letter_key(&request.interface, request.sequence, &request.destination)
             .await?;
-        let look = move |interface: &Interface| {
-            let letter = interface.dead_letters.get(&key)?;
-            Some((
-                letter.clone(),
-                letter_to_proto(interface, key, letter),
-                Arc::clone(&interface.config),
-            ))
+        let look = move |interface: &Interface, view: &LeaderView<'_>| {
+            let letter = view.dead_letter(interface.id, key)?;
+            let converted = letter_to_proto(interface, key, &letter);
+            Some((letter, converted, Arc::clone(&interface.config)))
         };
-        let found = self
-            .read_interface(&request.interface, true, move |interface, _| {
-                look(interface)
-            })
-            .await?;
+        let found = self.read_interface(&request.interface, true, look).await?;
         let (letter, dead_letter, config) =
             found.ok_or_else(|| Failure::from(&Refusal::UnknownDeadLetter(key)))?;
         let read = move |store: &StateStore| {
@@ -66,12 +73,16 @@ impl Admin {
         let read = self.read_store(read).await?;
         let (letter, body, rows) = read.map_err(|error| store_failed(&error))?;
         let body = body.ok_or_else(|| Failure::from(&Refusal::UnknownDeadLetter(key)))?;
-        Ok(v1::GetDeadLetterResponse {
+        let mut response = v1::GetDeadLetterResponse {
             dead_letter: Some(dead_letter),
             headers: headers_to_proto(&body.headers),
             payload: body.payload,
-            events: history(&Past::of_letter(key.sequence, &letter), &config, true, rows),
-        })
+            events: Vec::new(),
+        };
+        let mut events = history(&Past::of_letter(key.sequence, &letter), &config, true, rows);
+        shorten_history(&mut events, response.encoded_len());
+        response.events = events;
+        Ok(response)
     }
 
     pub(super) async fn discard(
@@ -108,17 +119,23 @@ impl Admin {
             edit,
             turn: (request.turn != 0).then_some(Turn(request.turn)),
         };
-        match self.change(Command::RedriveDeadLetter(redrive)).await? {
-            Reply::Redriven { in_place, sequence } => Ok(v1::RedriveDeadLetterResponse {
-                in_place,
-                sequence: sequence.0,
-                overtaken_by_key: 0,
-            }),
-            other => Err(Failure::new(
-                Reason::Unspecified,
-                format!("a redrive was answered with {other:?}"),
-            )),
-        }
+        // Once it is redriven it may be resolved at any moment.
+        let look = move |_: &Interface, view: &LeaderView<'_>| {
+            view.dead_letter(interface, key)
+                .and_then(|letter| Again::of_letter(&letter))
+        };
+        let again = self.read_interface(&request.interface, true, look).await?;
+        let reply = self.change(Command::RedriveDeadLetter(redrive)).await?;
+        let Reply::Redriven { in_place, sequence } = reply else {
+            return Err(unexpected(&reply));
+        };
+        let again = again.filter(|_| !in_place).into_iter().collect();
+        let overtaken = self.overtaken_after(interface, again, sequence).await?;
+        Ok(v1::RedriveDeadLetterResponse {
+            in_place,
+            sequence: sequence.0,
+            overtaken_by_key: overtaken.counts.iter().sum(),
+        })
     }
 
     /// Finds an interface, and names one of its dead letters.
@@ -147,6 +164,7 @@ pub(super) const fn cause_of(cause: FailCause) -> DeadLetterCause {
         FailCause::DeliveryAttempts => DeadLetterCause::DeliveryAttempts,
         FailCause::Deadline => DeadLetterCause::Deadline,
         FailCause::HeldKey => DeadLetterCause::HeldKey,
+        FailCause::DeliveryLosses => DeadLetterCause::DeliveryLosses,
     }
 }
 

@@ -1,10 +1,11 @@
 //! What a person decides about messages, keys and interfaces: resolve, cancel and delete.
 
 use super::{Admin, sequence_of};
-use crate::leader::DestinationKey;
+use crate::leader::{DestinationKey, LeaderView};
 use ordo_core::limits::KEY_BYTES_MAX;
 use ordo_core::{
-    Cancel, Command, Decision, DeleteInterface, Edit, Reply, Resolve, ResolveKey, Turn,
+    Cancel, Command, DeadLetterKey, Decision, DeleteInterface, Edit, FailCause, Interface, Reply,
+    Resolve, ResolveKey, Turn,
 };
 use ordo_wire::request::{edit_of, message_key_of};
 use ordo_wire::status::Failure;
@@ -37,6 +38,20 @@ impl Admin {
             turn: (request.turn != 0).then_some(Turn(request.turn)),
             decision: decision.await?,
         };
+        if destination.is_none() && matches!(resolve.decision, Decision::Retry) {
+            let is_delayed = move |there: &Interface, view: &LeaderView<'_>| {
+                there
+                    .slot(sequence)
+                    .is_some_and(|slot| there.is_delayed(slot, view.cluster_time()))
+            };
+            if self
+                .read_interface(&request.interface, true, is_delayed)
+                .await?
+            {
+                self.require_level_3("retrying a delayed message now")
+                    .await?;
+            }
+        }
         match self.change(Command::Resolve(resolve)).await? {
             Reply::Resolved { turn, released } => Ok(v1::ResolveMessageResponse {
                 turn: turn.0,
@@ -56,11 +71,16 @@ impl Admin {
             Failure::field("key", text)
         };
         let key = key.ok_or_else(empty)?;
-        let (interface, _) = self.find(&request.interface, "").await?;
+        let (interface, destination) = self.find(&request.interface, &request.destination).await?;
+        if destination.is_some() {
+            self.require_level_3("holding a key for a destination")
+                .await?;
+        }
         let decision = self.decision(&request.interface, request.decision, request.edit);
         let resolve = ResolveKey {
             interface,
             key,
+            destination,
             generation: request.generation,
             decision: decision.await?,
         };
@@ -119,9 +139,19 @@ impl Admin {
             sequence,
             destination,
         };
+        let is_parked = move |there: &Interface, _: &LeaderView<'_>| {
+            let letter = there.dead_letters.get(DeadLetterKey {
+                sequence,
+                destination,
+            });
+            letter.is_some_and(|letter| letter.cause == FailCause::HeldKey)
+        };
+        let is_parked = self
+            .read_interface(&request.interface, true, is_parked)
+            .await?;
         self.change(Command::Cancel(cancel)).await?;
-        let may_have_been_sent = match destination {
-            // Nothing is sent before its release.
+        let may_have_been_sent = match destination.filter(|_| !is_parked) {
+            // Nothing is sent before its release, and a skip marker was sent in place of what is parked.
             None => false,
             Some(destination) => {
                 let key = DestinationKey {

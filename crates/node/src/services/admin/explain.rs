@@ -5,8 +5,8 @@ use super::messages::unfinished;
 use super::{Admin, unknown_interface};
 use crate::leader::{DestinationKey, LeaderView};
 use ordo_core::{
-    ClusterTime, Destination, DestinationNumber, EventKind, Interface, InterfaceId, OnFailure,
-    Sequence, Slot, StageNumber, Status, Wait,
+    ClusterTime, DeadLetterKey, Destination, DestinationNumber, EventKind, FailCause, Interface,
+    InterfaceId, OnFailure, Sequence, Slot, StageNumber, Status, Wait,
 };
 use ordo_storage::StateStore;
 use ordo_wire::status::Failure;
@@ -98,7 +98,7 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>, wall_ms: u64) -> Seen {
             let message = unfinished(interface, head, slot, view);
             let is_tried = slot.status == Status::Pending && (slot.attempts > 0 || slot.losses > 0);
             tried = is_tried.then_some((response.sentences.len(), head));
-            let waits = what_head_waits_for(interface, slot, &message, &response, now, wall_ms);
+            let waits = what_head_waits_for(interface, slot, &message, &response, view, wall_ms);
             response
                 .sentences
                 .push(head_sentence(&message, &response, &waits));
@@ -189,18 +189,21 @@ fn closed(interface: &Interface) -> Option<String> {
 
 /// "1 key is held, since sequence 17 failed 93.0 s ago; 4 messages are parked behind it: decide with `ordo resolve`"
 fn held_keys_sentence(interface: &Interface, wall_ms: u64) -> Option<String> {
-    let mut keys = interface.held_keys.iter();
-    let (key, held) = keys.next()?;
-    if keys.next().is_some() {
-        let count = interface.held_keys.len();
+    let scope = interface.hold_scopes().next()?;
+    let (key, held) = interface.holds(scope).first_key_value()?;
+    let count = interface.held_key_count();
+    if count > 1 {
         let text = "`ordo held` lists them, with what is parked behind each";
         return Some(format!(
             "{count} keys are held until a person decides: {text}"
         ));
     }
-    let parked = interface.parked_count(key) as u64;
+    let parked = interface.parked_count(scope, key) as u64;
+    let place = scope.map_or_else(String::new, |number| {
+        format!(" for destination {}", interface.destination_name(number))
+    });
     Some(format!(
-        "1 key is held until a person decides with `ordo resolve`, since sequence {} failed {} ago; {} parked behind it",
+        "1 key is held{place} until a person decides with `ordo resolve`, since sequence {} failed {} ago; {} parked behind it",
         held.failed,
         span(wall_ms.saturating_sub(held.since.0)),
         counted(parked, "message is", "messages are"),
@@ -245,9 +248,10 @@ fn what_head_waits_for(
     slot: &Slot,
     message: &v1::Message,
     response: &v1::ExplainInterfaceResponse,
-    cluster: ClusterTime,
+    view: &LeaderView<'_>,
     wall_ms: u64,
 ) -> String {
+    let cluster = view.cluster_time();
     match interface.wait_of(slot) {
         Some(Wait::Stage) => {
             let mut waits = match message.worker.is_empty() {
@@ -259,12 +263,12 @@ fn what_head_waits_for(
         }
         Some(Wait::Person) => {
             let held = "is held until a person decides with `ordo resolve`";
-            let failed = failed_text(interface, message, wall_ms);
+            let failed = failed_text(interface, message, view, wall_ms);
             format!("{failed} and {held}{}", why_for_good(interface))
         }
         Some(Wait::Until(until_ms)) => {
             let left_ms = until_ms.saturating_sub(interface.time_ms(cluster));
-            let failed = failed_text(interface, message, wall_ms);
+            let failed = failed_text(interface, message, view, wall_ms);
             let left = span(left_ms);
             format!(
                 "{failed} and is held for {left} more, unless a person decides before with `ordo resolve`; then it is \
@@ -340,9 +344,14 @@ fn tries(interface: &Interface, slot: &Slot, message: &v1::Message) -> String {
 }
 
 /// "it failed 93.0 s ago (no such patient)"
-fn failed_text(interface: &Interface, message: &v1::Message, wall_ms: u64) -> String {
-    let letter = interface.dead_letters_of(Sequence(message.sequence)).next();
-    let Some((_, letter)) = letter else {
+fn failed_text(
+    interface: &Interface,
+    message: &v1::Message,
+    view: &LeaderView<'_>,
+    wall_ms: u64,
+) -> String {
+    let at = DeadLetterKey::of(Sequence(message.sequence));
+    let Some(letter) = view.dead_letter(interface.id, at) else {
         return "it failed".to_owned();
     };
     let ago = span(wall_ms.saturating_sub(letter.failed_at.0));
@@ -357,7 +366,9 @@ fn why_for_good(interface: &Interface) -> String {
     }
     match config.on_failure {
         OnFailure::HoldThenHalt { ms } => format!(", which is expected within {}", span(ms)),
-        OnFailure::Skip | OnFailure::Hold { .. } | OnFailure::Halt => String::new(),
+        OnFailure::Skip | OnFailure::Hold { .. } | OnFailure::Halt | OnFailure::HoldKey => {
+            String::new()
+        }
     }
 }
 
@@ -433,7 +444,11 @@ fn destination_sentence(
         );
     }
     match &destination.holder {
-        None => format!("destination {name} has no consumer; {waits}"),
+        _ if interface.sendable_through(number) < head && !interface.has_work_left => format!(
+            "destination {name} has stopped before sequence {head}, whose key is held, because no more messages can be \
+             parked: resolve keys with `ordo resolve`, or discard or redrive some dead letters; {waits}"
+        ),
+        None => format!("destination {name} has no consumer{repeats}{reason}; {waits}"),
         Some(holder) => {
             let in_flight = view.in_flight(DestinationKey {
                 interface: interface.id,
@@ -459,7 +474,16 @@ fn held_text(
         return "until a person decides".to_owned();
     };
     let head = destination.checkpoint.next();
-    let what = format!("since its receiver refused sequence {head}");
+    let mut what = match refused.cause {
+        FailCause::DeliveryLosses => {
+            format!("since too many consumers vanished with sequence {head}")
+        }
+        _ => format!("since its receiver refused sequence {head}"),
+    };
+    if interface.halts_under(&interface.config, number) {
+        let failures = destination.extension.failures_in_a_row.saturating_add(1);
+        what.push_str(&format!(", which is failure {failures} in a row"));
+    }
     match interface.held_until_ms(number, refused) {
         None => format!("until a person decides with `ordo resolve`, {what}"),
         Some(until_ms) => {

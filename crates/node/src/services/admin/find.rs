@@ -132,7 +132,9 @@ impl Admin {
         let search = Search {
             filter: LetterFilter::of(&there.name, &there.config, &filter)?,
             limit,
-            idle_only: false,
+            // The terms of later messages are still there.
+            through: Some(there.forgotten),
+            ..Search::default()
         };
         let interface = (there.name.as_str(), there.id);
         let letters = self.search_letters(interface, after, search, |_, at, _| at.sequence);

@@ -1,10 +1,11 @@
 //! What waits for a person: failed messages, destinations whose receivers refused something, orders that were left
 //! open, and keys.
 
+use super::super::response_size::ResponseSize;
 use super::{Admin, limit_of};
 use crate::leader::LeaderView;
 use bytes::Bytes;
-use ordo_core::{DestinationNumber, HeldKey, Interface, MessageKey, Status, Wait};
+use ordo_core::{DeadLetterKey, DestinationNumber, HeldKey, Interface, MessageKey, Status, Wait};
 use ordo_wire::convert::key_to_proto;
 use ordo_wire::request::message_key_of;
 use ordo_wire::status::Failure;
@@ -12,9 +13,10 @@ use ordo_wire::v1;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
-/// Interfaces that one question to the machine thread looks at, and most keys that it converts. It takes less than a
-/// millisecond.
+/// Interfaces that one question to the machine thread looks at. It takes less than a millisecond.
 const LOOKED_AT_ONCE: usize = 1_000;
+/// Holds that it lists: for each it reads a dead letter, perhaps from the disk.
+const LISTED_AT_ONCE: usize = 32;
 
 /// Where the list goes on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,14 +25,16 @@ struct Position {
     interface: Arc<str>,
     /// Of that interface, only the keys behind this one are left; `None` if nothing of it has been listed.
     after_key: Option<Bytes>,
+    /// The destination for which that key is held; empty for a failure in a stage.
+    after_destination: String,
 }
 
 /// What is listed so far.
-#[derive(Debug)]
 struct List {
     prefix: String,
     limit: usize,
     response: v1::ListHeldResponse,
+    size: ResponseSize,
 }
 
 impl Admin {
@@ -64,11 +68,13 @@ impl List {
         let from = Position {
             interface: interface.as_str().into(),
             after_key: goes_on.then_some(request.after_key),
+            after_destination: request.after_destination,
         };
         let list = Self {
             prefix: request.prefix,
             limit: limit_of(request.limit),
             response: v1::ListHeldResponse::default(),
+            size: ResponseSize::page(),
         };
         (list, from)
     }
@@ -81,14 +87,15 @@ impl List {
         let prefix = self.prefix.clone();
         let named = |interface: &&Interface| interface.name.starts_with(&prefix);
         let interfaces = first.into_iter().chain(rest).take_while(named);
-        let mut keys_left = LOOKED_AT_ONCE;
+        let enough = self.response.held.len() + LISTED_AT_ONCE;
         for (looked_at, interface) in interfaces.enumerate() {
-            let position = |after_key| Position {
+            let position = |after_key, after_destination: &str| Position {
                 interface: Arc::clone(&interface.name),
                 after_key,
+                after_destination: after_destination.to_owned(),
             };
-            if looked_at == LOOKED_AT_ONCE {
-                return Some(position(None));
+            if looked_at == LOOKED_AT_ONCE || self.response.held.len() >= enough {
+                return Some(position(None, ""));
             }
             let begun = from.after_key.as_ref();
             let begun = begun.filter(|_| interface.name == from.interface);
@@ -102,22 +109,37 @@ impl List {
                     if is_first && self.is_full() {
                         return None;
                     }
+                    self.size.add(&held);
                     self.response.held.push(held);
                 }
             }
+            let name = |scope: Option<DestinationNumber>| {
+                scope.map_or("", |number| interface.destination_name(number))
+            };
             let mut last = begun.cloned().unwrap_or_default();
-            let after = MessageKey::new(&last).map_or(Unbounded, Excluded);
-            for (key, held) in interface.held_keys.range((after, Unbounded)) {
-                if self.is_full() {
-                    return None;
+            let mut last_scope =
+                begun.and_then(|_| interface.config.destination_number(&from.after_destination));
+            let first_scope = last_scope;
+            for scope in interface
+                .hold_scopes()
+                .filter(|scope| *scope >= first_scope)
+            {
+                let after = MessageKey::new(&last).filter(|_| scope == last_scope);
+                for (key, held) in interface
+                    .holds(scope)
+                    .range((after.map_or(Unbounded, Excluded), Unbounded))
+                {
+                    if self.is_full() {
+                        return None;
+                    }
+                    if self.response.held.len() >= enough {
+                        return Some(position(Some(last), name(last_scope)));
+                    }
+                    let held = held_key(interface, view, scope, key, held);
+                    (last, last_scope) = (held.key.clone(), scope);
+                    self.size.add(&held);
+                    self.response.held.push(held);
                 }
-                if keys_left == 0 {
-                    return Some(position(Some(last)));
-                }
-                keys_left -= 1;
-                let held = held_key(interface, key, held);
-                last = held.key.clone();
-                self.response.held.push(held);
             }
         }
         None
@@ -125,7 +147,7 @@ impl List {
 
     /// Called where there is one more to be listed.
     fn is_full(&mut self) -> bool {
-        self.response.more = self.response.held.len() >= self.limit;
+        self.response.more = self.response.held.len() >= self.limit || self.size.is_full();
         self.response.more
     }
 }
@@ -143,8 +165,8 @@ fn held_head(interface: &Interface, view: &LeaderView<'_>) -> Option<v1::Held> {
         Wait::DeadLetters if slot.status != Status::Ready => 0,
         Wait::Stage | Wait::DeadLetters => return None,
     };
-    let letter = interface.dead_letters_of(sequence).next();
-    let letter = letter.map(|(_, letter)| letter);
+    let letter = view.dead_letter(interface.id, DeadLetterKey::of(sequence));
+    let letter = letter.as_ref();
     Some(v1::Held {
         interface: interface.name.to_string(),
         sequence: sequence.0,
@@ -199,15 +221,27 @@ fn expired_orders(interface: &Interface) -> Option<v1::Held> {
     })
 }
 
-fn held_key(interface: &Interface, key: &MessageKey, held: &HeldKey) -> v1::Held {
-    let failed = interface.dead_letters_of(held.failed).next();
+fn held_key(
+    interface: &Interface,
+    view: &LeaderView<'_>,
+    scope: Option<DestinationNumber>,
+    key: &MessageKey,
+    held: &HeldKey,
+) -> v1::Held {
+    let at = DeadLetterKey {
+        sequence: held.failed,
+        destination: scope,
+    };
+    let failed = view.dead_letter(interface.id, at);
+    let destination = scope.map_or("", |number| interface.destination_name(number));
     v1::Held {
+        destination: destination.to_owned(),
         interface: interface.name.to_string(),
         sequence: held.failed.0,
         key: key_to_proto(Some(key)),
         since_ms: held.since.0,
-        reason: failed.map_or_else(String::new, |(_, letter)| letter.reason.clone()),
-        behind: interface.parked_count(key) as u64,
+        reason: failed.map_or_else(String::new, |letter| letter.reason),
+        behind: interface.parked_count(scope, key) as u64,
         generation: held.generation,
         ..v1::Held::default()
     }

@@ -1,11 +1,12 @@
 //! Interfaces: create, update, get, list.
 
 use super::super::bytes_of;
+use super::super::response_size::ResponseSize;
 use super::{Admin, limit_of, unknown_interface};
 use crate::leader::{DestinationKey, LeaderView};
 use ordo_core::{
     Command, CreateInterface, Destination, DestinationNumber, Interface, InterfaceId,
-    RepairInterface, Try, TryKind, UpdateInterface, invariants, validate_interface_name,
+    RepairInterface, Try, TryKind, invariants, validate_interface_name,
 };
 use ordo_wire::convert::{interface_config_from_proto, interface_config_to_proto};
 use ordo_wire::request::quoted;
@@ -22,6 +23,7 @@ impl Admin {
     ) -> Result<v1::CreateInterfaceResponse, Failure> {
         validate_interface_name(&request.name)?;
         let config = interface_config_from_proto(request.config.unwrap_or_default())?;
+        self.check_level_for(&config).await?;
         let interface = InterfaceId(self.context.draw_uuid());
         let name = request.name.clone();
         self.change(Command::CreateInterface(CreateInterface {
@@ -34,29 +36,6 @@ impl Admin {
             .read_interface(&request.name, true, interface_to_proto)
             .await?;
         Ok(v1::CreateInterfaceResponse {
-            interface: Some(interface),
-        })
-    }
-
-    pub(super) async fn update(
-        &self,
-        request: v1::UpdateInterfaceRequest,
-    ) -> Result<v1::UpdateInterfaceResponse, Failure> {
-        let config = interface_config_from_proto(request.config.unwrap_or_default())?;
-        let name = request.name;
-        let interface = self
-            .read_interface(&name, false, |interface, _| interface.id)
-            .await?;
-        let config_version = request.config_version;
-        self.change(Command::UpdateInterface(UpdateInterface {
-            interface,
-            config_version,
-            config,
-            release_held: request.release_held,
-        }))
-        .await?;
-        let interface = self.read_interface(&name, true, interface_to_proto).await?;
-        Ok(v1::UpdateInterfaceResponse {
             interface: Some(interface),
         })
     }
@@ -91,18 +70,20 @@ impl Admin {
         }
         let mut all = v1::ListInterfacesResponse::default();
         let mut after = request.after;
+        let mut size = ResponseSize::page();
         loop {
             let prefix = request.prefix.clone();
             let count = (limit - all.interfaces.len()).min(LISTED_AT_ONCE);
             let list = move |view: LeaderView<'_>| page(&view, &prefix, &after, count);
-            let next = self.read(true, list).await?;
+            let mut next = self.read(true, list).await?;
+            let is_cut = size.truncate(&mut next.interfaces);
             if all.interfaces.is_empty() {
                 all.applied_index = next.applied_index;
             }
             all.interfaces.extend(next.interfaces);
-            all.more = next.more;
+            all.more = next.more || is_cut;
             match all.interfaces.last() {
-                Some(last) if next.more && all.interfaces.len() < limit => {
+                Some(last) if next.more && !is_cut && all.interfaces.len() < limit => {
                     after = last.name.clone();
                 }
                 _ => return Ok(all),
@@ -179,7 +160,7 @@ pub(super) fn interface_to_proto(interface: &Interface, view: &LeaderView<'_>) -
         filtered: interface.filtered,
         quarantine: quarantine_to_proto(interface),
         suspensions: suspensions(interface, view).collect(),
-        held_keys: interface.held_keys.len() as u64,
+        held_keys: interface.held_key_count() as u64,
         failures_in_a_row: interface.failures_in_a_row,
     }
 }
@@ -249,9 +230,9 @@ pub(super) fn destination_to_proto(
         repeats: destination.repeats,
         turn: destination.turn.0,
         tries: destination.tries.iter().map(try_to_proto).collect(),
-        failures_in_a_row: 0,
-        held_keys: 0,
-        losses: 0,
+        failures_in_a_row: destination.extension.failures_in_a_row,
+        held_keys: interface.holds(Some(number)).len() as u64,
+        losses: destination.extension.losses,
     }
 }
 
@@ -261,6 +242,7 @@ fn try_to_proto(tried: &Try) -> v1::DeliveryTry {
         TryKind::Unavailable => v1::DeliveryTryKind::Unavailable,
         TryKind::Sent => v1::DeliveryTryKind::Sent,
         TryKind::Rejected => v1::DeliveryTryKind::Rejected,
+        TryKind::Lost => v1::DeliveryTryKind::Lost,
     };
     v1::DeliveryTry {
         kind: kind.into(),

@@ -1,13 +1,16 @@
-//! Looks for dead letters that fit a filter, some at a time: the machine thread does nothing else meanwhile.
+//! Looks for dead letters that fit a filter, some at a time: their summaries on the machine thread, which does nothing
+//! else meanwhile, and their rows on another one.
 
 use super::dead_letters::cause_of;
+use super::messages::store_failed;
 use super::{Admin, unknown_interface};
 use crate::leader::LeaderView;
 use ordo_core::limits::REASON_BYTES_MAX;
 use ordo_core::{
     DeadLetter, DeadLetterKey, DestinationNumber, Interface, InterfaceConfig, InterfaceId,
-    MessageKey, Sequence, StageNumber,
+    LetterSummary, MessageKey, Sequence, StageNumber,
 };
+use ordo_storage::{StateStore, StoreError};
 use ordo_wire::request::{check_bytes, message_key_of, quoted};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, DeadLetterCause, Reason};
@@ -15,15 +18,21 @@ use std::sync::Arc;
 
 /// Dead letters that one question to the machine thread looks at. It takes less than a millisecond.
 const LOOKED_AT_ONCE: usize = 2_000;
+/// Rows that are read at once, however few dead letters are asked for.
+const READ_AT_LEAST: usize = 100;
 
 /// What is looked for.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Search {
     pub(super) filter: LetterFilter,
     /// Most dead letters that are found, but for those of the last one's sequence.
     pub(super) limit: usize,
     /// Leaves out those that can't be changed now.
     pub(super) idle_only: bool,
+    /// Finds exactly the `limit` earliest origins, in that order, rather than the first sequences.
+    pub(super) by_origin: bool,
+    /// The last sequence to look at.
+    pub(super) through: Option<Sequence>,
 }
 
 /// The dead letters found, oldest first, each in the form that the caller needs.
@@ -36,8 +45,8 @@ pub(super) struct Letters<T> {
     pub(super) being_redriven: u64,
     /// Left out because they wait for the decision about their key.
     pub(super) key_held: u64,
-    /// Sequence of the last one found.
-    last: Sequence,
+    /// The origin and the key of each one found.
+    places: Vec<(Sequence, DeadLetterKey)>,
 }
 
 /// A checked filter, in the state's terms: nothing is converted to compare a dead letter with it.
@@ -60,7 +69,7 @@ impl<T> Default for Letters<T> {
             more: false,
             being_redriven: 0,
             key_held: 0,
-            last: Sequence::ZERO,
+            places: Vec::new(),
         }
     }
 }
@@ -119,13 +128,22 @@ impl LetterFilter {
         })
     }
 
-    /// True if a dead letter has everything that the filter names.
-    fn fits(&self, at: DeadLetterKey, letter: &DeadLetter) -> bool {
+    /// True if a dead letter has what the filter names, as far as its summary says.
+    fn may_fit(&self, letter: &LetterSummary) -> bool {
+        let destination = letter.at().destination;
+        (self.stage.is_none() || destination.is_none())
+            && self
+                .destination
+                .is_none_or(|_| destination == self.destination)
+            && self
+                .cause
+                .is_none_or(|cause| cause == cause_of(letter.cause))
+    }
+
+    /// True if it also has the rest.
+    fn fits(&self, letter: &DeadLetter) -> bool {
         let failed_at_ms = letter.failed_at.0;
-        self.stage
-            .is_none_or(|stage| at.destination.is_none() && stage == letter.stage)
-            && self.destination.is_none_or(|_| at.destination == self.destination)
-            && self.cause.is_none_or(|cause| cause == cause_of(letter.cause))
+        self.stage.is_none_or(|stage| stage == letter.stage)
             && self.failed_from_ms <= failed_at_ms
             && self.failed_before_ms.is_none_or(|before| failed_at_ms < before)
             && (self.key.is_none() || self.key.as_ref() == letter.key())
@@ -135,38 +153,80 @@ impl LetterFilter {
 }
 
 impl Search {
-    /// Looks at some dead letters, from `from` on. Returns the one to go on with, if there is any left to look at.
-    fn look_at_some<T>(
+    /// The dead letters from a sequence on whose rows are to be read next, and the sequence to go on with after them.
+    fn candidates<T>(
         &self,
         interface: &Interface,
-        from: DeadLetterKey,
+        from: Sequence,
+        letters: &Letters<T>,
+    ) -> (Vec<DeadLetterKey>, Option<Sequence>) {
+        let wanted = self.limit.clamp(READ_AT_LEAST, LOOKED_AT_ONCE);
+        // Once there are more than enough, only earlier origins can change the result.
+        let latest = letters.places.last().filter(|_| letters.more);
+        let (mut candidates, mut last) = (Vec::new(), Sequence::ZERO);
+        let all = interface.dead_letters.iter_from(from);
+        let all = all.take_while(|letter| {
+            self.through
+                .is_none_or(|through| letter.sequence <= through)
+        });
+        for (looked_at, letter) in all.enumerate() {
+            let is_enough = looked_at >= LOOKED_AT_ONCE || candidates.len() >= wanted;
+            if is_enough && letter.sequence != last {
+                return (candidates, Some(letter.sequence));
+            }
+            last = letter.sequence;
+            if self.filter.may_fit(letter)
+                && latest.is_none_or(|(origin, _)| letter.body.origin() < *origin)
+            {
+                candidates.push(letter.at());
+            }
+        }
+        (candidates, None)
+    }
+
+    /// Adds dead letters that fit the filter to those found. Returns false if the search is over.
+    fn add<T>(
+        &self,
+        interface: &Interface,
+        fitting: Vec<(DeadLetterKey, DeadLetter)>,
         letters: &mut Letters<T>,
         convert: Convert<T>,
-    ) -> Option<DeadLetterKey> {
-        for (looked_at, (key, letter)) in interface.dead_letters.range(from..).enumerate() {
-            if looked_at == LOOKED_AT_ONCE {
-                return Some(*key);
-            }
-            if !self.filter.fits(*key, letter) {
-                continue;
-            }
+    ) -> bool {
+        for (key, letter) in fitting {
             if self.idle_only && letter.redriven_as.is_some() {
                 letters.being_redriven += 1;
                 continue;
             }
-            if self.idle_only && interface.held_key_of(*key, letter).is_some() {
+            if self.idle_only && interface.held_key_of(key, &letter).is_some() {
                 letters.key_held += 1;
                 continue;
             }
             // A caller goes on behind a sequence, so all dead letters of one come together.
-            if letters.found.len() >= self.limit && key.sequence != letters.last {
+            let is_next = letters
+                .places
+                .last()
+                .is_none_or(|(_, last)| last.sequence != key.sequence);
+            if !self.by_origin && letters.found.len() >= self.limit && is_next {
                 letters.more = true;
-                return None;
+                return false;
             }
-            letters.last = key.sequence;
-            letters.found.push(convert(interface, *key, letter));
+            letters.places.push((letter.body.origin(), key));
+            letters.found.push(convert(interface, key, &letter));
         }
-        None
+        if self.by_origin {
+            letters.keep_earliest(self.limit);
+        }
+        true
+    }
+}
+
+impl<T> Letters<T> {
+    /// Keeps those with the earliest origins, in that order.
+    fn keep_earliest(&mut self, limit: usize) {
+        let mut all: Vec<_> = self.places.drain(..).zip(self.found.drain(..)).collect();
+        all.sort_by_key(|(place, _)| *place);
+        self.more |= all.len() > limit;
+        (self.places, self.found) = all.into_iter().take(limit).unzip();
     }
 }
 
@@ -197,17 +257,50 @@ impl Admin {
     ) -> Result<Letters<T>, Failure> {
         let search = Arc::new(search);
         let mut letters = Letters::default();
-        let mut next = Some(DeadLetterKey::of(Sequence(after.0.saturating_add(1))));
+        let mut next = Some(Sequence(after.0.saturating_add(1)));
         while let Some(from) = next {
-            let search = Arc::clone(&search);
+            let this = Arc::clone(&search);
             let look = move |view: LeaderView<'_>| {
-                let interface = view.state.interface(id)?;
-                let next = search.look_at_some(interface, from, &mut letters, convert);
-                Some((letters, next))
+                let candidates = this.candidates(view.state.interface(id)?, from, &letters);
+                Some((letters, candidates))
             };
             // Whoever looked up the interface has made sure that this node leads.
-            let looked = self.read(true, look).await?;
-            (letters, next) = looked.ok_or_else(|| unknown_interface(name))?;
+            let candidates;
+            (letters, (candidates, next)) = self
+                .read(true, look)
+                .await?
+                .ok_or_else(|| unknown_interface(name))?;
+            if candidates.is_empty() {
+                continue;
+            }
+            let this = Arc::clone(&search);
+            let read = move |store: &StateStore| {
+                let mut fitting = Vec::new();
+                for at in candidates {
+                    let letter = store.stored_dead_letter(id, at)?;
+                    fitting.extend(
+                        letter
+                            .filter(|letter| this.filter.fits(letter))
+                            .map(|letter| (at, letter)),
+                    );
+                }
+                Ok::<_, StoreError>(fitting)
+            };
+            let fitting = self
+                .read_store(read)
+                .await?
+                .map_err(|error| store_failed(&error))?;
+            let this = Arc::clone(&search);
+            let add = move |view: LeaderView<'_>| {
+                let goes_on = this.add(view.state.interface(id)?, fitting, &mut letters, convert);
+                Some((letters, goes_on))
+            };
+            let goes_on;
+            (letters, goes_on) = self
+                .read(true, add)
+                .await?
+                .ok_or_else(|| unknown_interface(name))?;
+            next = next.filter(|_| goes_on);
         }
         Ok(letters)
     }
@@ -242,10 +335,20 @@ mod tests {
     fn search(state: &TestState, search: &Search) -> (Letters<u64>, usize) {
         let interface = state.state.interface(id(LAB)).expect("it was created");
         let mut letters = Letters::default();
-        let (mut next, mut questions) = (Some(DeadLetterKey::default()), 0);
+        let (mut next, mut questions) = (Some(Sequence(1)), 0);
         while let Some(from) = next {
             let sequence: Convert<u64> = |_, key, _| key.sequence.0;
-            next = search.look_at_some(interface, from, &mut letters, sequence);
+            let (candidates, rest) = search.candidates(interface, from, &letters);
+            let read = |at| {
+                Some((
+                    at,
+                    state.state.dead_letter(&ordo_core::NoStore, id(LAB), at)?,
+                ))
+            };
+            let fitting = candidates.into_iter().filter_map(read);
+            let fitting = fitting.filter(|(_, letter)| search.filter.fits(letter));
+            let goes_on = search.add(interface, fitting.collect(), &mut letters, sequence);
+            next = rest.filter(|_| goes_on);
             questions += 1;
         }
         (letters, questions)
@@ -255,7 +358,7 @@ mod tests {
         let all = Search {
             filter: filter(state, &wanted).expect("the filter is valid"),
             limit: 100,
-            idle_only: false,
+            ..Search::default()
         };
         search(state, &all).0.found
     }
@@ -373,6 +476,26 @@ mod tests {
     }
 
     #[test]
+    fn a_limit_by_origin_takes_the_earliest_origins_wherever_they_stand() {
+        let mut state = state((0..300).map(|_| ("k", "no")));
+        state.done(Command::RedriveDeadLetter(RedriveDeadLetter {
+            interface: id(LAB),
+            key: DeadLetterKey::of(Sequence(1)),
+            in_place_only: false,
+            edit: None,
+            turn: None,
+        }));
+        state.reject(LAB, 301, "no");
+        let earliest = Search {
+            limit: 3,
+            by_origin: true,
+            ..Search::default()
+        };
+        let (letters, _) = search(&state, &earliest);
+        assert_eq!((letters.found, letters.more), (vec![301, 2, 3], true));
+    }
+
+    #[test]
     fn many_dead_letters_are_looked_at_in_parts_and_those_in_hand_are_counted_apart() {
         let letters =
             (0..LOOKED_AT_ONCE + 10).map(|n| ("", if n % 2 == 0 { "even" } else { "odd" }));
@@ -385,6 +508,7 @@ mod tests {
             filter: filter(&state, &wanted).expect("the filter is valid"),
             limit: LOOKED_AT_ONCE,
             idle_only: true,
+            ..Search::default()
         };
         state.done(Command::RedriveDeadLetter(RedriveDeadLetter {
             interface: id(LAB),

@@ -1,5 +1,6 @@
 //! The complete history of one message.
 
+use super::super::response_size::shorten_history;
 use super::super::{bytes_of, read_ahead};
 use super::interfaces::destination_to_proto;
 use super::repairs::was_delivered_to;
@@ -17,6 +18,7 @@ use ordo_wire::convert::{headers_to_proto, key_to_proto};
 use ordo_wire::request::uuid_of;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, MessageEventKind, MessageStatus, Reason};
+use prost::Message as _;
 use std::sync::Arc;
 
 /// The state's knowledge of a message; the rest is in the store.
@@ -29,7 +31,7 @@ pub(super) struct Known {
     message: v1::Message,
     /// The message's slot, until every destination is done with it.
     slot: Option<Slot>,
-    letter: Option<DeadLetter>,
+    letter: Option<DeadLetterKey>,
     /// The destinations that were there when it was released.
     destinations: DestinationSet,
     applied_index: u64,
@@ -59,7 +61,10 @@ impl Admin {
         };
         let read = self.read_store(read).await?;
         let (known, stored) = read.map_err(|error| store_failed(&error))?;
-        let message = describe(&self.context, known, stored).await?;
+        let mut message = describe(&self.context, known, stored).await?;
+        let mut events = std::mem::take(&mut message.events);
+        shorten_history(&mut events, message.encoded_len());
+        message.events = events;
         Ok(v1::GetMessageResponse {
             message: Some(message),
             applied_index,
@@ -149,9 +154,11 @@ fn known(interface: &Interface, wanted: Wanted, view: &LeaderView<'_>) -> Option
     message.waiting = waiting.collect();
     let there = (0u8..).zip(&interface.destinations);
     let there = there.filter(|(_, destination)| destination.since < sequence);
-    let letters = interface.dead_letters_of(sequence);
+    let mut letters = interface
+        .dead_letters_of(sequence)
+        .map(|letter| letter.at());
     // One that is being redriven in place says nothing of the message as it is now.
-    let mut letters = letters.filter(|(_, letter)| letter.redriven_as != Some(sequence));
+    let letter = letters.find(|at| interface.dead_letters.redriven_as(*at) != Some(sequence));
     Some(Known {
         interface: interface.id,
         config: Arc::clone(&interface.config),
@@ -159,7 +166,7 @@ fn known(interface: &Interface, wanted: Wanted, view: &LeaderView<'_>) -> Option
         last: interface.last_sequence,
         message,
         slot: slot.cloned(),
-        letter: letters.next().map(|(_, letter)| letter.clone()),
+        letter,
         destinations: there.map(|(number, _)| DestinationNumber(number)).collect(),
         applied_index: view.applied_index,
     })
@@ -252,6 +259,7 @@ pub(super) struct Stored {
     events: Vec<EventRow>,
     /// None of one that is not finished, or no longer kept.
     record: Option<Record>,
+    letter: Option<DeadLetter>,
 }
 
 impl Stored {
@@ -267,7 +275,15 @@ impl Stored {
             (None, None) => (None, None),
         };
         let events = events_of(store, (interface, sequence), redrive_of, details)?;
-        Ok(Self { events, record })
+        let letter = known
+            .letter
+            .map(|at| store.stored_dead_letter(interface, at));
+        let letter = letter.transpose()?.flatten();
+        Ok(Self {
+            events,
+            record,
+            letter,
+        })
     }
 }
 
@@ -305,12 +321,11 @@ pub(super) async fn describe(
         interface: id,
         config,
         mut message,
-        letter,
         destinations,
         ..
     } = known;
     let sequence = Sequence(message.sequence);
-    let (rows, letter) = (stored.events, letter.as_ref());
+    let (rows, letter) = (stored.events, stored.letter.as_ref());
     let (body, header_rows) = match &known.slot {
         Some(slot) => {
             message.events = history(&Past::of_slot(sequence, slot), &config, true, rows);
@@ -366,7 +381,7 @@ fn describe_record(
         _ if was_delivered => MessageStatus::Delivered,
         Status::Cancelled => MessageStatus::Cancelled,
         Status::Ready if is_cancelled => MessageStatus::Cancelled,
-        Status::Parked if is_parked => MessageStatus::Parked,
+        Status::Parked | Status::Ready if is_parked => MessageStatus::Parked,
         _ => MessageStatus::Skipped,
     });
     message.payload_bytes = record.payload_bytes.into();

@@ -1,7 +1,9 @@
 //! The Order service: orders that come in parts.
 
+use super::super::response_size::ResponseSize;
 use super::super::{bytes_of, lead, view_named};
 use super::decisions::unexpected;
+use super::fingerprint::{self, Call};
 use super::messages::store_failed;
 use super::{Admin, Answer, limit_of, respond, unknown_interface};
 use crate::admission::InterfaceView;
@@ -9,8 +11,8 @@ use crate::leader::LeaderView;
 use bytes::Bytes;
 use ordo_core::limits::{ORDER_TTL_MS_DEFAULT, ORDER_TTL_MS_MAX};
 use ordo_core::{
-    AbandonOrder, AddItems, BeginOrder, Command, FinishOrder, Interface, InterfaceConfig,
-    InterfaceId, MessageId, NewItem, Order, OrderItem, Refusal, Reply,
+    AbandonOrder, AddItems, BeginOrder, Command, FeatureLevel, FinishOrder, Interface,
+    InterfaceConfig, InterfaceId, MessageId, NewItem, Order, OrderItem, Refusal, Reply,
 };
 use ordo_storage::StateStore;
 use ordo_wire::convert::{digest, header_from_proto, key_to_proto};
@@ -110,10 +112,12 @@ impl Admin {
             ttl_ms,
             key: message_key_of(&request.key)?,
         };
-        let state = self.take_in(&view, Command::BeginOrder(begin), 0);
-        Ok(v1::BeginOrderResponse {
-            state: Some(state.await?),
-        })
+        let call = Call::Begin(begin.key.clone());
+        let mut state = self.take_in(&view, Command::BeginOrder(begin), 0).await?;
+        state.sequence = self
+            .repeated(&request.interface, order, state.sequence, call)
+            .await?;
+        Ok(v1::BeginOrderResponse { state: Some(state) })
     }
 
     async fn add(&self, request: v1::AddItemsRequest) -> Result<v1::AddItemsResponse, Failure> {
@@ -139,22 +143,100 @@ impl Admin {
             order,
             items: items.collect::<Result<_, Failure>>()?,
         };
-        let state = self.take_in(&view, Command::AddItems(add), bytes);
-        Ok(v1::AddItemsResponse {
-            state: Some(state.await?),
-        })
+        let call = Call::Add(
+            add.items
+                .iter()
+                .map(|item| (item.key.clone(), item.digest))
+                .collect(),
+        );
+        let mut state = self.take_in(&view, Command::AddItems(add), bytes).await?;
+        state.sequence = self
+            .repeated(&request.interface, order, state.sequence, call)
+            .await?;
+        Ok(v1::AddItemsResponse { state: Some(state) })
     }
 
-    /// Puts the items together and proposes the message. Apply compares their number, since more may come meanwhile.
     async fn finish(
         &self,
         request: v1::FinishOrderRequest,
     ) -> Result<v1::FinishOrderResponse, Failure> {
         let order = order_of(&request.order_id)?;
         check_headers(&request.headers)?;
+        let call = Call::Finish {
+            items: request.items,
+            sha256: request.digest.clone(),
+            headers: request
+                .headers
+                .iter()
+                .cloned()
+                .map(header_from_proto)
+                .collect(),
+        };
+        let name = request.interface.clone();
+        let (sequence, is_new) = self.give_sequence(order, request).await?;
+        let sequence = match is_new {
+            true => sequence,
+            false => self.repeated(&name, order, sequence, call).await?,
+        };
+        Ok(v1::FinishOrderResponse { sequence })
+    }
+
+    /// Checks a call that was answered with `sequence` because its order is finished; 0 says that it is open. Returns the
+    /// sequence of the order, or of its correction, that the call repeats.
+    async fn repeated(
+        &self,
+        name: &str,
+        order: MessageId,
+        sequence: u64,
+        call: Call,
+    ) -> Result<u64, Failure> {
+        if sequence == 0 {
+            return Ok(0);
+        }
+        let look = move |there: &Interface, view: &LeaderView<'_>| {
+            (there.id, there.all_of(order), view.state.level())
+        };
+        let (interface, sequences, level) = self.read_interface(name, true, look).await?;
+        if level < FeatureLevel::V3 {
+            // Nothing is kept to compare it with.
+            return Ok(sequence);
+        }
+        let compare = move |store: &StateStore| {
+            let mut difference = None;
+            for sequence in sequences {
+                let fingerprint = store.fingerprint(interface, sequence)?.unwrap_or_default();
+                match call.difference(&fingerprint) {
+                    None => return Ok(Ok(sequence.0)),
+                    some => difference = difference.or(some),
+                }
+            }
+            Ok(Err(
+                difference.unwrap_or_else(|| "it is no longer known".to_owned())
+            ))
+        };
+        let compared = self
+            .read_store(compare)
+            .await?
+            .map_err(|error| store_failed(&error))?;
+        compared.map_err(|difference| {
+            let text = format!(
+                "order {order} is finished as sequence {sequence}, and {difference}; nothing changed. To correct it, discard \
+                 its dead letter and begin it again"
+            );
+            Failure::new(Reason::ConflictingItem, text)
+        })
+    }
+
+    /// Puts the items together and proposes the message. Apply compares their number, since more may come meanwhile.
+    /// Returns the order's sequence, and whether it was proposed by this call.
+    async fn give_sequence(
+        &self,
+        order: MessageId,
+        request: v1::FinishOrderRequest,
+    ) -> Result<(u64, bool), Failure> {
         let (interface, found) = self.look_up(&request.interface, order).await?;
         let there = match found {
-            Found::Sequence(sequence) => return Ok(v1::FinishOrderResponse { sequence }),
+            Found::Sequence(sequence) => return Ok((sequence, false)),
             Found::Open(there) => there,
             Found::Unknown => return Err(Failure::from(&Refusal::UnknownOrder(order))),
         };
@@ -170,23 +252,26 @@ impl Admin {
             Ok(payloads) => payloads,
             // An earlier try of this very call may have finished it meanwhile.
             Err(failure) => match self.look_up(&request.interface, order).await?.1 {
-                Found::Sequence(sequence) => return Ok(v1::FinishOrderResponse { sequence }),
+                Found::Sequence(sequence) => return Ok((sequence, false)),
                 Found::Open(_) | Found::Unknown => return Err(failure),
             },
         };
-        for ((key, _), payload) in in_order.into_iter().zip(payloads) {
+        for ((key, _), payload) in in_order.iter().zip(payloads) {
             hash.update(&payload);
-            let key = key.to_owned();
+            let key = (*key).to_owned();
             message.items.push(v1::OrderItem { key, payload });
         }
-        if !request.digest.is_empty() && request.digest != hash.finalize().as_slice() {
+        let sha256 = hash.finalize();
+        if !request.digest.is_empty() && request.digest != sha256.as_slice() {
             let text = "digest is not the SHA-256 of the items' payloads in their order";
             return Err(Failure::field("digest", text));
         }
         let payload = Bytes::from(message.encode_to_vec());
         let headers: Vec<_> = request.headers.into_iter().map(header_from_proto).collect();
         let bytes = payload.len() as u64;
+        let digests = in_order.iter().map(|(key, item)| (*key, item.digest));
         let finish = FinishOrder {
+            fingerprint: fingerprint::of(&sha256, &headers, there.row.key.as_ref(), digests),
             interface,
             order,
             items,
@@ -197,8 +282,7 @@ impl Admin {
         };
         let view = self.interface_of(&request.interface).await?;
         let state = self.take_in(&view, Command::FinishOrder(finish), bytes);
-        let sequence = state.await?.sequence;
-        Ok(v1::FinishOrderResponse { sequence })
+        Ok((state.await?.sequence, true))
     }
 
     async fn abandon(
@@ -265,6 +349,7 @@ impl Admin {
             payload,
         });
         response.items = items.collect();
+        response.more |= ResponseSize::page().truncate(&mut response.items);
         Ok(response)
     }
 
@@ -292,8 +377,9 @@ impl Admin {
                 key: key_to_proto(order.row.key.as_ref()),
             });
             let mut orders: Vec<_> = orders.collect();
-            let more = orders.len() > limit;
+            let mut more = orders.len() > limit;
             orders.truncate(limit);
+            more |= ResponseSize::page().truncate(&mut orders);
             v1::ListOrdersResponse { orders, more }
         };
         self.read_interface(&request.interface, false, list).await
@@ -307,12 +393,11 @@ impl Admin {
 
     async fn look_up(&self, name: &str, order: MessageId) -> Result<(InterfaceId, Found), Failure> {
         let look = move |interface: &Interface, _: &LeaderView<'_>| {
-            let found = match interface.newest_of(order) {
-                Some(sequence) => Found::Sequence(sequence.0),
-                None => match interface.orders.get(&order) {
-                    Some(order) => Found::Open(order.clone()),
-                    None => Found::Unknown,
-                },
+            // An order that has a sequence is open again while it is being corrected.
+            let found = match (interface.orders.get(&order), interface.newest_of(order)) {
+                (Some(order), _) => Found::Open(order.clone()),
+                (None, Some(sequence)) => Found::Sequence(sequence.0),
+                (None, None) => Found::Unknown,
             };
             (interface.id, found)
         };

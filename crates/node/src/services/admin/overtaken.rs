@@ -1,85 +1,170 @@
-//! Counts, for a dry run, the messages of the same key that were released after each dead letter.
+//! Counts the messages of the same key and of later origins that a message comes behind when it enters again at the tail.
 
 use super::super::stopped;
 use super::messages::store_failed;
-use super::repairs::Found;
+use super::repairs::was_delivered_to;
 use super::{Admin, unknown_interface};
 use crate::leader::LeaderView;
-use ordo_core::{Interface, InterfaceId, MessageKey, Record, Sequence, Status};
-use ordo_storage::StateStore;
+use ordo_core::limits::DESTINATIONS_MAX;
+use ordo_core::{
+    DeadLetter, DestinationNumber, DestinationSet, Interface, InterfaceId, MessageKey, Record,
+    Sequence, Slot, Status, Term,
+};
+use ordo_storage::{StateStore, StoreError};
 use ordo_wire::status::Failure;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
-/// Released messages that are looked at, the last ones.
-const LOOKED_AT: u64 = 100_000;
+/// Messages that are looked at for all keys together, and for each key at least.
+const LOOKED_AT: usize = 100_000;
+const LOOKED_AT_EACH: usize = 100;
 /// Unfinished ones that one question to the machine thread looks at. It takes less than a millisecond.
-const SLOTS_AT_ONCE: u64 = 2_000;
-/// Records that are read at once, on another thread.
-const RECORDS_AT_ONCE: u64 = 2_000;
+const SLOTS_AT_ONCE: usize = 2_000;
 
-/// Sequences of released messages, in order, by the keys that are of interest.
-type Released = BTreeMap<MessageKey, Vec<Sequence>>;
+/// A message with a key that enters again.
+#[derive(Clone, Debug)]
+pub(super) struct Again {
+    pub(super) key: MessageKey,
+    pub(super) origin: Sequence,
+    pub(super) destinations: DestinationSet,
+}
 
-/// What one question found.
-enum Part {
-    /// Through this sequence, messages are finished and have records.
-    Finished(Sequence),
-    /// Through this sequence, these messages of the keys are released.
-    Slots(Sequence, Vec<(MessageKey, Sequence)>),
+impl Again {
+    pub(super) fn of_letter(letter: &DeadLetter) -> Option<Self> {
+        Some(Self {
+            key: letter.key()?.clone(),
+            origin: letter.body.origin(),
+            destinations: letter.destinations,
+        })
+    }
+}
+
+/// The result of a count.
+#[derive(Default)]
+pub(super) struct Overtaken {
+    /// For each message that enters again. Where a key has too many messages to look at, the rest counts as one.
+    pub(super) counts: Vec<u64>,
+    /// Messages before this sequence are forgotten, or can't have overtaken anything.
+    pub(super) counted_from: Sequence,
+}
+
+/// A message that some destinations have received, or may receive before the tail.
+#[derive(Clone, Debug)]
+struct Before {
+    origin: Sequence,
+    destinations: DestinationSet,
 }
 
 impl Admin {
-    /// Fills in `overtaken_by_key`. Returns the sequence from which on messages were counted.
-    pub(super) async fn count_overtaken_by_key(
+    /// Counts among the sequences before `tail` what has overtaken each of these messages.
+    pub(super) async fn overtaken(
         &self,
         interface: InterfaceId,
-        found: &mut [Found],
-    ) -> Result<Sequence, Failure> {
-        let tail = found.iter().filter(|found| !found.redrive.in_place);
-        let keyed = tail.filter_map(|found| Some((found.key.clone()?, found.at.sequence)));
-        let keyed: Vec<(MessageKey, Sequence)> = keyed.collect();
-        let Some(first) = keyed.iter().map(|(_, sequence)| *sequence).min() else {
-            return Ok(Sequence::ZERO);
+        again: Vec<Again>,
+        tail: Sequence,
+    ) -> Result<Overtaken, Failure> {
+        let mut earliest: BTreeMap<MessageKey, Sequence> = BTreeMap::new();
+        for message in &again {
+            let origin = earliest
+                .entry(message.key.clone())
+                .or_insert(message.origin);
+            *origin = message.origin.min(*origin);
+        }
+        let Some(first) = earliest.values().copied().min() else {
+            return Ok(Overtaken::default());
         };
-        let keys: Arc<BTreeSet<MessageKey>> =
-            Arc::new(keyed.into_iter().map(|(key, _)| key).collect());
-        let look = |there: &Interface| (there.watermark, there.forgotten_through);
-        let (watermark, forgotten) = self.look_at(interface, look).await?;
-        let oldest = Sequence((watermark.0 + 1).saturating_sub(LOOKED_AT));
-        let from = first.next().max(forgotten.next()).max(oldest);
-        let mut released = Released::new();
-        let mut next = from;
-        while next <= watermark {
-            let keys_there = Arc::clone(&keys);
-            let look = move |there: &Interface| part(there, next, watermark, &keys_there);
-            let through = match self.look_at(interface, look).await? {
-                Part::Slots(through, overtaking) => {
-                    for (key, sequence) in overtaking {
-                        released.entry(key).or_default().push(sequence);
-                    }
-                    through
-                }
-                Part::Finished(through) => {
-                    let records = self.records(interface, next, through).await?;
-                    for (sequence, record) in (next.0..).map(Sequence).zip(records) {
-                        let record = record.filter(|record| record.status == Status::Ready);
-                        let key = record.and_then(|record| record.details?.key);
-                        if let Some(key) = key.filter(|key| keys.contains(key)) {
-                            released.entry(key).or_default().push(sequence);
-                        }
-                    }
-                    through
-                }
-            };
-            next = through.next();
+        let forgotten = self
+            .look_at(interface, |there| there.forgotten_through)
+            .await?;
+        let limit = (LOOKED_AT / earliest.len()).max(LOOKED_AT_EACH);
+        let find = move |store: &StateStore| {
+            let (mut sequences, mut before) = (Vec::new(), BTreeMap::new());
+            for (key, origin) in earliest {
+                let mut found = store.messages_with(
+                    interface,
+                    Term::key(&key),
+                    origin.max(forgotten),
+                    limit + 1,
+                )?;
+                found.retain(|sequence| *sequence < tail);
+                let rest = (found.len() > limit).then_some(Before {
+                    origin: Sequence(u64::MAX),
+                    destinations: DestinationSet::ALL,
+                });
+                sequences.extend(found.into_iter().take(limit));
+                before.insert(key, Vec::from_iter(rest));
+            }
+            sequences.sort_unstable();
+            sequences.dedup();
+            Ok::<_, StoreError>((sequences, before))
+        };
+        let (sequences, mut before) = self
+            .read_store(find)
+            .await?
+            .map_err(|error| store_failed(&error))?;
+        for sequences in sequences.chunks(SLOTS_AT_ONCE) {
+            for (key, message) in self.messages_before(interface, sequences.to_vec()).await? {
+                before.entry(key).or_default().push(message);
+            }
         }
-        for found in found.iter_mut().filter(|found| !found.redrive.in_place) {
-            let of_key = found.key.as_ref().and_then(|key| released.get(key));
-            found.redrive.overtaken_by_key =
-                of_key.map_or(0, |of_key| count_behind(of_key, found.at.sequence));
-        }
-        Ok(from)
+        Ok(Overtaken {
+            counts: count(&again, &before),
+            counted_from: first.max(forgotten).next(),
+        })
+    }
+
+    /// The same after they have entered. A failure must not look as if they had not.
+    pub(super) async fn overtaken_after(
+        &self,
+        interface: InterfaceId,
+        again: Vec<Again>,
+        first: Sequence,
+    ) -> Result<Overtaken, Failure> {
+        self.overtaken(interface, again, first).await.map_err(|failure| {
+            let text = format!(
+                "the messages entered again from sequence {first} on, but what has overtaken them could not be counted: {}",
+                failure.text
+            );
+            Failure::new(ordo_wire::v1::Reason::Unspecified, text)
+        })
+    }
+
+    /// The messages of these sequences that have a key, from their slots or else from their records.
+    async fn messages_before(
+        &self,
+        interface: InterfaceId,
+        sequences: Vec<Sequence>,
+    ) -> Result<Vec<(MessageKey, Before)>, Failure> {
+        let look = move |there: &Interface| {
+            let (unfinished, finished): (Vec<_>, Vec<_>) = sequences
+                .into_iter()
+                .partition(|at| there.slot(*at).is_some());
+            let slots = unfinished
+                .into_iter()
+                .filter_map(|at| of_slot(there.slot(at)?, at <= there.watermark));
+            (
+                slots.collect::<Vec<_>>(),
+                finished,
+                there.destinations.len(),
+            )
+        };
+        let (mut messages, finished, destinations) = self.look_at(interface, look).await?;
+        let read = move |store: &StateStore| {
+            for sequence in finished {
+                let record = store.record(interface, sequence)?;
+                messages.extend(record.and_then(|record| of_record(sequence, &record)));
+            }
+            // Sets name destinations that do not exist, which nobody has refused anything for.
+            for (_, message) in &mut messages {
+                let existing = numbers().take(destinations);
+                message.destinations = existing
+                    .filter(|number| message.destinations.contains(*number))
+                    .collect();
+            }
+            Ok::<_, StoreError>(messages)
+        };
+        self.read_store(read)
+            .await?
+            .map_err(|error| store_failed(&error))
     }
 
     async fn look_at<T: Send + 'static>(
@@ -119,42 +204,112 @@ impl Admin {
     }
 }
 
-/// Looks at the unfinished messages from `from` on, or says that they are finished.
-fn part(
-    interface: &Interface,
-    from: Sequence,
-    watermark: Sequence,
-    keys: &BTreeSet<MessageKey>,
-) -> Part {
-    let finished = interface.finished_through();
-    if from <= finished {
-        let through = from.0.saturating_add(RECORDS_AT_ONCE - 1);
-        return Part::Finished(Sequence(through).min(finished).min(watermark));
-    }
-    let through = Sequence(from.0.saturating_add(SLOTS_AT_ONCE - 1)).min(watermark);
-    let sequences = (from.0..=through.0).map(Sequence);
-    let of_keys = sequences.filter_map(|sequence| {
-        let slot = interface.slot(sequence)?;
-        let key = slot.key().filter(|key| keys.contains(*key))?;
-        (slot.status == Status::Ready).then(|| (key.clone(), sequence))
-    });
-    Part::Slots(through, of_keys.collect())
+fn numbers() -> impl Iterator<Item = DestinationNumber> {
+    (0..).map(DestinationNumber).take(DESTINATIONS_MAX)
 }
 
-/// Number of sequences that are greater than `sequence`.
-fn count_behind(sequences: &[Sequence], sequence: Sequence) -> u64 {
-    let up_to = sequences.partition_point(|there| *there <= sequence);
-    (sequences.len() - up_to) as u64
+fn of_slot(slot: &Slot, is_released: bool) -> Option<(MessageKey, Before)> {
+    let may_arrive = |number: &DestinationNumber| match slot.status_for(*number) {
+        Status::Ready => slot.destinations.contains(*number) && !slot.rejected.contains(*number),
+        // A stage may still name other destinations, also after a retry in place.
+        Status::Pending | Status::Failed(_) => !is_released,
+        Status::Filtered | Status::Cancelled | Status::Parked => false,
+    };
+    let before = Before {
+        origin: slot.origin(),
+        destinations: numbers().filter(may_arrive).collect(),
+    };
+    Some((slot.key()?.clone(), before))
+}
+
+fn of_record(sequence: Sequence, record: &Record) -> Option<(MessageKey, Before)> {
+    let before = Before {
+        origin: record.body_of(sequence).origin(),
+        destinations: numbers()
+            .filter(|number| was_delivered_to(record, *number))
+            .collect(),
+    };
+    Some((record.details.as_deref()?.key.clone()?, before))
+}
+
+/// For each message that enters again, the number of later origins of its key that reach one of its destinations first.
+fn count(again: &[Again], before: &BTreeMap<MessageKey, Vec<Before>>) -> Vec<u64> {
+    let mut sorted: BTreeMap<(&MessageKey, Vec<DestinationNumber>), Vec<Sequence>> =
+        BTreeMap::new();
+    let counts = again.iter().map(|message| {
+        let numbers = numbers().filter(|number| message.destinations.contains(*number));
+        let origins = sorted
+            .entry((&message.key, numbers.collect()))
+            .or_insert_with_key(|(key, numbers)| {
+                let of_key = before.get(*key).into_iter().flatten();
+                let shared = of_key.filter(|there| {
+                    numbers
+                        .iter()
+                        .any(|number| there.destinations.contains(*number))
+                });
+                let mut origins: Vec<_> = shared.map(|there| there.origin).collect();
+                origins.sort_unstable();
+                origins.dedup();
+                origins
+            });
+        (origins.len() - origins.partition_point(|origin| *origin <= message.origin)) as u64
+    });
+    counts.collect()
+}
+
+/// For each message of a block, the number of later origins of its key that stand before it in that block.
+pub(super) fn overtaken_within(block: &[Again]) -> Vec<u64> {
+    let mut seen: BTreeMap<&MessageKey, Vec<Sequence>> = BTreeMap::new();
+    let counts = block.iter().map(|message| {
+        let origins = seen.entry(&message.key).or_default();
+        let at = origins.partition_point(|origin| *origin <= message.origin);
+        origins.insert(at, message.origin);
+        (origins.len() - at - 1) as u64
+    });
+    counts.collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn key(name: &str) -> MessageKey {
+        MessageKey::new(name.as_bytes()).expect("a short key")
+    }
+
+    fn again(name: &str, origin: u64, destination: u8) -> Again {
+        Again {
+            key: key(name),
+            origin: Sequence(origin),
+            destinations: [DestinationNumber(destination)].into_iter().collect(),
+        }
+    }
+
     #[test]
-    fn only_what_came_behind_a_dead_letter_has_overtaken_it() {
-        let released = [2, 5, 9].map(Sequence);
-        let behind = [1, 2, 4, 9, 10].map(|at| count_behind(&released, Sequence(at)));
-        assert_eq!(behind, [3, 2, 2, 0, 0]);
+    fn only_later_origins_of_the_same_key_at_the_same_destination_have_overtaken() {
+        let before = [(2, 0), (5, 0), (5, 0), (9, 0), (7, 1)].map(|(origin, destination)| Before {
+            origin: Sequence(origin),
+            destinations: [DestinationNumber(destination)].into_iter().collect(),
+        });
+        let before = BTreeMap::from([(key("k"), before.to_vec())]);
+        let again = [
+            again("k", 1, 0),
+            again("k", 2, 0),
+            again("k", 9, 0),
+            again("k", 1, 1),
+            again("other", 1, 0),
+        ];
+        assert_eq!(count(&again, &before), [3, 2, 0, 1, 0]);
+    }
+
+    #[test]
+    fn a_block_that_is_not_in_order_of_origin_overtakes_itself() {
+        let block = [
+            again("k", 2, 0),
+            again("k", 3, 0),
+            again("other", 1, 0),
+            again("k", 1, 0),
+        ];
+        assert_eq!(overtaken_within(&block), [0, 0, 0, 2]);
     }
 }

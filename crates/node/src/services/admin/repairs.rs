@@ -1,27 +1,30 @@
 //! Many messages at once: dead letters put back to work or discarded, and delivered messages sent once more.
 
+use super::super::response_size::ResponseSize;
 use super::dead_letters::letter_to_proto;
 use super::decisions::unexpected;
 use super::letter_search::{Convert, Letters, Search};
 use super::messages::store_failed;
+use super::overtaken::{Again, overtaken_within};
 use super::{Admin, LIST_MAX, sequence_of};
 use crate::leader::LeaderView;
 use ordo_core::{
-    Command, DeadLetter, DeadLetterKey, DestinationNumber, DiscardDeadLetters, EventKind, EventRow,
-    Interface, InterfaceId, MessageKey, Record, RedriveDeadLetters, Refusal, Reply, Resend,
-    ResendMessage, Sequence, Status,
+    Command, DeadLetter, DeadLetterKey, Destination, DestinationNumber, DestinationSet,
+    DiscardDeadLetters, EventKind, EventRow, FeatureLevel, Interface, InterfaceId, MessageKey,
+    Record, RedriveDeadLetters, Refusal, Reply, Resend, ResendMessage, Sequence, Status,
 };
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::request::destination_or_default;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
+use std::collections::BTreeMap;
 
 /// A dead letter that is to be redriven, with what that does to the order.
 #[derive(Clone, Debug)]
-pub(super) struct Found {
-    pub(super) at: DeadLetterKey,
-    pub(super) key: Option<MessageKey>,
-    pub(super) redrive: v1::Redrive,
+struct Found {
+    at: DeadLetterKey,
+    again: Option<Again>,
+    redrive: v1::Redrive,
 }
 
 /// A dead letter that is to be discarded.
@@ -33,29 +36,52 @@ impl Admin {
         request: v1::RedriveDeadLettersRequest,
     ) -> Result<v1::RedriveDeadLettersResponse, Failure> {
         let (name, filter) = (&request.interface, request.filter);
-        let (interface, letters) = self.idle(name, filter, request.limit, found).await?;
+        let (interface, letters) = self
+            .idle(name, filter, (request.limit, true), found)
+            .await?;
         let mut found = letters.found;
-        let mut keys_counted_from = Sequence::ZERO;
-        if request.dry_run {
-            keys_counted_from = self.count_overtaken_by_key(interface, &mut found).await?;
-        } else if !found.is_empty() {
+        let mut by_origin = self
+            .read(true, |view| view.state.level() >= FeatureLevel::V3)
+            .await?;
+        let mut applied = None;
+        if !request.dry_run && !found.is_empty() {
             let keys = found.iter().map(|found| found.at).collect();
             let redrive = RedriveDeadLetters { interface, keys };
             let reply = self.change(Command::RedriveDeadLetters(redrive)).await?;
             let Reply::RedrivenAll {
-                watermark, first, ..
+                watermark,
+                first,
+                by_origin: sorted,
+                ..
             } = reply
             else {
                 return Err(unexpected(&reply));
             };
+            (applied, by_origin) = (Some((watermark, first)), sorted);
+        }
+        if !by_origin {
+            found.sort_by_key(|found| found.at);
+        }
+        if let Some((watermark, first)) = applied {
             settle(&mut found, watermark, first);
+        }
+        let at_the_tail = found.iter_mut().filter(|found| !found.redrive.in_place);
+        let keyed = at_the_tail.filter_map(|found| Some((found.again.take()?, &mut found.redrive)));
+        let (again, redrives): (Vec<_>, Vec<_>) = keyed.unzip();
+        let within = overtaken_within(&again);
+        let overtaken = match applied {
+            Some((_, first)) => self.overtaken_after(interface, again, first).await?,
+            None => self.overtaken(interface, again, Sequence(u64::MAX)).await?,
+        };
+        for ((redrive, before), within) in redrives.into_iter().zip(overtaken.counts).zip(within) {
+            redrive.overtaken_by_key = before + within;
         }
         Ok(v1::RedriveDeadLettersResponse {
             redrives: found.into_iter().map(|found| found.redrive).collect(),
             more: letters.more,
             being_redriven: letters.being_redriven,
             key_held: letters.key_held,
-            keys_counted_from: keys_counted_from.0,
+            keys_counted_from: overtaken.counted_from.0,
         })
     }
 
@@ -66,7 +92,13 @@ impl Admin {
         let discarded: Convert<Discarded> =
             |interface, at, letter| (at, letter_to_proto(interface, at, letter));
         let (name, filter) = (&request.interface, request.filter);
-        let (interface, letters) = self.idle(name, filter, request.limit, discarded).await?;
+        let (interface, mut letters) = self
+            .idle(name, filter, (request.limit, false), discarded)
+            .await?;
+        // What is discarded has to fit into the response.
+        let fits = ResponseSize::page().count(letters.found.iter().map(|(_, letter)| letter));
+        letters.more |= fits < letters.found.len();
+        letters.found.truncate(fits);
         if !request.dry_run && !letters.found.is_empty() {
             let keys = letters.found.iter().map(|(at, _)| *at).collect();
             let discard = DiscardDeadLetters { interface, keys };
@@ -81,12 +113,12 @@ impl Admin {
         })
     }
 
-    /// The dead letters that fit a filter and may be changed now, in order.
+    /// The dead letters that fit a filter and may be changed now, in order of origin or of sequence.
     async fn idle<T: Send + 'static>(
         &self,
         name: &str,
         filter: Option<v1::DeadLetterFilter>,
-        limit: u32,
+        (limit, by_origin): (u32, bool),
         convert: Convert<T>,
     ) -> Result<(InterfaceId, Letters<T>), Failure> {
         let (interface, filter) = self.letter_filter(name, filter).await?;
@@ -98,6 +130,8 @@ impl Admin {
             filter,
             limit: limit as usize,
             idle_only: true,
+            by_origin,
+            through: None,
         };
         let letters = self.search_letters((name, interface), Sequence::ZERO, search, convert);
         Ok((interface, letters.await?))
@@ -121,17 +155,19 @@ impl Admin {
         let (interface, destination) = self.find(&request.interface, name).await?;
         let destination = destination.expect("a name that is not found is refused");
         let look = move |there: &Interface, _: &LeaderView<'_>| {
-            let checkpoint = there.destination(destination).map(|there| there.checkpoint);
-            let (checkpoint, finished) = (checkpoint.unwrap_or_default(), there.finished_through());
+            let state = there.destination(destination).cloned().unwrap_or_default();
+            let (checkpoint, finished) = (state.checkpoint, there.finished_through());
             // Another destination may not be done with the last ones.
             let unfinished = from.max(finished.next()).0..=through.min(checkpoint).0;
             let unfinished = unfinished.map(Sequence);
-            let unfinished = unfinished.filter_map(|at| unfinished_of(there, at, destination));
+            let unfinished = unfinished
+                .filter_map(|at| unfinished_of(there, at, state.number_at(at, destination)));
             let unfinished: Vec<ResendMessage> = unfinished.collect();
-            (there.last_sequence, checkpoint, finished, unfinished)
+            (there.last_sequence, state, finished, unfinished)
         };
         let there = self.read_interface(&request.interface, true, look).await?;
-        let (last, checkpoint, finished, unfinished) = there;
+        let (last, state, finished, unfinished): (_, Destination, _, _) = there;
+        let checkpoint = state.checkpoint;
         if through > last {
             return Err(Failure::from(&Refusal::UnknownSequence(through, last)));
         }
@@ -143,7 +179,11 @@ impl Admin {
         let mut messages = Vec::new();
         for (sequence, record) in (from.0..).map(Sequence).zip(records) {
             let record = record.ok_or_else(|| Failure::from(&Refusal::Trimmed(sequence)))?;
-            if was_delivered_to(&record, destination) {
+            let is_for_it = match state.number_at(sequence, destination) {
+                Some(number) => was_delivered_to(&record, number),
+                None => was_for_all(record.status, record.destinations),
+            };
+            if is_for_it {
                 messages.push(ResendMessage::of(sequence, &record));
             }
         }
@@ -154,19 +194,41 @@ impl Admin {
             // Nothing of it was delivered there, so there is nothing to repeat.
             return Ok(v1::ResendMessagesResponse::default());
         }
+        // What has overtaken the earliest origin of a key includes what has overtaken the later ones.
+        let mut earliest: BTreeMap<MessageKey, Sequence> = BTreeMap::new();
+        for message in &messages {
+            if let Some(key) = message.key.clone() {
+                let origin = earliest.entry(key).or_insert(message.body.origin());
+                *origin = message.body.origin().min(*origin);
+            }
+        }
+        // Earlier records may name it by another number.
+        let destinations = match from > state.since {
+            true => [destination].into_iter().collect(),
+            false => DestinationSet::ALL,
+        };
+        let again = earliest.into_iter().map(|(key, origin)| Again {
+            key,
+            origin,
+            destinations,
+        });
         let resend = Resend {
             interface,
             destination,
             messages,
         };
-        match self.change(Command::Resend(resend)).await? {
-            Reply::Reentered { first, messages } => Ok(v1::ResendMessagesResponse {
-                first_sequence: first.0,
-                messages,
-                overtaken_by_key: 0,
-            }),
-            other => Err(unexpected(&other)),
-        }
+        let reply = self.change(Command::Resend(resend)).await?;
+        let Reply::Reentered { first, messages } = reply else {
+            return Err(unexpected(&reply));
+        };
+        let overtaken = self
+            .overtaken_after(interface, again.collect(), first)
+            .await?;
+        Ok(v1::ResendMessagesResponse {
+            first_sequence: first.0,
+            messages,
+            overtaken_by_key: overtaken.counts.iter().sum(),
+        })
     }
 }
 
@@ -219,20 +281,34 @@ pub(super) fn was_delivered_to(record: &Record, destination: DestinationNumber) 
     record.status == Status::Ready
         && record.destinations.contains(destination)
         && !record.rejected.contains(destination)
-        && details.is_none_or(|details| !details.cancelled_for.contains(destination))
+        && details.is_none_or(|details| {
+            !details.cancelled_for.contains(destination)
+                && !details.parked_for.contains(destination)
+        })
+}
+
+/// True if a destination that was added later would have got a message.
+fn was_for_all(status: Status, destinations: DestinationSet) -> bool {
+    status == Status::Ready && destinations == DestinationSet::ALL
 }
 
 /// A message that this destination accepted, and another one may not have.
 fn unfinished_of(
     interface: &Interface,
     sequence: Sequence,
-    destination: DestinationNumber,
+    number_then: Option<DestinationNumber>,
 ) -> Option<ResendMessage> {
     let slot = interface.slot(sequence)?;
-    let was_delivered = slot.status_for(destination) == Status::Ready
-        && slot.destinations.contains(destination)
-        && !slot.rejected.contains(destination);
-    was_delivered.then_some(ResendMessage {
+    let was_delivered = match number_then {
+        Some(number) => {
+            slot.status_for(number) == Status::Ready
+                && slot.destinations.contains(number)
+                && !slot.rejected.contains(number)
+        }
+        None => was_for_all(slot.status, slot.destinations),
+    };
+    was_delivered.then(|| ResendMessage {
+        key: slot.key().cloned(),
         sequence,
         message_id: slot.message_id,
         digest: slot.digest,
@@ -247,7 +323,7 @@ fn found(interface: &Interface, at: DeadLetterKey, letter: &DeadLetter) -> Found
     let destination = at.destination.map(|at| interface.destination_name(at));
     let mut found = Found {
         at,
-        key: letter.key().cloned(),
+        again: Again::of_letter(letter),
         redrive: v1::Redrive {
             sequence: at.sequence.0,
             destination: destination.unwrap_or_default().to_owned(),
@@ -295,7 +371,7 @@ mod tests {
                 sequence: Sequence(sequence),
                 destination: destination.map(DestinationNumber),
             },
-            key: None,
+            again: None,
             redrive: v1::Redrive {
                 sequence,
                 ..v1::Redrive::default()

@@ -106,6 +106,7 @@ fn details() -> impl Strategy<Value = Option<Box<Details>>> {
                 failed_at_ms: numbers.3,
                 given_up,
                 cancelled_for: DestinationSet::from_iter([DestinationNumber(3)]),
+                parked_for: Default::default(),
             })
         }),
     )
@@ -205,6 +206,7 @@ fn counters() -> impl Strategy<Value = (Key, Row)> {
                 clock,
                 key_holds,
                 bodies_forgotten_through: Sequence(e),
+                work_left_after: Default::default(),
             };
             (Key::Counters(ID), Row::Counters(row))
         },
@@ -304,6 +306,7 @@ fn variant() -> impl Strategy<Value = (Key, Row)> {
                 digest: Digest([6; 16]),
                 corrects,
                 discarded,
+                retained_since: Default::default(),
             };
             (Key::Variant(ID, Sequence(1)), Row::Variant(row))
         },
@@ -356,6 +359,7 @@ fn destination() -> impl Strategy<Value = (Key, Row)> {
                         refused,
                         edited,
                         since,
+                        extension: Default::default(),
                     }
                     .boxed(),
                 };
@@ -594,6 +598,23 @@ proptest! {
     }
 
     #[test]
+    fn an_extension_is_written_only_where_there_is_one((key, mut row) in every_kind()) {
+        let plain = bytes_of(&row);
+        let parked = DestinationSet::from_iter([DestinationNumber(2)]);
+        match &mut row {
+            Row::Counters(row) => row.work_left_after = Some(Sequence::ZERO),
+            Row::Variant(row) => row.retained_since = Some(ClusterTime(7)),
+            Row::Destination(row) => row.details.get_or_insert_default().extension.losses = 1,
+            Row::Slot(row) => row.details.get_or_insert_default().parked_for = parked,
+            Row::Record(row) => row.details.get_or_insert_default().parked_for = parked,
+            _ => return Ok(()),
+        }
+        let extended = bytes_of(&row);
+        prop_assert_eq!(extended[0], plain[0] + 1);
+        prop_assert_eq!(format!("{:?}", decode(&key, &extended).unwrap()), format!("{row:?}"));
+    }
+
+    #[test]
     fn a_row_cut_short_or_with_something_behind_it_is_refused((key, row) in every_kind()) {
         let mut bytes = bytes_of(&row);
         if !matches!(row, Row::Payload(_) | Row::OrderPart(_)) {
@@ -699,6 +720,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
                 clock: Stopwatch::default(),
                 key_holds: 0,
                 bodies_forgotten_through: Sequence::ZERO,
+                work_left_after: Default::default(),
             }),
         ),
         (
@@ -794,6 +816,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
                 digest: Digest([3; 16]),
                 corrects: Some(Sequence(4)),
                 discarded: true,
+                retained_since: Default::default(),
             }),
         ),
         (Key::Payload(ID, body), "70", payload(0)),

@@ -1,0 +1,176 @@
+//! What follows when a checkpoint moves: outcomes are counted and reported, and messages finish.
+
+use super::InterfaceContext;
+use crate::ids::{BodyId, DestinationNumber, Sequence};
+use crate::interface::{Saved, Slot, Status};
+use crate::invariants::UNFINISHED;
+use crate::level::FeatureLevel;
+use crate::limits::PASSED_AT_ONCE;
+use crate::mutation::{Key, Record, Row};
+use crate::watch::{WatchEvent, WatchKind};
+use smallvec::SmallVec;
+
+impl InterfaceContext<'_> {
+    /// Marks all sequences up to `through`, which is released, as done for a destination. The checkpoint moves at once,
+    /// however far that is; what follows from it may take further entries.
+    pub(super) fn advance(&mut self, number: DestinationNumber, through: Sequence) {
+        if !self.report_outcomes(number, through) {
+            return;
+        }
+        let now = self.clock.cluster_time;
+        let destination = self.destination(number);
+        destination.checkpoint = through;
+        destination.suspended_until = destination.suspended_until.min(now);
+        destination.head_is_done();
+        self.pass_over_up_to(number, PASSED_AT_ONCE);
+        self.pass_over(number);
+        self.destination_changed(number);
+        self.finish();
+        self.release();
+    }
+
+    /// Counts and reports outcomes up to what is, or is about to be, a destination's checkpoint. Returns false if a slot
+    /// is missing.
+    pub(super) fn report_outcomes(
+        &mut self,
+        number: DestinationNumber,
+        checkpoint: Sequence,
+    ) -> bool {
+        let from = self.destination(number).reported_through();
+        let wanted = checkpoint.0.saturating_sub(from.0);
+        let count = self.take_steps(wanted);
+        let mut outcomes: SmallVec<[WatchEvent; 4]> = SmallVec::new();
+        for sequence in (from.0 + 1..=from.0 + count).map(Sequence) {
+            let Some(slot) = self.interface.slot(sequence) else {
+                self.broken(UNFINISHED);
+                return false;
+            };
+            outcomes.extend(self.outcome_of(sequence, slot, number));
+            if slot.destinations.contains(number)
+                && let Some(entry) = self.interface.redelivered_as(sequence, slot)
+            {
+                self.interface.rare.redelivered.remove(&entry);
+            }
+        }
+        let delivered = outcomes
+            .iter()
+            .filter(|outcome| outcome.kind == WatchKind::Delivered);
+        let delivered = delivered.count() as u64;
+        self.tell(Some(number), &outcomes);
+        let destination = self.destination(number);
+        destination.delivered += delivered;
+        destination.skipped += outcomes.len() as u64 - delivered;
+        let behind = (count < wanted).then_some(Sequence(from.0 + count));
+        if destination.extension.reported_through != behind {
+            destination.change_details(|details| details.extension.reported_through = behind);
+        }
+        true
+    }
+
+    /// Moves a checkpoint over released sequences that are meant only for other destinations.
+    pub(super) fn pass_over(&mut self, number: DestinationNumber) {
+        let left = self.steps.left();
+        let passed = self.pass_over_up_to(number, left);
+        self.take_steps(passed);
+        if passed == left {
+            self.leave_work();
+        }
+    }
+
+    /// The same for a number of them at most, without taking steps. Returns how many there were.
+    fn pass_over_up_to(&mut self, number: DestinationNumber, most: u64) -> u64 {
+        let interface = &mut *self.interface;
+        let before = interface.destinations[usize::from(number.0)].checkpoint;
+        let last = interface
+            .watermark
+            .min(Sequence(before.0.saturating_add(most)));
+        let mut checkpoint = before;
+        while checkpoint < last {
+            let Some(slot) = interface.slot(checkpoint.next()) else {
+                self.broken(UNFINISHED);
+                return 0;
+            };
+            if slot.destinations.contains(number) {
+                break;
+            }
+            checkpoint = checkpoint.next();
+        }
+        if checkpoint != before {
+            interface.destinations[usize::from(number.0)].checkpoint = checkpoint;
+            self.destination_changed(number);
+        }
+        checkpoint.0 - before.0
+    }
+
+    /// Drops the messages that every destination is done with.
+    pub(super) fn finish(&mut self) {
+        let through = self.interface.slowest_reported();
+        let count = through
+            .0
+            .saturating_sub(self.interface.finished_through().0);
+        for _ in 0..self.take_steps(count) {
+            let sequence = self.interface.finished_through().next();
+            // A repair may come here with a slot too many.
+            if !self.interface.remembered.precedes(sequence) {
+                return self.broken(UNFINISHED);
+            }
+            let Some(slot) = self.interface.slots.pop_front() else {
+                return self.broken(UNFINISHED);
+            };
+            self.finish_one(sequence, slot);
+        }
+        // Most interfaces are idle most of the time.
+        self.interface.slots.release_memory();
+        self.interface.release_ids();
+    }
+
+    fn finish_one(&mut self, sequence: Sequence, slot: Slot) {
+        let id = self.interface.id;
+        let corrects = self.interface.corrects(&slot);
+        self.remember(sequence, &slot);
+        if let Some(redriven) = slot.redrive_of() {
+            // A redrive that failed has already replaced its dead letter, under this key or another.
+            if self.interface.dead_letters.redriven_as(*redriven) == Some(sequence) {
+                self.remove_dead_letter(*redriven);
+            }
+        }
+        let derived = slot.origin() != sequence;
+        if self.interface.config.keep_payload_hours > 0 {
+            if derived && slot.status == Status::Ready {
+                self.keep_body(sequence, &slot);
+            }
+        } else if self.interface.bodies_forgotten_through.next() == sequence
+            || self.level < FeatureLevel::V3
+        {
+            self.interface.bodies_forgotten_through = sequence;
+        }
+        match derived {
+            true => self.release_body(slot.origin(), slot.header_rows),
+            false => self.delete_unused_body(sequence, slot.header_rows),
+        }
+        if slot.saved != Saved::Never {
+            self.delete(Key::Slot(id, sequence));
+        }
+        let record = Record {
+            message_id: slot.message_id,
+            digest: slot.digest,
+            status: slot.status,
+            destinations: slot.destinations,
+            rejected: slot.rejected,
+            config_version: self.interface.config_version,
+            accepted_at: slot.accepted_at,
+            stage_times: slot.stage_times().into(),
+            finished_at: self.clock.wall_time,
+            finished: self.clock.cluster_time,
+            redrive_of: slot.redrive_of().copied(),
+            payload_bytes: slot.payload_bytes,
+            session: slot.session,
+            derived,
+            corrects,
+            body: (slot.body != BodyId::of(sequence)).then_some(slot.body),
+            details: slot.details,
+            header_rows: slot.header_rows,
+        };
+        self.put(Key::Record(id, sequence), Row::Record(record));
+    }
+}

@@ -1,0 +1,117 @@
+//! `DiscardDeadLetter` and `DiscardDeadLetters`: dead letters that are resolved without being delivered.
+
+use super::{CommandContext, InterfaceContext};
+use crate::command::{DiscardDeadLetter, DiscardDeadLetters};
+use crate::hours::{hour_of, is_over};
+use crate::ids::{DeadLetterKey, Sequence};
+use crate::interface::{DeadLetter, GivenUp};
+use crate::level::FeatureLevel;
+use crate::limits::{DEDUP_HOURS, DISCARDED_TOTAL_MAX, FORGOTTEN_AT_ONCE};
+use crate::mutation::EventKind;
+use crate::reply::{Refusal, Reply};
+use crate::watch::WatchKind;
+
+impl CommandContext<'_> {
+    pub(super) fn discard_dead_letter(
+        &mut self,
+        command: &DiscardDeadLetter,
+    ) -> Result<Reply, Refusal> {
+        let mut context = self.interface(command.interface)?;
+        if command.turn.is_some() {
+            context.check_decision(command.key.sequence, command.turn)?;
+        }
+        context.discard(&[command.key])
+    }
+
+    pub(super) fn discard_dead_letters(
+        &mut self,
+        command: DiscardDeadLetters,
+    ) -> Result<Reply, Refusal> {
+        let mut context = self.interface(command.interface)?;
+        let mut keys = command.keys;
+        keys.sort_unstable();
+        keys.dedup();
+        context.discard(&keys)
+    }
+}
+
+impl InterfaceContext<'_> {
+    /// Resolves all of these dead letters or none. What is not released is released only once all of them are gone.
+    fn discard(&mut self, keys: &[DeadLetterKey]) -> Result<Reply, Refusal> {
+        for key in keys {
+            self.idle_dead_letter(*key)?;
+        }
+        for key in keys {
+            let letter = self.idle_dead_letter(*key)?;
+            self.discard_one(*key, &letter);
+            if key.is_in_place(self.interface.watermark) && self.level >= FeatureLevel::V2 {
+                self.mark_given_up(key.sequence, GivenUp::Discarded);
+            }
+        }
+        let decided = keys
+            .iter()
+            .find(|key| key.is_in_place(self.interface.watermark));
+        match decided {
+            Some(key) => self.decided_by_a_person(key.sequence),
+            None => self.release(),
+        }
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn discard_one(&mut self, key: DeadLetterKey, letter: &DeadLetter) {
+        let place = self.place_of(key);
+        self.event(key.sequence, EventKind::Discarded, place, String::new());
+        let event = self.letter_event(key.sequence, letter, WatchKind::Discarded);
+        self.tell(key.destination, &[event]);
+        self.retain_id(letter.body.origin());
+        self.remove_dead_letter(key);
+        self.let_correct(letter);
+    }
+
+    /// Keeps the id of a message known for a day after an operator has given it up, however long ago it finished: its
+    /// producer must not bring it back by sending it again.
+    pub(super) fn retain_id(&mut self, origin: Sequence) {
+        if self.level < FeatureLevel::V3 {
+            return;
+        }
+        let Some(mut variant) = self.interface.variant_of(origin) else {
+            return;
+        };
+        let share = (DISCARDED_TOTAL_MAX / self.interfaces as u64).max(1);
+        if variant.retained_since.is_none() {
+            if self.totals.discarded >= DISCARDED_TOTAL_MAX
+                && self.interface.variants.retained() >= share
+            {
+                self.release_oldest_id();
+            }
+            self.totals.discarded += 1;
+        }
+        variant.retained_since = Some(self.clock.cluster_time);
+        self.put_variant(origin, variant);
+    }
+
+    /// Stops keeping the ids that were given up too long ago; some at a time.
+    pub(super) fn release_old_ids(&mut self) {
+        let now = self.clock.cluster_time;
+        for _ in 0..FORGOTTEN_AT_ONCE {
+            match self.interface.variants.oldest_retained() {
+                Some((since, _)) if is_over(hour_of(since), DEDUP_HOURS, now) => {
+                    self.release_oldest_id()
+                }
+                _ => return,
+            }
+        }
+    }
+
+    fn release_oldest_id(&mut self) {
+        let variants = &self.interface.variants;
+        if let Some((_, sequence)) = variants.oldest_retained()
+            && let Some(mut variant) = variants.get(sequence).copied()
+        {
+            variant.retained_since = None;
+            self.totals.discarded -= 1;
+            self.put_variant(sequence, variant);
+            self.forget_variant(sequence);
+        }
+    }
+}

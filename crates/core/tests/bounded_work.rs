@@ -1,0 +1,422 @@
+//! Every command in the state that is worst for it: one entry does a bounded amount of work, and `Continue` does the rest
+//! (guarantee 15). `ORDO_TEST_BACKLOG=10000000` runs it at the limits; the bound is the same.
+
+mod common;
+
+use common::scenario::{Scenario, Words, digest_of};
+use ordo_core::limits::{ORDER_ITEMS_MAX, STEPS_PER_ENTRY};
+use ordo_core::{
+    AbandonOrder, AddItems, BeginOrder, BodyId, ClusterTime, Command, Continue, DeadLetterKey,
+    DestinationNumber, Digest, DiscardDeadLetters, Entry, ExpireOrder, FeatureLevel, FinishOrder,
+    Ingest, InterfaceId, MessageId, MessageKey, Mutation, NewItem, Operate, Outcome, Production,
+    QuarantineInterface, RecordAction, RedriveDeadLetters, RepairInterface, Reply, Report, Resend,
+    ResendMessage, Row, Sequence, StageNumber, State, Turn, WallTime, invariants,
+};
+use std::collections::BTreeSet;
+use uuid::Uuid;
+
+/// Rows, watch events and effects of one entry, at most: fewer than there are messages in these states.
+const WORK_MAX: u64 = 4 * STEPS_PER_ENTRY;
+/// Messages in a bulk command, at most.
+const BULK: u64 = 10_000;
+const DAY_MS: u64 = 24 * 3_600_000;
+const ORDER: MessageId = MessageId(Uuid::max());
+
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the size of the test, not a part of the state machine"
+)]
+fn messages() -> u64 {
+    let given = std::env::var("ORDO_TEST_BACKLOG").ok();
+    given.map_or(WORK_MAX + BULK, |given| {
+        given.parse().expect("a number of messages")
+    })
+}
+
+/// A state with one large interface.
+struct Large {
+    scenario: Scenario,
+    time: u64,
+}
+
+impl Large {
+    fn new(settings: &str) -> Self {
+        let mut large = Self {
+            scenario: Scenario::default(),
+            time: 0,
+        };
+        large.line("raise");
+        large.line(&format!(
+            "interface lab {settings} letters=4000000000 letter_bytes=1000000000000"
+        ));
+        large
+    }
+
+    fn copy(&self) -> Self {
+        let mut scenario = Scenario::default();
+        scenario.bench.state = self.state().clone();
+        scenario.bench.index = self.scenario.bench.index;
+        scenario.interface = self.scenario.interface;
+        Self {
+            scenario,
+            time: self.time,
+        }
+    }
+
+    fn state(&self) -> &State {
+        &self.scenario.bench.state
+    }
+
+    fn id(&self) -> InterfaceId {
+        self.scenario.interface.expect("it was created")
+    }
+
+    fn command(&mut self, line: &str) -> Command {
+        self.scenario.command(&Words::of(line))
+    }
+
+    fn line(&mut self, line: &str) {
+        let command = self.command(line);
+        self.complete(vec![command]);
+    }
+
+    /// Applies one entry, and returns its work.
+    fn apply(&mut self, commands: Vec<Command>) -> u64 {
+        let bench = &mut self.scenario.bench;
+        let entry = Entry {
+            cluster_time: ClusterTime(self.time),
+            wall_time: WallTime(self.time),
+            position: bench.next_position(),
+            commands,
+            level: FeatureLevel::LATEST,
+        };
+        bench.index += 1;
+        let watermark = |state: &State| {
+            state
+                .interfaces()
+                .map(|there| there.watermark.0)
+                .sum::<u64>()
+        };
+        let (before, mut effects) = (watermark(&bench.state), Vec::new());
+        for reply in bench
+            .state
+            .apply(&Production, bench.index, entry, &mut effects)
+        {
+            assert!(!matches!(reply, Reply::Refused(_)), "{reply:?}");
+        }
+        let mutations = bench.state.take_readable_mutations(Vec::new());
+        let rows = mutations.iter().map(|mutation| match mutation {
+            Mutation::Put(_, Row::Watch(row)) => row.groups.iter().map(|it| it.events.len()).sum(),
+            _ => 1,
+        });
+        (rows.sum::<usize>() + effects.len()) as u64
+            + watermark(&bench.state).saturating_sub(before)
+    }
+
+    /// Applies an entry and all that continue it. Returns the work of the largest.
+    fn complete(&mut self, commands: Vec<Command>) -> u64 {
+        let mut largest = self.apply(commands);
+        let unfinished = |state: &State| {
+            state
+                .interfaces()
+                .find(|it| it.has_work_left)
+                .map(|it| it.id)
+        };
+        while let Some(interface) = unfinished(self.state()) {
+            largest = largest.max(self.apply(vec![Command::Continue(Continue { interface })]));
+        }
+        largest
+    }
+
+    /// Applies a command for each message from `from` on.
+    fn each(&mut self, from: u64, command: impl Fn(InterfaceId, u64) -> Command) {
+        let id = self.id();
+        for first in (from..=messages()).step_by(BULK as usize) {
+            let last = (first + BULK - 1).min(messages());
+            self.complete((first..=last).map(|n| command(id, n)).collect());
+        }
+    }
+
+    fn ingest(&mut self, key: Option<&str>) {
+        self.each(1, |interface, n| {
+            Command::Ingest(Ingest {
+                interface,
+                message_id: MessageId(Uuid::from_u128(n.into())),
+                digest: Digest([0; 16]),
+                payload: "x".into(),
+                headers: Vec::new(),
+                numbered: None,
+                session: None,
+                key: key.and_then(|key| MessageKey::new(key.as_bytes())),
+            })
+        });
+    }
+
+    fn report(&mut self, from: u64, outcome: &Outcome) {
+        self.each(from, |interface, n| {
+            Command::Report(Report {
+                interface,
+                sequence: Sequence(n),
+                stage: StageNumber(0),
+                turn: Turn(1),
+                outcome: outcome.clone(),
+            })
+        });
+    }
+}
+
+fn complete(destinations: &[u8]) -> Outcome {
+    Outcome::Complete {
+        payload: None,
+        headers: Vec::new(),
+        destinations: destinations
+            .iter()
+            .copied()
+            .map(DestinationNumber)
+            .collect(),
+        key: None,
+    }
+}
+
+/// The kinds of commands that have been measured.
+#[derive(Default)]
+struct Measured(BTreeSet<usize>);
+
+impl Measured {
+    fn command(&mut self, mut large: Large, command: Command) {
+        self.0.insert(kind(&command));
+        let name: String = format!("{command:?}").chars().take(200).collect();
+        let work = large.complete(vec![command]);
+        assert!(
+            work <= WORK_MAX,
+            "{name}: {work} rows, events and effects in one entry"
+        );
+        invariants::check(large.state()).expect("the work is done");
+    }
+
+    /// Measures the last command of each list, after the others, in a copy of the state.
+    fn lines(&mut self, large: &Large, cases: &[&str]) {
+        for case in cases {
+            let mut large = large.copy();
+            let mut lines: Vec<&str> = case.split(';').collect();
+            let last = lines.pop().expect("a command");
+            for line in lines {
+                match line.trim() {
+                    "later" => large.time += 100 * DAY_MS,
+                    line => large.line(line),
+                }
+            }
+            let command = large.command(last);
+            self.command(large, command);
+        }
+    }
+}
+
+/// Destination `b` stands before its only message, and `a` has acknowledged the whole backlog behind that.
+fn backlog(measured: &mut Measured) {
+    let mut large = Large::new("stages=check to=a,b delivery_losses=1");
+    large.ingest(None);
+    large.line("complete 1 check");
+    large.report(2, &complete(&[0]));
+    large.line(&format!("grant a position={}", messages()));
+    large.line("grant b");
+    measured.lines(
+        &large,
+        &[
+            "ack b 1",
+            "refused b 1",
+            &format!("grant b position={}", messages()),
+            "end b lost=1",
+            "skip b 1",
+            "resolve 1/b skip",
+            "unavailable b 1; resume b",
+            "note a 1",
+            "update version=1 stages=check to=a discard",
+            "delete discard",
+            "ingest new",
+            "renumber p 0 5",
+            "ingest new by=p:1; refuse new by=p:1",
+            "raise",
+        ],
+    );
+    let command = Box::new(large.command("ack b 1"));
+    let mut behind = large.copy();
+    behind.apply(vec![*command.clone()]);
+    let interface = large.id();
+    measured.command(behind, Command::Continue(Continue { interface }));
+    let (actor, why) = (String::new(), String::new());
+    measured.command(
+        large,
+        Command::Operate(Operate {
+            actor,
+            why,
+            command,
+        }),
+    );
+}
+
+/// The whole window is ready behind a head in its stage, and all of it has one key.
+fn window(measured: &mut Measured) {
+    let mut large = Large::new("stages=check losses=1 hold_key");
+    large.ingest(Some("k"));
+    large.report(2, &complete(&[]));
+    let halted = "update version=1 stages=check on_failure=halt; reject 1 check";
+    measured.lines(&large, &[
+        "complete 1 check",
+        "lose 1 check",
+        "defer 1 check; later; expire 1 check",
+        "outage 1 check; later; probe 1 check",
+        "cancel 1",
+        &format!("{halted}; resolve 1 skip"),
+        &format!("{halted}; discard 1"),
+        &format!("{halted}; redrive 1"),
+        &format!("{halted}; update version=2 stages=check release_held"),
+        "update version=1 stages=check hold_key backlog=100000000; reject 1 check; resolve_key k retry",
+    ]);
+}
+
+/// Every message is a dead letter, and payloads are kept.
+fn dead_letters(measured: &mut Measured) {
+    let mut large = Large::new("stages=check keep_payload=24");
+    large.ingest(None);
+    large.report(
+        1,
+        &Outcome::Reject {
+            reason: String::new(),
+        },
+    );
+    large.line(&format!("grant default position={}", messages()));
+    let forget = format!("later; forget {}", messages());
+    measured.lines(&large, &[&forget, "update version=1 stages=check"]);
+    let (interface, sequences) = (large.id(), || (1..=BULK).map(Sequence));
+    let keys = || sequences().map(DeadLetterKey::of).collect();
+    let resent = |sequence| ResendMessage {
+        sequence,
+        message_id: MessageId(Uuid::from_u128(sequence.0.into())),
+        digest: Digest([0; 16]),
+        accepted_at: WallTime(0),
+        body: BodyId::of(sequence),
+        payload_bytes: 1,
+        header_rows: 0,
+        key: None,
+    };
+    for command in [
+        Command::RedriveDeadLetters(RedriveDeadLetters {
+            interface,
+            keys: keys(),
+        }),
+        Command::DiscardDeadLetters(DiscardDeadLetters {
+            interface,
+            keys: keys(),
+        }),
+        Command::Resend(Resend {
+            interface,
+            destination: DestinationNumber(0),
+            messages: sequences().map(resent).collect(),
+        }),
+    ] {
+        measured.command(large.copy(), command);
+    }
+    // A repair is the one command whose time grows with its interface: it checks all of it. It writes no more for that.
+    let invariant = "ids_are_known".to_owned();
+    let quarantine = Command::QuarantineInterface(QuarantineInterface {
+        interface,
+        invariant,
+    });
+    measured.0.insert(kind(&quarantine));
+    assert!(large.complete(vec![quarantine]) <= WORK_MAX);
+    measured.command(
+        large,
+        Command::RepairInterface(RepairInterface { interface }),
+    );
+}
+
+/// An order with as many items as it may have, and the commands that touch no message.
+fn order(measured: &mut Measured) {
+    let mut large = Large::new("");
+    let (interface, order) = (large.id(), ORDER);
+    let item = |n: usize| NewItem {
+        key: n.to_string(),
+        digest: digest_of(b"x"),
+        payload: "x".into(),
+    };
+    let items = (0..ORDER_ITEMS_MAX).map(item).collect();
+    for command in [
+        Command::BeginOrder(BeginOrder {
+            interface,
+            order,
+            ttl_ms: 1,
+            key: None,
+        }),
+        Command::AddItems(AddItems {
+            interface,
+            order,
+            items,
+        }),
+    ] {
+        measured.command(large.copy(), command.clone());
+        large.complete(vec![command]);
+    }
+    large.time += DAY_MS;
+    for command in [
+        Command::ExpireOrder(ExpireOrder { interface, order }),
+        Command::AbandonOrder(AbandonOrder {
+            interface,
+            order,
+            by_hand: true,
+        }),
+        Command::FinishOrder(FinishOrder {
+            interface,
+            order,
+            items: ORDER_ITEMS_MAX as u64,
+            digest: digest_of(b"x"),
+            payload: "x".into(),
+            headers: Vec::new(),
+            by_hand: true,
+            fingerprint: "x".into(),
+        }),
+        Command::RecordAction(RecordAction {
+            actor: String::new(),
+            why: String::new(),
+            action: "add".to_owned(),
+            detail: String::new(),
+        }),
+    ] {
+        measured.command(large.copy(), command);
+    }
+    measured.lines(&large, &["interface other"]);
+}
+
+/// Numbers the kinds of commands. A new kind needs a number here, and then a worst case above.
+macro_rules! kinds {
+    ($($kind:ident)+) => {
+        const KINDS: &[&str] = &[$(stringify!($kind)),+];
+
+        fn kind(command: &Command) -> usize {
+            let name = match command {
+                $(Command::$kind(_) => stringify!($kind)),+
+            };
+            KINDS.iter().position(|kind| *kind == name).expect("it is listed")
+        }
+    };
+}
+
+kinds!(
+    Ingest RefuseIngest Report Loss Grant GrantEnd Answer CreateInterface UpdateInterface DiscardDeadLetter RedriveDeadLetter
+    ForgetFinished QuarantineInterface RepairInterface SkipDelivery ResumeDelivery NoteDelivery SetProducerSequence ProbeStage
+    ExpireDeadline Resolve Cancel DeleteInterface ResolveKey RedriveDeadLetters Resend BeginOrder AddItems FinishOrder
+    AbandonOrder ExpireOrder DiscardDeadLetters Operate RecordAction RaiseLevel Continue
+);
+
+#[test]
+fn no_command_does_more_than_a_bounded_amount_of_work_in_one_entry() {
+    let mut measured = Measured::default();
+    for state in [order, backlog, window, dead_letters] {
+        state(&mut measured);
+    }
+    let missing = KINDS
+        .iter()
+        .enumerate()
+        .filter(|(at, _)| !measured.0.contains(at));
+    assert_eq!(missing.map(|(_, name)| *name).collect::<Vec<_>>(), [""; 0]);
+}

@@ -1,0 +1,330 @@
+//! A model of what feature level 3 promises, whatever operators do and however few steps an entry has: within a key each
+//! destination gets origins in order, nothing that is needed is deleted, and in the end nothing is left behind.
+
+use super::bench::Replica;
+use super::driver::Driver;
+use super::ops::{Shape, Step};
+use super::store::letters;
+use ordo_core::{
+    Answer, AnswerKind, Cancel, Command, ConsumerId, Continue, Decision, DestinationNumber,
+    DiscardDeadLetter, FeatureLevel, ForgetFinished, Grant, Interface, InterfaceConfig,
+    InterfaceId, Key, MessageKey, OnFailure, RaiseLevel, Reply, ResolveKey, Sequence, Slot, Status,
+    UpdateInterface,
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Drives the first interface at level 3, with every key held wherever a message can fail.
+pub struct KeyOrder {
+    driver: Driver,
+    /// The latest origin of each key that each destination has acknowledged.
+    latest: BTreeMap<(InterfaceId, String, MessageKey), Sequence>,
+    /// Origins that an operator has put at the tail, and was told what they come behind; or whose key a stage changed
+    /// after they had re-entered.
+    excused: BTreeSet<(InterfaceId, Sequence)>,
+}
+
+impl KeyOrder {
+    /// Takes the first steps at level 2, and raises the level.
+    pub fn new(shapes: [Shape; 2], before: &[Step], steps_per_command: u64) -> Self {
+        let mut driver = Driver::new(shapes);
+        before.iter().for_each(|step| driver.step(step));
+        driver.bench.steps.0 = steps_per_command;
+        let mut this = Self {
+            driver,
+            latest: BTreeMap::new(),
+            excused: BTreeSet::new(),
+        };
+        for there in this.driver.bench.state.interfaces() {
+            this.excused
+                .extend((1..=there.last_sequence.0).map(|origin| (there.id, Sequence(origin))));
+        }
+        let level = FeatureLevel::LATEST;
+        this.apply(Command::RaiseLevel(RaiseLevel { level }), Replica::Writes);
+        this
+    }
+
+    fn interface(&self) -> Option<&Interface> {
+        self.driver.bench.state.interface(self.driver.id(0))
+    }
+
+    pub fn step(&mut self, step: &Step) {
+        self.driver.time += step.passed_ms;
+        for (index, op) in &step.ops {
+            let unheld = self
+                .interface()
+                .filter(|there| holding(&there.config) != *there.config);
+            if let Some(update) = unheld.map(|there| update(there, holding(&there.config))) {
+                self.apply(update, step.replica);
+            }
+            if let Some(command) = self
+                .driver
+                .command(*index, op)
+                .and_then(|it| self.lawful(it))
+            {
+                self.apply(command, step.replica);
+            }
+        }
+        // Work is often left over several entries.
+        if step.passed_ms.is_multiple_of(3) {
+            let interface = self.driver.id(0);
+            self.apply(Command::Continue(Continue { interface }), step.replica);
+        }
+    }
+
+    /// The command as far as a leader would propose it: a receiver can't have what was not sent.
+    fn lawful(&self, mut command: Command) -> Option<Command> {
+        let there = self.driver.bench.state.interface(command.interface());
+        let (number, sequence) = match &mut command {
+            Command::Answer(answer) => (answer.destination, answer.sequence),
+            Command::Grant(grant) => (grant.destination, grant.position.unwrap_or_default().1),
+            Command::GrantEnd(end) => (end.destination, end.lost.unwrap_or_default()),
+            Command::UpdateInterface(update) => {
+                update.config = holding(&update.config);
+                return Some(command);
+            }
+            Command::Operate(operate) => return self.lawful(*operate.command.clone()),
+            _ => return Some(command),
+        };
+        there
+            .is_none_or(|there| sequence <= there.sendable_through(number))
+            .then_some(command)
+    }
+
+    fn apply(&mut self, command: Command, replica: Replica) -> Reply {
+        let id = command.interface();
+        let before = self.driver.bench.state.interface(id).cloned();
+        let (position, time) = (self.driver.bench.next_position(), self.driver.time);
+        let reply = self
+            .driver
+            .entry(position, time, vec![command.clone()], replica)
+            .remove(0);
+        if let Some(before) = before.filter(|there| there.name.ends_with('0'))
+            && !matches!(reply, Reply::Refused(_))
+        {
+            self.follow(&before, &command, &reply);
+        }
+        self.bodies_are_stored();
+        reply
+    }
+
+    fn follow(&mut self, before: &Interface, command: &Command, reply: &Reply) {
+        let origin = |at| {
+            before
+                .dead_letters
+                .get(at)
+                .map(|letter| letter.body.origin())
+        };
+        let excused: Vec<Sequence> = match (command, reply) {
+            (
+                Command::RedriveDeadLetter(c),
+                Reply::Redriven {
+                    in_place: false, ..
+                },
+            ) => origin(c.key).into_iter().collect(),
+            (Command::RedriveDeadLetters(c), _) => {
+                let at_the_tail = c.keys.iter().filter(|at| !at.is_in_place(before.watermark));
+                at_the_tail.filter_map(|at| origin(*at)).collect()
+            }
+            (Command::Resend(c), _) => c.messages.iter().map(|it| it.body.origin()).collect(),
+            (Command::Report(c), _) => {
+                let now = self.driver.bench.state.interface(before.id);
+                let key_now = now.and_then(|now| now.slot(c.sequence)).map(Slot::key);
+                let slot = before
+                    .slot(c.sequence)
+                    .filter(|slot| slot.origin() != c.sequence);
+                slot.filter(|slot| key_now != Some(slot.key()))
+                    .map(Slot::origin)
+                    .into_iter()
+                    .collect()
+            }
+            (Command::Answer(c), _) if matches!(c.kind, AnswerKind::Ack) => {
+                return self.received(before, c.destination, c.sequence);
+            }
+            (Command::Grant(c), _) => {
+                return self.received(before, c.destination, c.position.unwrap_or_default().1);
+            }
+            _ => Vec::new(),
+        };
+        self.excused
+            .extend(excused.into_iter().map(|origin| (before.id, origin)));
+    }
+
+    fn received(&mut self, before: &Interface, number: DestinationNumber, through: Sequence) {
+        let checkpoint = before
+            .destination(number)
+            .expect("it was accepted")
+            .checkpoint;
+        for sequence in (checkpoint.0 + 1..=through.0).map(Sequence) {
+            let slot = before.slot(sequence).expect("it is not finished");
+            let is_message =
+                slot.destinations.contains(number) && slot.status_for(number) == Status::Ready;
+            let Some(key) = slot.key().filter(|_| is_message) else {
+                continue;
+            };
+            let place = (
+                before.id,
+                before.destination_name(number).to_owned(),
+                key.clone(),
+            );
+            let (latest, origin) = (self.latest.entry(place).or_default(), slot.origin());
+            assert!(
+                origin > *latest || self.excused.contains(&(before.id, origin)),
+                "destination {number} got origin {origin} as sequence {sequence} after origin {latest}"
+            );
+            *latest = origin.max(*latest);
+        }
+    }
+
+    fn bodies_are_stored(&self) {
+        let bench = &self.driver.bench;
+        for there in bench.state.interfaces() {
+            let slots = there.slots().map(|(_, slot)| slot);
+            let slots = slots.filter(|slot| matches!(slot.status, Status::Pending | Status::Ready));
+            let letters = letters(&bench.state, there.id);
+            for contents in slots
+                .map(Slot::contents)
+                .chain(letters.iter().map(|(_, it)| it.contents()))
+            {
+                let body = bench
+                    .store
+                    .body(there.id, contents.body, contents.header_rows);
+                assert!(body.is_some(), "the body of {} is missing", contents.body);
+            }
+        }
+    }
+
+    /// Empties the interface as an operator would, and checks that nothing of it is left after some days.
+    pub fn finish(mut self) {
+        let Some(there) = self.interface() else {
+            return;
+        };
+        let interface = there.id;
+        let config = InterfaceConfig {
+            backlog: 1_000,
+            dead_letters_max: 1_000,
+            dead_letter_bytes_max: 1_000_000,
+            ..holding(&there.config)
+        };
+        self.apply(update(there, config), Replica::Restarts);
+        for round in 0.. {
+            let Some(command) = self.interface().and_then(next_to_do) else {
+                break;
+            };
+            assert!(round < 5_000, "it never ends: {command:?}");
+            let reply = self.apply(command.clone(), Replica::Gathers);
+            assert!(
+                !matches!(reply, Reply::Refused(_)),
+                "{command:?}: {reply:?}"
+            );
+        }
+        self.driver.time += 100 * 3_600_000;
+        let through = self.interface().expect("it is there").last_sequence;
+        self.apply(
+            Command::ForgetFinished(ForgetFinished { interface, through }),
+            Replica::Restarts,
+        );
+        let there = self.interface().expect("it is there");
+        assert_eq!(
+            (there.window(), there.backlog(), there.held_key_count()),
+            (0, 0, 0)
+        );
+        assert!(!format!("{there:?}").contains("Reentered"), "{there:?}");
+        let rows = self.driver.bench.store.rows.keys();
+        let of_messages = |key: &&Key| {
+            use Key::{Edits, Event, Fingerprint, Headers, KeptBody, Payload, Record, Variant};
+            matches!(
+                key,
+                Payload(..)
+                    | Headers(..)
+                    | Edits(..)
+                    | KeptBody(..)
+                    | Variant(..)
+                    | Record(..)
+                    | Event(..)
+                    | Fingerprint(..)
+            )
+        };
+        let left: Vec<_> = rows
+            .filter(|key| key.interface() == Some(interface))
+            .filter(of_messages)
+            .collect();
+        assert!(left.is_empty(), "{left:?}");
+    }
+}
+
+/// The same configuration, with keys held for failures in stages and at every destination.
+fn holding(config: &InterfaceConfig) -> InterfaceConfig {
+    let mut config = config.clone();
+    config.hold_key = true;
+    config.dead_letters_max = config.dead_letters_max.max(6);
+    config.dead_letter_bytes_max = config.dead_letter_bytes_max.max(60);
+    for destination in &mut config.destinations {
+        destination.on_failure = OnFailure::HoldKey;
+        destination.max_losses = 2;
+        destination.halt_after_failures = 2 * config.halt_after_failures;
+    }
+    config
+}
+
+fn update(there: &Interface, config: InterfaceConfig) -> Command {
+    Command::UpdateInterface(UpdateInterface {
+        interface: there.id,
+        config_version: there.config_version,
+        config,
+        release_held: true,
+        discard: false,
+    })
+}
+
+/// A command that brings an interface closer to being empty.
+fn next_to_do(there: &Interface) -> Option<Command> {
+    let interface = there.id;
+    if there.has_work_left {
+        return Some(Command::Continue(Continue { interface }));
+    }
+    if let Some(destination) = there.hold_scopes().next() {
+        let (key, held) = there.holds(destination).first_key_value()?;
+        return Some(Command::ResolveKey(ResolveKey {
+            interface,
+            key: key.clone(),
+            destination,
+            generation: held.generation,
+            decision: Decision::Retry,
+        }));
+    }
+    if there.window() > 0 {
+        let (sequence, destination) = (there.watermark.next(), None);
+        return Some(Command::Cancel(Cancel {
+            interface,
+            sequence,
+            destination,
+        }));
+    }
+    let mut destinations = (0..).map(DestinationNumber).zip(&there.destinations);
+    if let Some((destination, state)) =
+        destinations.find(|(_, state)| state.checkpoint < there.watermark)
+    {
+        return Some(match state.holder {
+            None => Command::Grant(Grant {
+                interface,
+                destination,
+                consumer: ConsumerId(uuid::Uuid::nil()),
+                name: String::new(),
+                position: None,
+            }),
+            Some(_) => Command::Answer(Answer {
+                interface,
+                destination,
+                epoch: state.epoch,
+                sequence: there.sendable_through(destination),
+                kind: AnswerKind::Ack,
+            }),
+        });
+    }
+    let key = there.dead_letters.iter().next()?.at();
+    Some(Command::DiscardDeadLetter(DiscardDeadLetter {
+        interface,
+        key,
+        turn: None,
+    }))
+}

@@ -1,0 +1,192 @@
+//! What feature level 3 corrects about order, ids and payloads (see `common/scenario.rs` for the language).
+
+mod common;
+
+use common::scenario::{play, run};
+use ordo_core::{DestinationNumber, Sequence};
+
+#[test]
+fn a_bulk_redrive_is_in_order_of_origin() {
+    for (raise, order) in [
+        ("", "3/default DeliveryRejected as 5"),
+        ("raise -> done", "3/default DeliveryRejected as 4"),
+    ] {
+        let other = if raise.is_empty() { 4 } else { 5 };
+        run(&format!(
+            "
+            {raise}
+            interface lab                   -> version 1
+            grant default                   -> epoch 1 after 0
+            ingest new key=k                -> 1
+            ingest change key=k             -> 2
+            refused default 1               -> checkpoint 1
+            refused default 2               -> checkpoint 2
+            redrive 1/default               -> as 3
+            refused default 3               -> checkpoint 3
+            redrive_all 2/default,3/default -> in place above 3, 2 from 4
+            letters                         -> 2/default DeliveryRejected as {other}, {order}
+        "
+        ));
+    }
+}
+
+#[test]
+fn messages_that_get_their_key_before_a_block_enter_again_once_each() {
+    let mut text = "
+        raise                           -> done
+        interface lab stages=check hold_key -> version 1
+        ingest first key=k              -> 1
+        reject 1 check                  -> done
+    "
+    .to_owned();
+    (2..=21).for_each(|n| text += &format!("ingest m{n} -> {n}\n"));
+    text += "resolve_key k retry -> 1 from 22\n";
+    (2..=22)
+        .rev()
+        .for_each(|n| text += &format!("complete {n} check key=k -> done\n"));
+    let scenario = play(&text);
+    let there = scenario.interface();
+    assert_eq!(
+        (there.watermark, there.last_sequence),
+        (Sequence(42), Sequence(42))
+    );
+    let origins = there.slots().skip(21).map(|(_, slot)| slot.origin().0);
+    assert!(origins.eq(1..=21));
+}
+
+#[test]
+fn a_skip_that_is_revised_does_not_overtake_a_block() {
+    run("
+        raise                           -> done
+        interface lab stages=check hold_key -> version 1
+        ingest new key=k                -> 1
+        ingest slow                     -> 2
+        ingest cancel key=k             -> 3
+        reject 1 check                  -> done
+        reject 3 check                  -> done
+        resolve 3 skip                  -> turn 3 released 0
+        resolve_key k retry             -> 1 from 4
+        resolve 3 retry                 -> turn 4 released 0
+        complete 3 check                -> done
+        complete 2 check                -> done
+        complete 4 check                -> done
+        see default                     -> skip 1, 2, skip 3, 4, 5
+    ");
+}
+
+#[test]
+fn a_discarded_id_stays_known_for_a_day_however_old_its_dead_letter_was() {
+    run("
+        raise                           -> done
+        interface lab stages=check dedup=2 keep_records=24 -> version 1
+        grant default                   -> epoch 1 after 0
+        ingest a                        -> 1
+        ingest b                        -> 2
+        reject 1 check                  -> done
+        reject 2 check                  -> done
+        ack default 2                   -> checkpoint 2
+        time +400000000
+        forget 2                        -> done
+        discard 1                       -> done
+        discard 2                       -> done
+        ingest a                        -> 1 again
+        ingest b payload=corrected      -> 3
+        corrects 3                      -> 2
+        time +80000000
+        forget 2                        -> done
+        ingest a                        -> 1 again
+        time +20000000
+        forget 2                        -> done
+        ingest a                        -> 4
+    ");
+}
+
+#[test]
+fn a_payload_is_kept_from_its_last_delivery() {
+    run("
+        raise                           -> done
+        interface lab                   -> version 1
+        grant default                   -> epoch 1 after 0
+        ingest a                        -> 1
+        refused default 1               -> checkpoint 1
+        update version=1 keep_payload=24 -> version 2
+        redrive 1/default               -> as 2
+        ack default 2                   -> checkpoint 2
+        time +72000000
+        resend default 2 2              -> 1 from 3
+        ack default 3                   -> checkpoint 3
+        time +72000000
+        forget 0                        -> done
+        stored 1                        -> payload record DeliveryRejected Redriven
+        time +72000000
+        forget 0                        -> done
+        stored 1                        -> record DeliveryRejected Redriven
+    ");
+}
+
+#[test]
+fn payloads_outlast_a_change_of_destinations() {
+    let scenario = play(
+        "
+        raise                           -> done
+        interface lab to=his,ris keep_payload=24 -> version 1
+        ingest a                        -> 1
+        grant his position=1            -> epoch 1 after 1
+        grant ris position=1            -> epoch 1 after 1
+        update version=1 to=ris,new keep_payload=24 -> version 2
+        resend ris 1 1                  -> 1 from 2
+    ",
+    );
+    let number_at = |number, sequence| {
+        let number = DestinationNumber(number);
+        let there = scenario.interface().destination(number).expect("it exists");
+        there
+            .number_at(Sequence(sequence), number)
+            .map(|then| then.0)
+    };
+    assert_eq!(
+        [number_at(0, 1), number_at(0, 2), number_at(1, 1)],
+        [Some(1), Some(0), None]
+    );
+}
+
+#[test]
+fn a_retry_ends_a_delay() {
+    run("
+        raise                           -> done
+        interface lab stages=check      -> version 1
+        ingest a                        -> 1
+        resolve 1 retry                 -> refused: sequence 1 has not failed: there is nothing to decide
+        defer 1 check after=43200000 state=booked -> done
+        time +60000
+        resolve 1 skip                  -> refused: sequence 1 has not failed: there is nothing to decide
+        resolve 1 retry                 -> turn 2 released 0
+        slot 1                          -> pending check turn 2 attempts 0 losses 0 from 60000
+        state 1                         -> booked
+        outage 1 check after=200000     -> done
+        resolve 1 retry                 -> turn 3 released 0
+        stage check                     -> suspended until 60000 probes 0 generation 1
+    ");
+}
+
+#[test]
+fn a_checkpoint_moves_at_once_and_what_follows_from_it_continues() {
+    run("
+        raise                           -> done
+        interface lab                   -> version 1
+        grant default                   -> epoch 1 after 0
+        ingest a                        -> 1
+        ingest b                        -> 2
+        ingest c                        -> 3
+        ingest d                        -> 4
+        steps 2
+        ack default 3                   -> checkpoint 3
+        counts default                  -> delivered 2 skipped 0 attempts 0 until 0
+        see default                     -> 4
+        continue                        -> done
+        counts default                  -> delivered 3 skipped 0 attempts 0 until 0
+        slot 2                          -> ready turn 1 attempts 0 losses 0 from 0
+        continue                        -> done
+        slot 3                          -> finished
+    ");
+}

@@ -1,0 +1,135 @@
+//! What an order that came in parts was finished with, in little space and without its contents.
+//!
+//! A later call about the order is answered with its sequence only if it repeats that. The encoding is stored, and
+//! permanent: the SHA-256 of the payloads (32 bytes), then hashes of 16 bytes each of the headers, of the key, and of
+//! every item's key and payload.
+
+use bytes::Bytes;
+use ordo_core::{Digest, Header, MessageKey};
+use ordo_wire::convert::digest;
+
+const SHA_BYTES: usize = 32;
+
+/// What a call says about an order.
+pub(super) enum Call {
+    Begin(Option<MessageKey>),
+    /// The keys of items, with the hashes of their payloads.
+    Add(Vec<(String, Digest)>),
+    Finish {
+        items: u64,
+        /// Empty if the caller names none.
+        sha256: Bytes,
+        headers: Vec<Header>,
+    },
+}
+
+/// The fingerprint of an order.
+pub(super) fn of<'a>(
+    sha256: &[u8],
+    headers: &[Header],
+    key: Option<&MessageKey>,
+    items: impl Iterator<Item = (&'a str, Digest)>,
+) -> Bytes {
+    let mut bytes = sha256.to_vec();
+    bytes.extend(of_headers(headers));
+    bytes.extend(of_key(key));
+    bytes.extend(items.flat_map(|(key, payload)| of_item(key, payload)));
+    bytes.into()
+}
+
+impl Call {
+    /// How it differs from what an order was finished with; `None` if it repeats that.
+    pub(super) fn difference(&self, fingerprint: &[u8]) -> Option<String> {
+        let (sha256, hashes) = fingerprint.split_at_checked(SHA_BYTES).unwrap_or_default();
+        let ([finished_headers, finished_key, finished @ ..], []) = hashes.as_chunks::<16>() else {
+            return Some("the call can't be compared with it".to_owned());
+        };
+        match self {
+            Self::Begin(key) => {
+                (of_key(key.as_ref()) != *finished_key).then(|| "it has another key".to_owned())
+            }
+            Self::Add(items) => {
+                let mut finished = finished.to_vec();
+                finished.sort_unstable();
+                let mut items = items.iter();
+                let (key, _) = items.find(|(key, payload)| {
+                    finished.binary_search(&of_item(key, *payload)).is_err()
+                })?;
+                Some(format!("it has no item {key:?} with this payload"))
+            }
+            Self::Finish { items, .. } if *items != finished.len() as u64 => {
+                Some(format!("it has {} items, not {items}", finished.len()))
+            }
+            Self::Finish { sha256: given, .. } if !given.is_empty() && given != sha256 => {
+                Some("its payloads have another digest".to_owned())
+            }
+            Self::Finish { headers, .. } => (of_headers(headers) != *finished_headers)
+                .then(|| "it has other headers".to_owned()),
+        }
+    }
+}
+
+fn of_headers(headers: &[Header]) -> [u8; 16] {
+    digest(&[], headers).0
+}
+
+fn of_key(key: Option<&MessageKey>) -> [u8; 16] {
+    digest(key.map_or(&[], MessageKey::bytes), &[]).0
+}
+
+fn of_item(key: &str, payload: Digest) -> [u8; 16] {
+    digest(&[&payload.0, key.as_bytes()].concat(), &[]).0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_call_that_repeats_the_order_has_no_difference() {
+        let key = MessageKey::new(b"patient");
+        let (one, two) = (Digest([1; 16]), Digest([2; 16]));
+        let fingerprint = of(
+            &[7; 32],
+            &[],
+            key.as_ref(),
+            [("a", one), ("b", two)].into_iter(),
+        );
+        let add =
+            |key: &str, payload| Call::Add(vec![("b".to_owned(), two), (key.to_owned(), payload)]);
+        let finish = |items, sha256: &[u8], headers: &[Header]| Call::Finish {
+            items,
+            sha256: Bytes::copy_from_slice(sha256),
+            headers: headers.to_vec(),
+        };
+        let header = Header {
+            name: "from".to_owned(),
+            value: "ward".to_owned(),
+        };
+        let calls = [
+            (Call::Begin(key), None),
+            (Call::Begin(None), Some("it has another key")),
+            (add("a", one), None),
+            (
+                add("a", two),
+                Some("it has no item \"a\" with this payload"),
+            ),
+            (
+                add("c", one),
+                Some("it has no item \"c\" with this payload"),
+            ),
+            (finish(2, &[], &[]), None),
+            (finish(2, &[7; 32], &[]), None),
+            (finish(1, &[], &[]), Some("it has 2 items, not 1")),
+            (
+                finish(2, &[8; 32], &[]),
+                Some("its payloads have another digest"),
+            ),
+            (finish(2, &[], &[header]), Some("it has other headers")),
+        ];
+        for (call, expected) in calls {
+            assert_eq!(call.difference(&fingerprint).as_deref(), expected);
+            assert!(call.difference(&[]).is_some());
+        }
+    }
+}

@@ -1,0 +1,217 @@
+//! Updates of interfaces: what an older client leaves out, and what the cluster's feature level allows.
+
+use super::Admin;
+use super::interfaces::interface_to_proto;
+use crate::leader::LeaderView;
+use ordo_core::{
+    Command, DestinationConfig, FeatureLevel, Interface, InterfaceConfig, Refusal, Reply,
+    UpdateInterface,
+};
+use ordo_wire::convert::{interface_config_from_proto, interface_config_to_proto};
+use ordo_wire::status::Failure;
+use ordo_wire::v1::{self, Reason};
+use std::sync::Arc;
+
+impl Admin {
+    pub(super) async fn update(
+        &self,
+        request: v1::UpdateInterfaceRequest,
+    ) -> Result<v1::UpdateInterfaceResponse, Failure> {
+        let name = request.name;
+        let look = |there: &Interface, _: &LeaderView<'_>| (there.id, Arc::clone(&there.config));
+        let (interface, current) = self.read_interface(&name, false, look).await?;
+        // If this is not the version that the request names, apply refuses it.
+        let mut config = request.config.unwrap_or_default();
+        keep_unknown_settings(&mut config, interface_config_to_proto(&current));
+        let config = interface_config_from_proto(config)?;
+        self.check_level_for(&config).await?;
+        let mut destinations = current.destinations.iter();
+        let removes = destinations.any(|there| config.destination_number(&there.name).is_none());
+        let discard = request.discard && removes;
+        if discard {
+            self.require_level_3("removing a destination with its backlog")
+                .await?;
+        }
+        let update = UpdateInterface {
+            interface,
+            config_version: request.config_version,
+            config,
+            release_held: request.release_held,
+            discard,
+        };
+        let with_hint = |mut failure: Failure| {
+            if failure.reason == Reason::NotDrained && removes && !discard {
+                failure.text.push_str(
+                    "; with `--discard`, what only the removed destinations wait for is dropped",
+                );
+            }
+            failure
+        };
+        // Each command discards thousands of dead letters, and the one that finds none left changes the configuration.
+        loop {
+            let reply = self.change(Command::UpdateInterface(update.clone())).await;
+            if !matches!(reply.map_err(with_hint)?, Reply::Discarding { .. }) {
+                break;
+            }
+        }
+        let interface = self.read_interface(&name, true, interface_to_proto).await?;
+        Ok(v1::UpdateInterfaceResponse {
+            interface: Some(interface),
+        })
+    }
+
+    /// Refuses settings that the cluster's feature level does not have.
+    pub(super) async fn check_level_for(&self, config: &InterfaceConfig) -> Result<(), Failure> {
+        match config
+            .destinations
+            .iter()
+            .find_map(DestinationConfig::setting_of_level_3)
+        {
+            Some(setting) => {
+                self.require_level_3(&format!("{setting} for a destination"))
+                    .await
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses a feature of level 3 below that level. This has to happen before it is proposed: a node of version 0.1
+    /// would apply the command without the fields that it does not know.
+    pub(super) async fn require_level_3(&self, feature: &str) -> Result<(), Failure> {
+        let level = self.read(false, |view| view.state.level()).await?;
+        let (feature, needed) = (feature.to_owned(), FeatureLevel::V3);
+        match level >= needed {
+            true => Ok(()),
+            false => Err(Failure::from(&Refusal::FeatureLevel {
+                feature,
+                needed,
+                level,
+            })),
+        }
+    }
+}
+
+/// Fills in the current values of the settings that the client which sent `given` does not know.
+fn keep_unknown_settings(given: &mut v1::InterfaceConfig, current: v1::InterfaceConfig) {
+    let is_of_format_1 = is_of_format_1(given);
+    for destination in &mut given.destinations {
+        let mut there = current.destinations.iter();
+        if let Some(there) = there.find(|there| there.name == destination.name) {
+            destination.max_losses = destination.max_losses.or(there.max_losses);
+            destination.halt_after_failures = destination
+                .halt_after_failures
+                .or(there.halt_after_failures);
+            if is_of_format_1 {
+                destination.on_failure = there.on_failure;
+            }
+        }
+    }
+    if !is_of_format_1 {
+        return;
+    }
+    for stage in &mut given.stages {
+        if let Some(there) = current.stages.iter().find(|there| there.name == stage.name) {
+            stage.deadline_ms = there.deadline_ms;
+            stage.pause_ms_max = there.pause_ms_max;
+            stage.work_ms_max = there.work_ms_max;
+        }
+    }
+    *given = v1::InterfaceConfig {
+        stages: std::mem::take(&mut given.stages),
+        destinations: std::mem::take(&mut given.destinations),
+        window: given.window,
+        backlog: given.backlog,
+        dedup_messages: given.dedup_messages,
+        paused: given.paused,
+        payload_bytes_max: given.payload_bytes_max,
+        dead_letters_max: given.dead_letters_max,
+        dead_letter_bytes_max: given.dead_letter_bytes_max,
+        ..current
+    };
+}
+
+/// True if a client of the first release has read this configuration and sent it back. Nodes send every default filled in,
+/// so it has the values which that client knows, and none of the others, not even `keep_record_hours`.
+fn is_of_format_1(given: &v1::InterfaceConfig) -> bool {
+    let was_read = given.window > 0
+        && given.backlog > 0
+        && given.dedup_messages > 0
+        && given.payload_bytes_max > 0
+        && given.dead_letters_max > 0
+        && given.dead_letter_bytes_max > 0;
+    let mut stages = given.stages.iter();
+    was_read
+        && (
+            given.keep_record_hours,
+            given.keep_payload_hours,
+            given.halt_after_failures,
+        ) == (0, 0, 0)
+        && !(given.draining || given.hold_key || given.index_message_ids)
+        && given.on_failure.is_none()
+        && given.indexed_headers.is_empty()
+        && stages
+            .all(|stage| (stage.deadline_ms, stage.pause_ms_max, stage.work_ms_max) == (0, 0, 0))
+        && given
+            .destinations
+            .iter()
+            .all(|there| there.on_failure.is_none())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ordo_core::{OnFailure, StageConfig};
+
+    fn current() -> v1::InterfaceConfig {
+        interface_config_to_proto(&InterfaceConfig {
+            stages: vec![StageConfig {
+                deadline_ms: 5_000,
+                ..StageConfig::named("check")
+            }],
+            destinations: vec![DestinationConfig {
+                on_failure: OnFailure::HoldKey,
+                max_losses: 2,
+                halt_after_failures: 7,
+                ..DestinationConfig::named("lab")
+            }],
+            on_failure: OnFailure::Halt,
+            hold_key: true,
+            keep_payload_hours: 48,
+            ..InterfaceConfig::default()
+        })
+    }
+
+    fn updated(mut given: v1::InterfaceConfig) -> v1::InterfaceConfig {
+        keep_unknown_settings(&mut given, current());
+        given
+    }
+
+    #[test]
+    fn an_update_keeps_the_settings_that_its_client_does_not_know() {
+        let expected = v1::InterfaceConfig {
+            window: 5,
+            ..current()
+        };
+        let mut given = expected.clone();
+        given.destinations[0].max_losses = None;
+        given.destinations[0].halt_after_failures = None;
+        assert_eq!(updated(given.clone()), expected);
+
+        given.destinations[0].on_failure = None;
+        (given.stages[0].deadline_ms, given.stages[0].pause_ms_max) = (0, 0);
+        (given.on_failure, given.hold_key) = (None, false);
+        (given.keep_payload_hours, given.keep_record_hours) = (0, 0);
+        assert_eq!(updated(given), expected);
+    }
+
+    #[test]
+    fn a_client_that_knows_a_setting_can_switch_it_off() {
+        let mut given = current();
+        (given.on_failure, given.hold_key, given.keep_payload_hours) = (None, false, 0);
+        given.destinations[0].on_failure = None;
+        given.destinations[0].max_losses = Some(0);
+        assert_eq!(updated(given.clone()), given);
+        let defaults = v1::InterfaceConfig::default();
+        assert_eq!(updated(defaults.clone()), defaults);
+    }
+}

@@ -1,0 +1,39 @@
+//! Reads dead letters, of which the state keeps only summaries in memory.
+
+use super::StateStore;
+use crate::error::StoreError;
+use ordo_core::{DeadLetter, DeadLetterKey, DeadLetterStore, InterfaceId, Key, Row};
+
+impl StateStore {
+    /// A dead letter; `None` if it has been resolved.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn stored_dead_letter(
+        &self,
+        interface: InterfaceId,
+        key: DeadLetterKey,
+    ) -> Result<Option<DeadLetter>, StoreError> {
+        Ok(match self.get(&Key::DeadLetter(interface, key))? {
+            Some(Row::DeadLetter(letter)) => Some(letter),
+            _ => None,
+        })
+    }
+}
+
+/// For the machine thread, which asks only for dead letters that the state has. If one can't be read the store
+/// [fails](StateStore::on_failure), and writes nothing any more.
+impl DeadLetterStore for StateStore {
+    fn dead_letter(&self, interface: InterfaceId, key: DeadLetterKey) -> Option<DeadLetter> {
+        let required = || {
+            self.stored_dead_letter(interface, key)?.ok_or_else(|| {
+                let what = format!(
+                    "dead letter {} of interface {interface} is missing",
+                    key.sequence
+                );
+                self.inner.backend.damage(what)
+            })
+        };
+        self.checked(required).ok()
+    }
+}
