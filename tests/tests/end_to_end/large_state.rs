@@ -188,3 +188,64 @@ async fn a_gibibyte_of_log_behind_the_last_flush() {
     delivering.abort();
     nodes.agree().await;
 }
+
+/// Every message is rejected and its skip marker acknowledged, so that only its dead letter is left of it.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes minutes and gigabytes; what it prints stands in docs/performance.md"]
+async fn ten_million_dead_letters_take_less_than_a_gibibyte() {
+    let interfaces = size("ORDO_LARGE_INTERFACES", 25_000);
+    let messages = size("ORDO_LARGE_MESSAGES", 10_000_000);
+    let mut nodes = Nodes::running(1, "").await.unwrap();
+    let cluster = nodes.cluster().unwrap();
+    let admin = cluster.admin();
+    let names: Vec<_> = (0..interfaces).map(|n| format!("failing/{n}")).collect();
+    let mut config = staged(&["check"]);
+    // What deduplication remembers has its own limit.
+    config.dedup_messages = 16;
+    stream::iter(&names)
+        .map(|name| admin.create_interface(name, config.clone()))
+        .buffer_unordered(500)
+        .try_for_each(|_| ready(Ok(())))
+        .await
+        .unwrap();
+    let reject = |_| {
+        ready(ordo_client::Outcome::reject(
+            "ORC-1 order control is missing in ORC segment 1",
+        ))
+    };
+    let worker = cluster.worker().concurrency(2_000).stage("check", reject);
+    let _worker = worker.start().unwrap();
+    let consumer = cluster.consumer().start().unwrap();
+    let acknowledge = async |_: &ordo_client::Delivery| ordo_client::Answer::Ack;
+    let fill = async {
+        let producer = cluster.producer().start().unwrap();
+        for (n, name) in names.iter().cycle().take(messages).enumerate() {
+            let message = Message::new("order").with_key(format!("patient-{n}"));
+            drop(producer.enqueue(name, message).await.unwrap());
+        }
+        producer.flush().await;
+        eventually("all to be dead letters", async || {
+            let all = admin.all_interfaces("").await.ok()?;
+            let is_done = all
+                .iter()
+                .all(|it| it.destinations[0].checkpoint == it.last_sequence);
+            let letters: u64 = all.iter().map(|it| it.dead_letters).sum();
+            (is_done && letters == messages as u64).then_some(())
+        })
+        .await;
+    };
+    tokio::select! {
+        ended = consumer.run(names.iter().map(String::as_str), acknowledge) => panic!("{ended:?}"),
+        () = fill => {}
+    }
+    consumer.close().await;
+    tell_memory(&nodes).await;
+    nodes.nodes[0].kill().unwrap();
+    nodes.nodes[0].start().unwrap();
+    nodes.wait_up(0).await;
+    nodes.leader().await;
+    tell_memory(&nodes).await;
+    assert!(usage(nodes.nodes[0].pid().unwrap()).memory_bytes < 1 << 30);
+    let letter = admin.get_dead_letter(&names[0], 1, "").await.unwrap();
+    assert!(letter.dead_letter.unwrap().reason.starts_with("ORC-1"));
+}

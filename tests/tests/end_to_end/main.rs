@@ -19,6 +19,7 @@ mod hl7_corrected;
 mod hl7_crossed;
 mod hl7_numbers;
 mod hl7_peers;
+mod key_order;
 mod kill;
 mod large_state;
 mod membership;

@@ -4,6 +4,7 @@
 
 mod dispatch;
 mod holds;
+mod level_3;
 mod outages;
 mod release;
 mod step_costs;
