@@ -254,30 +254,25 @@ impl Config {
             1,
             100_000,
         );
-        let memory_bytes = reader.number(
+        let memory_bytes = reader.size(
             "limits.memory_bytes",
-            Some(default.memory_bytes),
+            default.memory_bytes,
             MEMORY_BYTES_MIN,
             u64::MAX,
         );
-        let disk_free_bytes = reader.number(
+        let disk_free_bytes = reader.size(
             "limits.disk_free_bytes",
-            Some(default.disk_free_bytes),
+            default.disk_free_bytes,
             MIB,
             u64::MAX,
         );
-        let proposal_bytes = reader.number(
+        let proposal_bytes = reader.size(
             "limits.proposal_bytes",
-            Some(default.proposal_bytes),
+            default.proposal_bytes,
             17 * MIB,
             4_096 * MIB,
         );
-        let cache_bytes = reader.number(
-            "limits.cache_bytes",
-            Some(default.cache_bytes),
-            MIB,
-            u64::MAX,
-        );
+        let cache_bytes = reader.size("limits.cache_bytes", default.cache_bytes, MIB, u64::MAX);
         Some(Limits {
             connections: u32::try_from(connections?).expect("at most 1,000,000"),
             streams_per_connection: u32::try_from(streams?).expect("at most 100,000"),
@@ -290,32 +285,18 @@ impl Config {
 
     fn read_raft(reader: &mut Reader) -> Option<RaftTiming> {
         let default = RaftTiming::default();
-        let heartbeat_ms =
-            reader.number("raft.heartbeat_ms", Some(default.heartbeat_ms), 10, 10_000);
-        let election_ms_min = reader.number(
-            "raft.election_ms_min",
-            Some(default.election_ms_min),
-            20,
-            60_000,
-        );
-        let election_ms_max = reader.number(
-            "raft.election_ms_max",
-            Some(default.election_ms_max),
-            30,
-            120_000,
-        );
+        let heartbeat_ms = reader.duration("raft.heartbeat_ms", default.heartbeat_ms, 10, 10_000);
+        let election_ms_min =
+            reader.duration("raft.election_ms_min", default.election_ms_min, 20, 60_000);
+        let election_ms_max =
+            reader.duration("raft.election_ms_max", default.election_ms_max, 30, 120_000);
         let snapshot_entries = reader.number(
             "raft.snapshot_entries",
             Some(default.snapshot_entries),
             100,
             100_000_000,
         );
-        let log_bytes = reader.number(
-            "raft.log_bytes",
-            Some(default.log_bytes),
-            512 * MIB,
-            u64::MAX,
-        );
+        let log_bytes = reader.size("raft.log_bytes", default.log_bytes, 512 * MIB, u64::MAX);
         let keep_entries = reader.number(
             "raft.keep_entries",
             Some(default.keep_entries),

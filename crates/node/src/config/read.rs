@@ -4,6 +4,7 @@ use super::{ConfigErrors, Overrides, PeerConfig, Problem};
 use figment::providers::{Format, Toml};
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
+use ordo_wire::units::{ByteSize, Milliseconds};
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -51,7 +52,7 @@ impl Reader {
                 }])
             };
             let text =
-                std::fs::read_to_string(path).map_err(|error| unreadable(error.to_string()))?;
+                ordo_wire::text::read(path).map_err(|error| unreadable(error.to_string()))?;
             let values: Dict =
                 Toml::from_str(&text).map_err(|error| unreadable(error.to_string()))?;
             let mut values = Named {
@@ -89,13 +90,52 @@ impl Reader {
         min: u64,
         max: u64,
     ) -> Option<u64> {
-        let allowed = match max {
-            u64::MAX => format!("a number of at least {min}"),
-            _ => format!("a number from {min} to {max}"),
-        };
-        self.take(key, default, &allowed, |number| {
+        self.take(key, default, &numbers(min, max), |number| {
             (min..=max).contains(number)
         })
+    }
+
+    /// Reads a size from `min` to `max` bytes: a number, or a string with a unit.
+    pub(super) fn size(&mut self, key: &str, default: u64, min: u64, max: u64) -> Option<u64> {
+        let allowed = format!(
+            "{}, in bytes or with a unit, as \"512MiB\"",
+            numbers(min, max)
+        );
+        self.quantity(key, default, (min, max), &allowed, |ByteSize(bytes)| bytes)
+    }
+
+    /// Reads a duration from `min` to `max` milliseconds: a number, or a string with a unit.
+    pub(super) fn duration(&mut self, key: &str, default: u64, min: u64, max: u64) -> Option<u64> {
+        let allowed = format!(
+            "{}, in milliseconds or with a unit, as \"1.5s\"",
+            numbers(min, max)
+        );
+        self.quantity(key, default, (min, max), &allowed, |Milliseconds(ms)| ms)
+    }
+
+    fn quantity<T: DeserializeOwned>(
+        &mut self,
+        key: &str,
+        default: u64,
+        (min, max): (u64, u64),
+        allowed: &str,
+        number: fn(T) -> u64,
+    ) -> Option<u64> {
+        self.known.insert(key.to_owned());
+        let Some(found) = self.found(key) else {
+            return Some(default);
+        };
+        match (found.deserialize().map(number), found.as_str()) {
+            (Ok(number), _) if (min..=max).contains(&number) => return Some(number),
+            (Ok(number), Some(text)) => {
+                self.wrong(key, format!("{text:?}, which is {number}"), allowed)
+            }
+            (Err(error), Some(_)) => {
+                self.wrong(key, render(&found), &format!("{allowed} ({})", error.kind))
+            }
+            (_, None) => self.wrong(key, render(&found), allowed),
+        }
+        None
     }
 
     pub(super) fn text(
@@ -307,6 +347,13 @@ fn place(metadata: &Metadata, key: &str) -> String {
         ),
         FLAGS => format!("flag --{}", key.replace('_', "-")),
         file => file.to_owned(),
+    }
+}
+
+fn numbers(min: u64, max: u64) -> String {
+    match max {
+        u64::MAX => format!("a number of at least {min}"),
+        _ => format!("a number from {min} to {max}"),
     }
 }
 

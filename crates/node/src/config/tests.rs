@@ -16,7 +16,11 @@ peer = "127.0.0.1:7401"
 public = "127.0.0.1:7400"
 "#;
 
-fn load(text: &str, env: &[(&str, &str)], overrides: &Overrides) -> Result<Config, String> {
+fn load(
+    text: impl AsRef<[u8]>,
+    env: &[(&str, &str)],
+    overrides: &Overrides,
+) -> Result<Config, String> {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("node.toml");
     std::fs::write(&path, text).unwrap();
@@ -53,6 +57,70 @@ fn the_default_memory_limit_follows_the_memory_that_there_is() {
     };
     let limits = [None, Some(64_000), Some(2_048), Some(512), Some(10)].map(mib);
     assert_eq!(limits, [3_072, 3_072, 1_536, 384, 64]);
+}
+
+#[test]
+fn sizes_and_durations_may_have_units() {
+    let flags = Overrides::default();
+    let text = format!(
+        "{GOOD}[limits]\nmemory_bytes = \"1.5 GiB\"\ndisk_free_bytes = \"1GB\"\n[raft]\nelection_ms_max = \"1.5s\"\n"
+    );
+    let env = [
+        ("ORDO_LIMITS__CACHE_BYTES", "16M"),
+        ("ORDO_RAFT__HEARTBEAT_MS", "0.05 s"),
+    ];
+    let Config { limits, raft, .. } = load(&text, &env, &flags).unwrap();
+    assert_eq!(
+        [
+            limits.memory_bytes,
+            limits.disk_free_bytes,
+            limits.cache_bytes
+        ],
+        [3 << 29, 1_000_000_000, 16 << 20]
+    );
+    assert_eq!([raft.election_ms_max, raft.heartbeat_ms], [1_500, 50]);
+    for (name, value, says) in [
+        (
+            "ORDO_RAFT__HEARTBEAT_MS",
+            "1m",
+            "raft.heartbeat_ms is \"1m\", which is 60000 (",
+        ),
+        (
+            "ORDO_RAFT__HEARTBEAT_MS",
+            "1GiB",
+            "raft.heartbeat_ms is \"1GiB\" (",
+        ),
+        ("ORDO_RAFT__LOG_BYTES", "2h", "raft.log_bytes is \"2h\" ("),
+        (
+            "ORDO_RAFT__KEEP_ENTRIES",
+            "1k",
+            "raft.keep_entries is \"1k\" (",
+        ),
+    ] {
+        let error = load(GOOD, &[(name, value)], &flags).unwrap_err();
+        assert!(error.starts_with(says) && error.contains(name), "{error}");
+    }
+}
+
+#[test]
+fn a_file_is_read_as_editors_save_it() {
+    let read = |bytes: &[u8]| load(bytes, &[], &Overrides::default());
+    let windows = format!("\u{feff}{}", GOOD.replace('\n', "\r\n"));
+    let utf16 = |order: fn(u16) -> [u8; 2]| windows.encode_utf16().flat_map(order).collect();
+    let saved: [Vec<u8>; 4] = [
+        windows.clone().into_bytes(),
+        GOOD.replace('\n', "\r").into_bytes(),
+        utf16(u16::to_le_bytes),
+        utf16(u16::to_be_bytes),
+    ];
+    for bytes in saved {
+        assert_eq!(read(&bytes).unwrap(), read(GOOD.as_bytes()).unwrap());
+    }
+    let error = read(b"data_dir = \"caf\xe9\"").unwrap_err();
+    assert!(
+        error.contains("UTF-8") && error.contains("node.toml"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -197,7 +265,7 @@ fn each_wrong_value_is_named_with_its_place_and_what_is_allowed() {
             .filter(|kept| kept.split(' ').next() != Some(key))
             .flat_map(|kept| [kept, "\n"])
             .collect();
-        let error = load(&format!("{base}{line}\n"), &[], &Overrides::default()).unwrap_err();
+        let error = load(format!("{base}{line}\n"), &[], &Overrides::default()).unwrap_err();
         assert!(error.contains(expected), "{line}: {error}");
     }
 }
