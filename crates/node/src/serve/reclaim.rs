@@ -29,6 +29,10 @@ const SNAPSHOT_WITHIN: Duration = Duration::from_secs(600);
 const HELD_BACK_PAUSE_MAX: Duration = Duration::from_secs(3_600);
 /// Reclaimable bytes from which a busy node with enough space compacts, if they are most of its state.
 const BUSY_BYTES_MIN: u64 = 1 << 30;
+/// Bytes between two ranges from which they are compacted apart: the size of a table file, which both might rewrite.
+const GAP_BYTES_MIN: u64 = 64 << 20;
+/// Bytes of table files that a compaction usually rewrites at most beside its range.
+const REWRITTEN_BYTES_MAX: u64 = 1 << 30;
 
 /// A first key and an exclusive end.
 type KeyRange = (Vec<u8>, Vec<u8>);
@@ -293,35 +297,40 @@ fn estimate_every(space: &Space, is_quiet: bool, took: Duration) -> Duration {
     }
 }
 
-/// The ranges of which a compaction would free a large enough part, joined where they touch, and the bytes that it
+/// The ranges of which a compaction would free a large enough part, joined where they are close, and the bytes that it
 /// would free. The more space is needed, the smaller that part may be.
 fn worth_compacting(
     ranges: &[RangeEstimate],
     space: &Space,
     is_quiet: bool,
 ) -> (Vec<KeyRange>, u64) {
-    let reclaimable = |range: &RangeEstimate| range.bytes.saturating_sub(range.live_bytes);
-    let all: u64 = ranges.iter().map(reclaimable).sum();
-    let is_mostly_dead = all >= BUSY_BYTES_MIN && all >= space.store.table_bytes / 3 * 2;
+    let all_bytes: u64 = ranges.iter().map(|range| range.bytes).sum();
+    // A row at the edge of a range may be counted for its neighbour. Such errors cancel out in the total.
+    let all = all_bytes.saturating_sub(ranges.iter().map(|range| range.live_bytes).sum());
+    let is_mostly_dead = all >= BUSY_BYTES_MIN && all >= all_bytes / 3 * 2;
     let percent_min = match space {
         _ if space.is_short() => 15,
         _ if space.is_tight() || is_quiet || is_mostly_dead => 33,
         // Under load RocksDB's own compactions do it.
         _ => return (Vec::new(), 0),
     };
-    let (mut joined, mut gain) = (Vec::<KeyRange>::new(), 0);
+    let (mut joined, mut gain, mut gap) = (Vec::<KeyRange>::new(), 0, 0);
     for range in ranges {
-        if reclaimable(range) * 100 < range.bytes * percent_min {
+        let reclaimable = range.bytes.saturating_sub(range.live_bytes);
+        if reclaimable * 100 < range.bytes * percent_min {
+            gap += range.bytes;
             continue;
         }
-        gain += reclaimable(range);
+        gain += reclaimable;
         match joined.last_mut() {
-            Some((_, end)) if *end == range.first => end.clone_from(&range.end),
+            Some((_, end)) if gap < GAP_BYTES_MIN => end.clone_from(&range.end),
             _ => joined.push((range.first.clone(), range.end.clone())),
         }
+        gap = 0;
     }
-    // Whatever the range, all of the newest files are rewritten with it.
-    match gain >= space.store.table_bytes / 50 {
+    let gain = gain.min(all);
+    // However small a range is, whole files are rewritten for it, and all of the newest ones.
+    match gain >= all_bytes.min(REWRITTEN_BYTES_MAX) / 16 {
         true => (joined, gain),
         false => (Vec::new(), 0),
     }
@@ -402,7 +411,12 @@ mod tests {
         assert_eq!(chosen(&live, 100_000, true), quiet);
         assert_eq!(chosen(&live, 900, false), quiet, "space is tight");
         assert_eq!(chosen(&live, 700, false), (vec![range(1, 5)], 270));
-        assert_eq!(chosen(&[100, 95, 104], 10, true), nothing);
+        assert_eq!(chosen(&[100, 60, 140], 10, true), nothing, "errors cancel");
+        assert_eq!(
+            chosen(&[100, 100, 100, 80], 10, true),
+            nothing,
+            "too little"
+        );
         assert_eq!(chosen(&[0; 12], 100_000, false).1, 1_200, "mostly dead");
     }
 }
