@@ -13,6 +13,7 @@ mod process;
 pub mod proxy;
 pub mod scripted_lab;
 pub mod shim;
+pub mod small_disk;
 pub mod torture;
 pub mod traffic;
 

@@ -2,12 +2,11 @@
 
 use ordo_tests::load::{message, send, send_singly, staged};
 use ordo_tests::shim::{compile, preload};
+use ordo_tests::small_disk::SmallDisk;
 use ordo_tests::{Nodes, eventually};
 use std::collections::BTreeMap;
 use std::fs;
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::process::Command;
 
 /// Starts three nodes whose syncs fail while a certain file exists.
 async fn that_can_fail(extra: &str) -> Nodes {
@@ -112,74 +111,42 @@ async fn a_leader_whose_sync_fails_ends_and_nothing_acknowledged_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_full_disk_stops_the_node_with_a_message_and_loses_nothing() {
+async fn a_follower_whose_disk_another_program_fills_falls_behind_and_loses_nothing() {
     let mut nodes = Nodes::configure(3, "[limits]\ndisk_free_bytes = 1048576\n").unwrap();
     let place = 2;
-    let folder = nodes.nodes[place].data.clone();
-    std::fs::create_dir_all(&folder).unwrap();
-    let mount = Command::new("mount")
-        .args(["-t", "tmpfs", "-o", "size=200m", "tmpfs"])
-        .arg(&folder)
-        .status();
-    if !mount.is_ok_and(|status| status.success()) {
-        return ordo_tests::skip("mounting a small tmpfs needs root");
-    }
-    let _mounted = Mounted(folder.clone());
+    let Some(disk) = SmallDisk::mount(&nodes.nodes[place].data, 200) else {
+        return;
+    };
     for node in &mut nodes.nodes {
         node.start().unwrap();
     }
     nodes.init().await.unwrap();
-    nodes
-        .cluster()
-        .unwrap()
-        .admin()
-        .create_interface("lab", staged(&[]))
-        .await
-        .unwrap();
-    send(&nodes.cluster().unwrap(), 1, 50).await.unwrap();
-    // Another program fills the disk to the last byte.
-    let filler = std::fs::File::create(folder.join("filler")).unwrap();
-    let mut offset = 0;
-    for block in [1 << 20, 4096, 1] {
-        while filler.write_all_at(&vec![7; block], offset).is_ok() {
-            offset += block as u64;
-        }
-    }
     let cluster = nodes.cluster().unwrap();
+    let admin = cluster.admin();
+    admin.create_interface("lab", staged(&[])).await.unwrap();
+    send(&cluster, 1, 50).await.unwrap();
+    disk.fill(0);
+    eventually("the node to notice, and not to lead", async || {
+        let status = nodes.status(place).await?;
+        let has_noticed = status.problems.iter().any(|it| it.contains("node 3 lacks"));
+        (has_noticed && nodes.leader().await != place).then_some(())
+    })
+    .await;
     let producer = cluster.producer().start().unwrap();
-    let mut n = 50;
-    let ended = eventually("the full node to stop", async || {
-        for _ in 0..50 {
-            n += 1;
-            let big = message("lab", n);
-            let big = ordo_client::Message {
-                payload: vec![b'x'; 100_000].into(),
-                ..big
-            };
-            assert_eq!(producer.send("lab", big).await.unwrap().sequence, n);
-        }
-        (!nodes.nodes[place].runs()).then_some(())
-    });
-    ended.await;
-    let output = nodes.nodes[place].output();
-    assert!(
-        output.contains("No space left") || output.contains("no space left"),
-        "{output}"
-    );
-    drop(filler);
-    std::fs::remove_file(folder.join("filler")).unwrap();
-    // Once there is space again it comes back, with its data.
-    assert_eq!(nodes.nodes[place].ended().await.code(), Some(10));
-    nodes.nodes[place].start().unwrap();
-    nodes.wait_up(place).await;
-    nodes.agree().await;
-}
-
-struct Mounted(PathBuf);
-
-impl Drop for Mounted {
-    fn drop(&mut self) {
-        // Lazily: if the test fails before that, the node on it is killed a moment later.
-        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
+    // More than the segment of its log has space for.
+    for n in 51..=150 {
+        let big = ordo_client::Message {
+            payload: vec![b'x'; 100_000].into(),
+            ..message("lab", n)
+        };
+        assert_eq!(producer.send("lab", big).await.unwrap().sequence, n);
     }
+    eventually("the node to say why it falls behind", async || {
+        let said = nodes.nodes[place].said();
+        said.contains("takes no log entries").then_some(())
+    })
+    .await;
+    assert!(nodes.nodes[place].runs());
+    disk.empty();
+    nodes.agree().await;
 }

@@ -28,6 +28,7 @@ mod older_copy;
 mod order;
 mod pause;
 mod power_loss;
+mod reclaim;
 mod room;
 mod shipping;
 mod takeover;

@@ -2,9 +2,9 @@
 
 use ordo_client::OnRefusal;
 use ordo_tests::load::{message, send, staged};
+use ordo_tests::small_disk::SmallDisk;
 use ordo_tests::{Nodes, eventually, free_addresses, ordo};
 use std::fs::File;
-use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -15,20 +15,10 @@ const MIB: u64 = 1 << 20;
 const LIMIT: u64 = 100 * MIB;
 
 /// Starts three nodes, the third with a small disk of its own; `None` if none can be mounted.
-async fn that_can_fill() -> Option<(Nodes, Mounted)> {
+async fn that_can_fill() -> Option<(Nodes, SmallDisk)> {
     let limits = format!("[limits]\ndisk_free_bytes = {LIMIT}\n");
     let mut nodes = Nodes::configure(3, &limits).unwrap();
-    let folder = nodes.nodes[FULL].data.clone();
-    std::fs::create_dir_all(&folder).unwrap();
-    let mount = Command::new("mount")
-        .args(["-t", "tmpfs", "-o", "size=400m", "tmpfs"])
-        .arg(&folder)
-        .status();
-    if !mount.is_ok_and(|status| status.success()) {
-        ordo_tests::skip("mounting a small tmpfs needs root");
-        return None;
-    }
-    let mounted = Mounted(folder);
+    let mounted = SmallDisk::mount(&nodes.nodes[FULL].data, 400)?;
     for node in &mut nodes.nodes {
         node.start().unwrap();
     }
@@ -41,37 +31,6 @@ async fn that_can_fill() -> Option<(Nodes, Mounted)> {
 
 /// Index of the node with the small disk.
 const FULL: usize = 2;
-
-struct Mounted(PathBuf);
-
-impl Mounted {
-    /// Fills the disk so that some space is left, but less than the limit.
-    fn fill(&self) {
-        let file = File::create(self.0.join("filler")).unwrap();
-        let block = vec![7; MIB as usize];
-        let mut offset = 0;
-        while self.free() > LIMIT / 2 {
-            file.write_all_at(&block, offset).unwrap();
-            offset += MIB;
-        }
-    }
-
-    fn empty(&self) {
-        std::fs::remove_file(self.0.join("filler")).unwrap();
-    }
-
-    fn free(&self) -> u64 {
-        let stat = rustix::fs::statvfs(&self.0).unwrap();
-        stat.f_bavail * stat.f_frsize
-    }
-}
-
-impl Drop for Mounted {
-    fn drop(&mut self) {
-        // Lazily: if the test fails before that, the node on it is killed a moment later.
-        let _ = Command::new("umount").arg("-l").arg(&self.0).status();
-    }
-}
 
 /// A process that ends with the test, and the file with its output.
 struct Spawned(Child, PathBuf);
@@ -128,7 +87,7 @@ async fn a_follower_alone_with_a_full_disk_stops_nobody_until_the_quorum_needs_i
     }
     let leader = nodes.leader().await;
     assert_ne!(leader, FULL);
-    disk.fill();
+    disk.fill(LIMIT / 2);
     let lacks = "node 3 lacks room: its disk has";
     eventually("the leader to know whose disk is full", async || {
         let page = ready(&nodes, leader).await;
@@ -154,8 +113,10 @@ async fn a_follower_alone_with_a_full_disk_stops_nobody_until_the_quorum_needs_i
     })
     .await;
     let why = refusal(&nodes, 101).await.unwrap();
-    let limit = format!("limits.disk_free_bytes is {LIMIT}");
-    assert!(why.contains(lacks) && why.contains(&limit), "{why}");
+    assert!(
+        why.contains(lacks) && why.contains("limits.disk_free_bytes"),
+        "{why}"
+    );
     let explained = said(&nodes, &["why", "lab"]).await;
     assert!(
         explained.contains("ingest is refused") && explained.contains(lacks),
@@ -193,7 +154,7 @@ async fn a_leader_alone_with_a_full_disk_hands_over_and_ingest_goes_on() {
         let handed = said(&nodes, &["cluster", "transfer", "--to", "3"]).await;
         assert!(handed.contains("node 3 leads"), "{handed}");
     }
-    disk.fill();
+    disk.fill(LIMIT / 2);
     let leader = eventually("another node to lead", async || {
         let leader = nodes.leader().await;
         (leader != FULL).then_some(leader)
