@@ -4,8 +4,11 @@
 //! it: a refusal there could reorder the messages behind it. Until a reply has been handed on, the counts may be too
 //! strict for a moment, never too generous.
 
+mod dead_letter_cap;
+
 use crate::disk_space::Allowance;
 use crate::leader::FixedMap;
+use dead_letter_cap::DeadLetterCap;
 use ordo_core::{Interface, InterfaceConfig, InterfaceId, State};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
@@ -34,6 +37,7 @@ pub struct Admission {
     behind: Mutex<Option<String>>,
     /// Bytes of ingest that the disk can take until it is measured again.
     disk: Allowance,
+    pub(crate) dead_letter_cap: DeadLetterCap,
     subscriptions: AtomicUsize,
 }
 
@@ -56,6 +60,7 @@ pub struct InterfaceView {
     last: AtomicU64,
     watermark: AtomicU64,
     finished: AtomicU64,
+    dead_letters: AtomicU64,
     /// Messages proposed and not yet answered.
     in_flight: AtomicU64,
     in_flight_bytes: AtomicU64,
@@ -92,6 +97,7 @@ impl Admission {
             held_max: AtomicU64::new(u64::MAX),
             behind: Mutex::new(None),
             disk: Allowance::default(),
+            dead_letter_cap: DeadLetterCap::default(),
             subscriptions: AtomicUsize::new(0),
         })
     }
@@ -159,6 +165,7 @@ impl Admission {
             last: AtomicU64::new(interface.last_sequence.0),
             watermark: AtomicU64::new(interface.watermark.0),
             finished: AtomicU64::new(interface.finished_through().0),
+            dead_letters: AtomicU64::new(interface.dead_letters.len() as u64),
             in_flight: AtomicU64::new(0),
             in_flight_bytes: AtomicU64::new(0),
         });
@@ -180,6 +187,7 @@ impl Admission {
 
     /// Follows the numbers of messages of interfaces in which something happened. Runs on the machine thread.
     pub(crate) fn count(&self, state: &State, changed: &[InterfaceId]) {
+        self.dead_letter_cap.follow(state);
         let views = self.views.read().unwrap_or_else(PoisonError::into_inner);
         let known = changed.iter().filter_map(|id| {
             let view: &InterfaceView = views.by_id.get(id)?;
@@ -232,7 +240,9 @@ impl Admission {
         } else {
             let full = self.full.lock().unwrap_or_else(PoisonError::into_inner);
             let full = full.as_ref().map(|why| node_full(why.clone()));
-            full.or_else(|| self.holds_most(view))
+            let dead_letters = view.dead_letters.load(Ordering::Relaxed);
+            let halted = self.dead_letter_cap.refusal(&view.name, dead_letters);
+            halted.or(full).or_else(|| self.holds_most(view))
         };
         let refusal = refusal.or_else(|| {
             let behind = self.behind.lock().unwrap_or_else(PoisonError::into_inner);
@@ -307,6 +317,8 @@ impl InterfaceView {
             .store(interface.watermark.0, Ordering::Release);
         self.finished
             .store(interface.finished_through().0, Ordering::Release);
+        self.dead_letters
+            .store(interface.dead_letters.len() as u64, Ordering::Relaxed);
     }
 
     /// Takes over how the interface is configured, and if it is quarantined.
@@ -324,12 +336,14 @@ impl InterfaceView {
         Arc::clone(&self.config.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Messages that some destination is not done with, including those still on their way into the log.
+    /// Messages that some destination is not done with, including those still on their way into the log, and dead letters.
     fn held(&self) -> u64 {
         let (last, finished) = (&self.last, &self.finished);
         let undelivered = last.load(Ordering::Acquire);
         let undelivered = undelivered.saturating_sub(finished.load(Ordering::Acquire));
-        undelivered + self.in_flight.load(Ordering::Acquire)
+        undelivered
+            + self.in_flight.load(Ordering::Acquire)
+            + self.dead_letters.load(Ordering::Relaxed)
     }
 
     /// The refusal for a quarantined interface; `None` while it is not quarantined.
@@ -498,6 +512,37 @@ pub(crate) mod tests {
         };
         state.apply(&ordo_core::Production, 1, entry, &mut Vec::new());
         (state, interface)
+    }
+
+    #[test]
+    fn an_interface_is_halted_by_the_cap_of_all_dead_letters_until_some_are_discarded() {
+        use crate::test_state::{TestState, id, one_stage};
+        let mut test = TestState::default();
+        for name in ["failing", "healthy"] {
+            test.create(name, one_stage());
+        }
+        let admission = Admission::new(1_000);
+        admission.dead_letter_cap.set(4);
+        let views = ["failing", "healthy"]
+            .map(|name| admission.learn(test.state.interface(id(name)).unwrap()));
+        let taken = |state: &State| {
+            admission.count(state, &[id("failing")]);
+            views
+                .each_ref()
+                .map(|view| admission.acquire(view, &view.config(), &[1]).1)
+        };
+        for sequence in 1..=4 {
+            assert_eq!(taken(&test.state), [1, 1]);
+            test.ingest("failing", "");
+            test.reject("failing", sequence, "no");
+        }
+        assert_eq!(taken(&test.state), [0, 1]);
+        test.done(Command::DiscardDeadLetter(ordo_core::DiscardDeadLetter {
+            interface: id("failing"),
+            key: ordo_core::DeadLetterKey::of(ordo_core::Sequence(1)),
+            turn: None,
+        }));
+        assert_eq!(taken(&test.state), [1, 1]);
     }
 
     #[test]

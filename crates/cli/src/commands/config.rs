@@ -60,6 +60,7 @@ struct Limits {
     disk_free_bytes: u64,
     proposal_bytes: u64,
     cache_bytes: u64,
+    dead_letters: u64,
 }
 
 #[derive(Serialize)]
@@ -97,6 +98,7 @@ impl From<Config> for Checked {
                 disk_free_bytes: limits.disk_free_bytes,
                 proposal_bytes: limits.proposal_bytes,
                 cache_bytes: limits.cache_bytes,
+                dead_letters: limits.dead_letters,
             },
             raft: Raft {
                 heartbeat_ms: raft.heartbeat_ms,
@@ -140,13 +142,14 @@ impl Card for Checked {
             (
                 "limits",
                 format!(
-                    "{} connections of {} streams, memory {}, free disk {}, proposals {}, cache {}",
+                    "{} connections of {} streams, memory {}, free disk {}, proposals {}, cache {}, {} dead letters",
                     limits.connections,
                     limits.streams_per_connection,
                     bytes(limits.memory_bytes),
                     bytes(limits.disk_free_bytes),
                     bytes(limits.proposal_bytes),
                     bytes(limits.cache_bytes),
+                    limits.dead_letters,
                 ),
             ),
             (

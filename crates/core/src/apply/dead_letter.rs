@@ -276,6 +276,8 @@ impl InterfaceContext<'_> {
         };
         let id = self.interface.id;
         self.letters.0.remove(&(id, key));
+        // The leader counts dead letters against the cluster's cap.
+        self.head_changed();
         self.delete(Key::DeadLetter(id, key));
         self.uncount_dead_letter(&letter);
         if self

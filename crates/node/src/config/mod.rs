@@ -71,6 +71,8 @@ pub struct Limits {
     pub proposal_bytes: u64,
     /// Recent payloads that a leader keeps in memory, in bytes.
     pub cache_bytes: u64,
+    /// Dead letters of all interfaces together. Near it the interfaces that have most are refused ingest.
+    pub dead_letters: u64,
 }
 
 /// Consensus timing and log compaction.
@@ -92,6 +94,11 @@ pub struct RaftTiming {
     pub keep_entries: u64,
 }
 
+/// The default cap of dead letters: at some 90 bytes each they take about a third of the memory.
+const fn dead_letters_for(memory_bytes: u64) -> u64 {
+    memory_bytes / 256
+}
+
 impl Default for Limits {
     fn default() -> Self {
         Self {
@@ -101,6 +108,7 @@ impl Default for Limits {
             disk_free_bytes: 256 * MIB,
             proposal_bytes: 32 * MIB,
             cache_bytes: 64 * MIB,
+            dead_letters: dead_letters_for(3_072 * MIB),
         }
     }
 }
@@ -111,8 +119,10 @@ impl Limits {
     fn for_memory(available: Option<u64>) -> Self {
         let default = Self::default();
         let share = available.map_or(u64::MAX, |bytes| bytes / 4 * 3 / MIB * MIB);
+        let memory_bytes = share.clamp(MEMORY_BYTES_MIN, default.memory_bytes);
         Self {
-            memory_bytes: share.clamp(MEMORY_BYTES_MIN, default.memory_bytes),
+            memory_bytes,
+            dead_letters: dead_letters_for(memory_bytes),
             ..default
         }
     }
@@ -273,6 +283,8 @@ impl Config {
             4_096 * MIB,
         );
         let cache_bytes = reader.size("limits.cache_bytes", default.cache_bytes, MIB, u64::MAX);
+        let dead_letters = dead_letters_for(memory_bytes.unwrap_or(default.memory_bytes));
+        let dead_letters = reader.number("limits.dead_letters", Some(dead_letters), 1, u64::MAX);
         Some(Limits {
             connections: u32::try_from(connections?).expect("at most 1,000,000"),
             streams_per_connection: u32::try_from(streams?).expect("at most 100,000"),
@@ -280,6 +292,7 @@ impl Config {
             disk_free_bytes: disk_free_bytes?,
             proposal_bytes: proposal_bytes?,
             cache_bytes: cache_bytes?,
+            dead_letters: dead_letters?,
         })
     }
 

@@ -205,6 +205,7 @@ impl Loops {
             "deriving work and grants from the state"
         );
         self.admission.clear();
+        self.admission.dead_letter_cap.follow(state);
         // Streams would ask for one after the other: with thousands that takes seconds.
         for interface in state.interfaces() {
             self.admission.learn(interface);

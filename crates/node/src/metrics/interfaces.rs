@@ -82,6 +82,8 @@ pub(crate) struct Survey {
     held_keys: u64,
     parked: u64,
     dead_letters: u64,
+    /// Dead letters above which the cluster's cap halts an interface.
+    dead_letters_allowed: Option<u64>,
     /// The interface of each message that workers have.
     in_work: Vec<InterfaceId>,
 }
@@ -121,7 +123,10 @@ impl Blocked {
 impl Survey {
     /// Asks the machine thread about all interfaces. `None` on a node that does not lead.
     pub(crate) async fn make(context: &Context) -> Option<Self> {
-        let mut survey = Self::default();
+        let mut survey = Self {
+            dead_letters_allowed: Some(context.admission.dead_letter_cap.allowed()),
+            ..Self::default()
+        };
         let mut next = Some(Arc::from(""));
         while let Some(after) = next {
             let look = move |view: LeaderView<'_>| {
@@ -151,7 +156,11 @@ impl Survey {
     fn look_at(&mut self, interface: &Interface, now: ClusterTime) {
         self.dead_letters += interface.dead_letters.len() as u64;
         let first = interface.slot(interface.finished_through().next());
-        let blocked = Blocked::of(interface, now);
+        let mut blocked = Blocked::of(interface, now);
+        let dead_letters = interface.dead_letters.len() as u64;
+        blocked.full |= self
+            .dead_letters_allowed
+            .is_some_and(|allowed| dead_letters > allowed);
         let is_blocked = blocked != Blocked::default();
         if first.is_none() && !is_blocked {
             return;

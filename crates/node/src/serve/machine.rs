@@ -55,6 +55,7 @@ pub(super) fn start_machine<P: Components>(
         Arc::clone(&metrics),
     );
     let admission = Admission::new(waiting_max);
+    admission.dead_letter_cap.set(config.limits.dead_letters);
     let resources = ClusterResources::new(config.node_id, &config.limits, Arc::clone(&admission));
     let (loops, timers) = Loops::new(
         proposer.clone(),

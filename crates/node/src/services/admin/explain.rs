@@ -56,6 +56,17 @@ impl Admin {
                 sentence.push_str(&format!(" (last: {})", last.reason));
             }
         }
+        let dead_letters = response.interface.as_ref().map_or(0, |it| it.dead_letters);
+        if let Some(halted) = self
+            .context
+            .admission
+            .dead_letter_cap
+            .refusal(name, dead_letters)
+        {
+            response
+                .sentences
+                .push(format!("ingest is refused: {}", halted.text));
+        }
         if let Some(why) = self.context.resources.refusal() {
             response.sentences.push(format!("ingest is refused: {why}"));
         }
