@@ -9,6 +9,7 @@ mod delivery;
 mod head;
 mod health;
 mod ingest;
+mod page_size;
 mod quarantine;
 mod renumber;
 mod response_size;

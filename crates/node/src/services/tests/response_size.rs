@@ -1,9 +1,7 @@
-//! Worst cases of frames and pages, read by clients that keep gRPC's default receive limit of 4 MiB.
+//! Worst cases of frames, read by clients that keep gRPC's default receive limit of 4 MiB.
 
 use super::*;
-use futures_util::{StreamExt, stream};
 use ordo_wire::limits::RECEIVE_BYTES_DEFAULT;
-use tonic::metadata::MetadataValue;
 
 /// Payloads of which each fits into a response, and no large one together with the one before it.
 const PAYLOADS: [usize; 4] = [200_000, 4_150_000, 200_000, 4_150_000];
@@ -11,7 +9,7 @@ const PAYLOADS: [usize; 4] = [200_000, 4_150_000, 200_000, 4_150_000];
 const REFUSED: usize = 8_000;
 
 /// A node that does not check its whole state after every entry.
-async fn fast_node() -> Node {
+pub(super) async fn fast_node() -> Node {
     let mut node = start_in(tempfile::tempdir().unwrap(), false).await;
     let init = v1::InitClusterRequest {};
     node.admin.init_cluster(init).await.unwrap();
@@ -23,7 +21,7 @@ fn unknown_name() -> String {
     "\u{1}".repeat(255)
 }
 
-fn numbered(number: usize, payload_bytes: usize) -> v1::IngestMessage {
+pub(super) fn numbered(number: usize, payload_bytes: usize) -> v1::IngestMessage {
     v1::IngestMessage {
         message_id: (number as u128 + 1).to_be_bytes().to_vec().into(),
         payload: vec![b'x'; payload_bytes].into(),
@@ -31,14 +29,14 @@ fn numbered(number: usize, payload_bytes: usize) -> v1::IngestMessage {
     }
 }
 
-fn for_large_payloads(stage_names: &[&str]) -> v1::InterfaceConfig {
+pub(super) fn for_large_payloads(stage_names: &[&str]) -> v1::InterfaceConfig {
     v1::InterfaceConfig {
         payload_bytes_max: 16 << 20,
         ..stages(stage_names)
     }
 }
 
-async fn accept(node: &Node, interface: &str, messages: Vec<v1::IngestMessage>) {
+pub(super) async fn accept(node: &Node, interface: &str, messages: Vec<v1::IngestMessage>) {
     let (mut ingest, count) = (node.ingest().await, messages.len());
     ingest.send(batch(interface, messages)).await;
     for result in ingest.results(count).await {
@@ -47,12 +45,12 @@ async fn accept(node: &Node, interface: &str, messages: Vec<v1::IngestMessage>) 
 }
 
 /// Asserts that one response could not have carried all of these.
-fn assert_beyond_the_limit(items: &[impl prost::Message]) {
+pub(super) fn assert_beyond_the_limit(items: &[impl prost::Message]) {
     let bytes: usize = items.iter().map(prost::Message::encoded_len).sum();
     assert!(bytes > RECEIVE_BYTES_DEFAULT, "only {bytes} bytes");
 }
 
-async fn assignments(
+pub(super) async fn assignments(
     work: &mut Calls<v1::WorkRequest, v1::WorkResponse>,
     count: usize,
 ) -> Vec<v1::WorkAssignment> {
@@ -150,74 +148,5 @@ async fn many_refusals_are_spread_over_frames() {
     deliver.send(request).await;
     let all = deliver.until(|all| all.states.len() > REFUSED).await;
     assert_beyond_the_limit(&all.states);
-    node.stop().await;
-}
-
-#[tokio::test]
-async fn found_messages_with_large_headers_come_in_several_pages() {
-    const MESSAGES: usize = 300;
-    let mut node = fast_node().await;
-    node.create("a", v1::InterfaceConfig::default()).await;
-    let message = |number| v1::IngestMessage {
-        headers: vec![v1::Header {
-            name: "h".to_owned(),
-            value: "v".repeat(16_000),
-        }],
-        ..numbered(number, 1)
-    };
-    accept(&node, "a", (0..MESSAGES).map(message).collect()).await;
-    let mut request = v1::FindMessagesRequest {
-        interface: "a".to_owned(),
-        limit: 1_000,
-        ..Default::default()
-    };
-    let mut all = Vec::new();
-    loop {
-        let page = node.admin.find_messages(request.clone()).await;
-        let page = page.unwrap().into_inner();
-        all.extend(page.messages);
-        if !page.more {
-            break;
-        }
-        request.after_sequence = page.through_sequence;
-    }
-    assert!(all.iter().map(|one| one.sequence).eq(1..=MESSAGES as u64));
-    assert_beyond_the_limit(&all);
-    node.stop().await;
-}
-
-#[tokio::test]
-async fn audit_rows_with_long_reasons_come_in_several_pages() {
-    const ROWS: usize = 2_800;
-    let mut node = fast_node().await;
-    let create = |number: usize| {
-        let mut request = tonic::Request::new(v1::CreateInterfaceRequest {
-            name: format!("{number:0255}"),
-            config: None,
-        });
-        for (name, bytes) in [("ordo-actor-bin", 255), ("ordo-why-bin", 1_024)] {
-            let value = MetadataValue::from_bytes(&vec![b'w'; bytes]);
-            request.metadata_mut().insert_bin(name, value);
-        }
-        let mut admin = node.admin.clone();
-        async move { drop(admin.create_interface(request).await.unwrap()) }
-    };
-    stream::iter(0..ROWS).for_each_concurrent(16, create).await;
-    let mut all: Vec<v1::AuditRow> = Vec::new();
-    loop {
-        let request = v1::ListAuditRowsRequest {
-            after_number: all.last().map_or(0, |row| row.number),
-            limit: 10_000,
-            stale_ok: false,
-        };
-        let page = node.admin.list_audit_rows(request).await;
-        let page = page.unwrap().into_inner();
-        all.extend(page.rows);
-        if !page.more {
-            assert!(all.iter().map(|row| row.number).eq(1..=page.last_number));
-            break;
-        }
-    }
-    assert_beyond_the_limit(&all);
     node.stop().await;
 }
