@@ -34,6 +34,9 @@ use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 use uuid::Uuid;
 
+/// Feature level that brings `hold key`, `max_losses` and `halt_after_failures` of destinations.
+const DESTINATION_POLICIES_LEVEL: u32 = 3;
+
 type Client = AdminServiceClient<InterceptedService<Channel, Operator>>;
 
 /// Kind of call: decides when it is repeated, and what an answer says about the node.
@@ -118,6 +121,9 @@ impl Admin {
         name: &str,
         config: InterfaceConfig,
     ) -> Result<Interface, CallError> {
+        if let Some(setting) = destination_policy(&config) {
+            self.check_level(setting).await?;
+        }
         let request = CreateInterfaceRequest {
             name: name.to_owned(),
             config: Some(config),
@@ -159,6 +165,9 @@ impl Admin {
         &self,
         request: UpdateInterfaceRequest,
     ) -> Result<Interface, CallError> {
+        if let Some(setting) = request.config.as_ref().and_then(destination_policy) {
+            self.check_level(setting).await?;
+        }
         let response = self
             .call(Kind::Change, request, async |mut c, r| {
                 c.update_interface(r).await
@@ -613,7 +622,10 @@ impl Admin {
                 limit: 0,
                 after: last.map(|held| held.interface.clone()).unwrap_or_default(),
                 after_key: last.map(|held| held.key.clone()).unwrap_or_default(),
-                after_destination: String::new(),
+                after_destination: last
+                    .filter(|held| !held.key.is_empty())
+                    .map(|held| held.destination.clone())
+                    .unwrap_or_default(),
             };
             let page = self.list_held(request).await?;
             let more = page.more && !page.held.is_empty();
@@ -649,6 +661,10 @@ impl Admin {
         &self,
         request: ResolveKeyRequest,
     ) -> Result<ResolveKeyResponse, CallError> {
+        if !request.destination.is_empty() {
+            self.check_level("resolving a key for a destination")
+                .await?;
+        }
         self.call(Kind::Change, request, async |mut c, r| {
             c.resolve_key(r).await
         })
@@ -886,6 +902,24 @@ impl Admin {
         Ok(response.leader_id)
     }
 
+    /// Refuses a feature that the cluster does not have. A leader of version 0.1 would ignore its fields.
+    async fn check_level(&self, feature: &str) -> Result<(), CallError> {
+        // Finds the leader: a follower may not have applied the level yet.
+        let request = ListInterfacesRequest {
+            limit: 1,
+            ..ListInterfacesRequest::default()
+        };
+        self.list_interfaces(request).await?;
+        if self.cluster_status().await?.feature_level >= DESTINATION_POLICIES_LEVEL {
+            return Ok(());
+        }
+        let text = format!(
+            "{feature} needs feature level {DESTINATION_POLICIES_LEVEL}; upgrade all nodes, then run `ordo cluster level raise`"
+        );
+        let refusal = Refusal::of_item(ordo_wire::v1::Reason::FeatureLevel.into(), text, 0);
+        Err(CallError::Refused(Box::new(refusal)))
+    }
+
     /// Calls the leader, and repeats the call while that makes sense and time is left.
     async fn call<Q, R, F>(
         &self,
@@ -973,6 +1007,20 @@ impl Admin {
             }
         }
     }
+}
+
+/// Names a setting of the configuration that needs [`DESTINATION_POLICIES_LEVEL`].
+fn destination_policy(config: &InterfaceConfig) -> Option<&'static str> {
+    config.destinations.iter().find_map(|destination| {
+        let action = destination.on_failure.map(|policy| policy.action());
+        if action == Some(ordo_wire::v1::FailureAction::HoldKey) {
+            Some("a destination's on_failure=hold key")
+        } else if destination.max_losses() > 0 {
+            Some("a destination's max_losses")
+        } else {
+            (destination.halt_after_failures() > 0).then_some("a destination's halt_after_failures")
+        }
+    })
 }
 
 fn client(channel: Channel, operator: Operator) -> Client {

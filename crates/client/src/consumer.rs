@@ -404,7 +404,8 @@ impl Consumer {
 
     /// Starts no more deliveries, waits for those in hand and their answers, and returns the grants. A delivery that is
     /// in hand for too long is revoked, see [`Delivery::revoked`]; if its handler does not drop it then, the grant is
-    /// not returned but left to end for want of heartbeats.
+    /// not returned but left to end for want of heartbeats. Without a connection it looks for a leader for 3 s at most.
+    /// Call it before the process exits: a grant that is not returned counts as a repeat of the message in flight.
     pub async fn close(&self) {
         self.shared.close();
         let mut finished = self.finished.clone();

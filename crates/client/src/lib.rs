@@ -47,10 +47,14 @@ pub use ordo_wire::v1::{Header, Reason, SkipReason};
 pub use producer::{Accepted, Message, OnRefusal, Producer, ProducerBuilder, Receipt};
 pub use uuid::Uuid;
 pub use watch::Watch;
-pub use worker::{Assignment, Drainer, Outcome, Worker, WorkerBuilder, WorkerStats};
+pub use worker::{Assignment, Drainer, Extender, Outcome, Worker, WorkerBuilder, WorkerStats};
 
 use ordo_wire::limits::REASON_BYTES_MAX;
 use std::time::Duration;
+
+/// Earlier name of [`MessageSelector`].
+#[deprecated(since = "0.2.0", note = "renamed to `MessageSelector`")]
+pub type MessageKey = MessageSelector;
 
 /// Longest pause that workers and consumers may ask for; longer ones are cut.
 const PAUSE_MAX: Duration = Duration::from_secs(24 * 60 * 60);

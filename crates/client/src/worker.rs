@@ -185,8 +185,41 @@ impl Assignment {
     /// Starts the lease anew, and the time for which the worker extends it by itself ([`WorkerBuilder::extend_max`]):
     /// for a handler that takes longer, and knows that it gets on.
     pub fn extend(&self) {
+        self.extender().extend();
+    }
+
+    /// Returns a handle that extends the lease from another task or thread.
+    #[must_use]
+    pub fn extender(&self) -> Extender {
+        Extender {
+            frame: Arc::clone(&self.frame),
+            index: self.index,
+            token: self.token,
+        }
+    }
+}
+
+/// Extends the lease of one assignment. It has no effect once the assignment is reported.
+#[derive(Clone)]
+pub struct Extender {
+    frame: Arc<Frame>,
+    index: usize,
+    token: u64,
+}
+
+impl Extender {
+    /// See [`Assignment::extend`].
+    pub fn extend(&self) {
         self.frame.extended().insert(self.index);
         self.frame.extensions.request(self.token);
+    }
+}
+
+impl fmt::Debug for Extender {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Extender")
+            .field("token", &self.token)
+            .finish_non_exhaustive()
     }
 }
 

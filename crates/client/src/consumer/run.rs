@@ -14,7 +14,7 @@ use ordo_wire::limits::RESPONSE_BYTES_MAX;
 use ordo_wire::v1::delivery_service_client::DeliveryServiceClient;
 use ordo_wire::v1::subscription_state::State;
 use ordo_wire::v1::{self, AnswerResult, DeliverRequest, DeliverResponse, Reason};
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
@@ -30,6 +30,8 @@ const HEARTBEAT_WITHOUT_LEASE: Duration = Duration::from_millis(200);
 const GIVE_UP_AFTER: Duration = Duration::from_secs(4);
 /// Time that handlers may take to drop deliveries once these are revoked.
 const LET_GO_WITHIN: Duration = Duration::from_secs(1);
+/// Time for which a consumer that closes without a stream looks for a leader to return its grants to.
+const RETURN_WITHIN: Duration = Duration::from_secs(3);
 /// Time for which acknowledgements are gathered while more deliveries are queued.
 const ACK_PAUSE: Duration = Duration::from_millis(2);
 
@@ -56,6 +58,10 @@ pub(super) struct ConsumerTask {
     behind: Vec<Arc<SubscriptionState>>,
     /// Subscriptions that the node has ended for now, by the time at which it is asked again.
     postponed: VecDeque<(Instant, Arc<SubscriptionState>)>,
+    /// Subscriptions that held a grant when their stream ended, and whose state no later stream has reported.
+    interrupted: BTreeSet<u32>,
+    /// While closing: the time at which those grants are left to end by themselves.
+    return_by: Option<Instant>,
     outbox: Outbox,
     checkpoints: CheckpointObserver,
 }
@@ -93,6 +99,8 @@ impl ConsumerTask {
             lingering: Vec::new(),
             behind: Vec::new(),
             postponed: VecDeque::new(),
+            interrupted: BTreeSet::new(),
+            return_by: None,
             outbox: Outbox::new(clock, consumer_id, settings.name),
             checkpoints: settings.checkpoints,
         }
@@ -111,13 +119,26 @@ impl ConsumerTask {
 
     async fn keep_stream(&mut self) {
         while self.subscribed().await {
-            let address = self.leader_finder.next().await;
-            let end = match self.connect(&address).await {
+            let return_by = self.return_by;
+            let connecting = async {
+                let address = self.leader_finder.next().await;
+                (self.connect(&address).await, address)
+            };
+            let (connected, address) = match return_by {
+                None => connecting.await,
+                Some(by) => match timeout_at(by, connecting).await {
+                    Ok(connected) => connected,
+                    Err(_) => break,
+                },
+            };
+            let end = match connected {
                 Ok(connection) => self.exchange_frames(connection).await,
                 Err(refusal) => Err(refusal),
             };
             for subscription in self.subscriptions.values() {
-                subscription.stream_ended();
+                if subscription.stream_ended() {
+                    self.interrupted.insert(subscription.number);
+                }
             }
             let Err(refusal) = end else { break };
             self.leader_finder.failed(&address, &refusal);
@@ -132,11 +153,21 @@ impl ConsumerTask {
         self.shared.lease.end();
     }
 
-    /// Waits for a subscription; returns false once the consumer is closing.
+    /// Returns the time until which a closing consumer still waits for a stream on which to return its grants.
+    fn waits_to_return(&mut self, now: Instant) -> Option<Instant> {
+        let by = *self
+            .return_by
+            .get_or_insert(now + RETURN_WITHIN.min(self.close_max));
+        let mut interrupted = self.interrupted.iter();
+        (now < by && interrupted.any(|number| self.subscriptions.contains_key(number)))
+            .then_some(by)
+    }
+
+    /// Waits for a subscription; returns false once the consumer is closing and has no grant to return.
     async fn subscribed(&mut self) -> bool {
         loop {
             if self.shared.is_closing() {
-                return false;
+                return self.waits_to_return(Instant::now()).is_some();
             }
             self.take_wanted(Instant::now());
             if !self.subscriptions.is_empty() {
@@ -175,7 +206,9 @@ impl ConsumerTask {
             let now = Instant::now();
             self.take_wanted(now);
             self.ask_again(now);
+            let mut return_by = None;
             if self.shared.is_closing() {
+                return_by = self.waits_to_return(now);
                 let revoked_at = now + self.close_max;
                 let (revoked_at, by) =
                     *close_by.get_or_insert((revoked_at, revoked_at + LET_GO_WITHIN));
@@ -183,10 +216,11 @@ impl ConsumerTask {
                     self.shared.lease.end();
                 }
                 if now >= by
-                    || self
-                        .subscriptions
-                        .values()
-                        .all(|subscription| subscription.state().in_hand == 0)
+                    || (return_by.is_none()
+                        && self
+                            .subscriptions
+                            .values()
+                            .all(|subscription| subscription.state().in_hand == 0))
                 {
                     self.leave(connection, by).await;
                     return Ok(());
@@ -200,7 +234,7 @@ impl ConsumerTask {
             let close_at =
                 close_by.map(|(revoked_at, by)| if now < revoked_at { revoked_at } else { by });
             let ask_at = self.postponed.front().map(|(at, _)| *at);
-            let wake_at = [self.outbox.answer_at(now), close_at, ask_at]
+            let wake_at = [self.outbox.answer_at(now), close_at, ask_at, return_by]
                 .into_iter()
                 .flatten()
                 .min();
@@ -238,6 +272,11 @@ impl ConsumerTask {
     fn take_wanted(&mut self, now: Instant) {
         let wanted = mem::take(&mut *self.shared.wanted());
         for number in wanted.unsubscribe {
+            // `Consumer::run` drops its subscriptions when the consumer closes; `leave` returns these grants.
+            if self.shared.is_closing() && self.interrupted.contains(&number) {
+                continue;
+            }
+            self.interrupted.remove(&number);
             // The cluster may have ended it already.
             if self.subscriptions.remove(&number).is_some() {
                 self.outbox.unsubscribe(number);
@@ -317,6 +356,7 @@ impl ConsumerTask {
     }
 
     fn on_state(&mut self, state: v1::SubscriptionState) {
+        self.interrupted.remove(&state.subscription);
         let Some(subscription) = self.subscriptions.get(&state.subscription) else {
             return;
         };

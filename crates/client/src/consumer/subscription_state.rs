@@ -374,13 +374,15 @@ impl SubscriptionState {
         self.state().grant.is_some_and(|grant| grant.epoch == epoch)
     }
 
-    /// Clears everything that belonged to the stream that ended.
-    pub(super) fn stream_ended(&self) {
+    /// Clears everything that belonged to the stream that ended; returns true if that included a grant.
+    pub(super) fn stream_ended(&self) -> bool {
         let mut state = self.state();
+        let had_grant = state.grant.is_some();
         state.drop_grant();
         if state.grant_state != GrantState::Ended {
             state.grant_state = GrantState::Connecting;
         }
+        had_grant
     }
 
     /// Handles the end of the subscription by the node.

@@ -521,6 +521,30 @@ async fn a_skip_marker_that_is_not_acknowledged_is_handed_over_again() {
 }
 
 #[tokio::test]
+async fn a_consumer_that_closes_between_two_streams_acknowledges_and_returns_its_grant() {
+    let mut node = Node::start().await;
+    let consumer = consumer(&node);
+    let mut subscription = consumer.subscribe("orders");
+    let (side, _) = Side::open(&mut node).await;
+    side.send(granted(1, 1, 0));
+    side.send(deliver(1, 1, [message(1)]));
+    let delivery = next(&mut subscription).await;
+    drop(side);
+    until(|| subscription.state() == GrantState::Connecting).await;
+    delivery.ack();
+    let serve = async {
+        // A node that does not lead ends the stream without a grant.
+        drop(Side::open(&mut node).await);
+        let (mut side, first) = Side::open(&mut node).await;
+        assert_eq!(first.subscribe[0].position.as_ref().unwrap().sequence, 1);
+        side.send(granted(1, 2, 1));
+        side.until_end().await;
+        assert_eq!(side.unsubscribed, [1]);
+    };
+    within(async { tokio::join!(consumer.close(), serve) }).await;
+}
+
+#[tokio::test]
 async fn an_ended_subscription_tells_why_and_the_others_go_on() {
     let mut node = Node::start().await;
     let consumer = consumer(&node);
