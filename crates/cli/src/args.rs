@@ -5,9 +5,13 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use ordo_client::{Admin, Cluster, proto};
+use ordo_wire::limits::REASON_BYTES_MAX;
+use ordo_wire::units;
 
 use crate::exit::UsageError;
 use crate::values;
+
+const TIMEOUT_MAX: Duration = Duration::from_secs(86_400);
 
 /// Options of every command.
 #[derive(Clone, Debug, Args)]
@@ -26,11 +30,11 @@ pub struct Global {
     /// Tables for people or JSON for programs.
     #[arg(long, short, global = true, value_enum, default_value_t)]
     pub output: OutputFormat,
-    /// Time limit for a call to the cluster, in seconds.
-    #[arg(long, global = true, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    pub timeout: u64,
+    /// Time limit for a call to the cluster: seconds, or such as 500ms or 2m.
+    #[arg(long, global = true, value_name = "TIME", default_value = "10", value_parser = timeout)]
+    pub timeout: Duration,
     /// Why you change something: kept in the audit trail (`ordo audit list`).
-    #[arg(long, global = true, value_name = "TEXT", default_value = "")]
+    #[arg(long, global = true, value_name = "TEXT", default_value = "", value_parser = why)]
     pub why: String,
     /// Who changes something, for the audit trail. Nobody verifies it.
     #[arg(
@@ -84,55 +88,8 @@ impl Global {
 
     /// Time limit for a call.
     pub fn call_timeout(&self) -> Duration {
-        Duration::from_secs(self.timeout)
+        self.timeout
     }
-}
-
-/// Parses a stage from the command line: `NAME[,KEY=VALUE…]`.
-pub fn stage(text: &str) -> Result<proto::StageConfig, String> {
-    let (name, settings) = named(text)?;
-    let mut stage = proto::StageConfig {
-        name,
-        ..Default::default()
-    };
-    for (key, value) in settings {
-        match key {
-            "max_attempts" => stage.max_attempts = number(key, value)?,
-            "max_losses" => stage.max_losses = number(key, value)?,
-            "lease_ms" => stage.lease_ms = milliseconds(key, value)?,
-            "backoff_ms" => stage.backoff_ms = milliseconds(key, value)?,
-            "backoff_ms_max" => stage.backoff_ms_max = milliseconds(key, value)?,
-            "work_ms_max" => stage.work_ms_max = milliseconds(key, value)?,
-            "deadline_ms" => stage.deadline_ms = milliseconds(key, value)?,
-            "pause_ms_max" => stage.pause_ms_max = milliseconds(key, value)?,
-            _ => {
-                return Err(unknown_key(
-                    key,
-                    "max_attempts, max_losses, lease_ms, backoff_ms, backoff_ms_max, work_ms_max, deadline_ms, \
-                     pause_ms_max",
-                ));
-            }
-        }
-    }
-    Ok(stage)
-}
-
-/// Parses a destination from the command line: `NAME[,KEY=VALUE…]`.
-pub fn destination(text: &str) -> Result<proto::DestinationConfig, String> {
-    let (name, settings) = named(text)?;
-    let mut destination = proto::DestinationConfig {
-        name,
-        ..Default::default()
-    };
-    for (key, value) in settings {
-        match key {
-            "max_attempts" => destination.max_attempts = number(key, value)?,
-            "max_in_flight" => destination.max_in_flight = number(key, value)?,
-            "on_failure" => destination.on_failure = Some(values::on_failure(value)?),
-            _ => return Err(unknown_key(key, "max_attempts, max_in_flight, on_failure")),
-        }
-    }
-    Ok(destination)
 }
 
 /// Parses a header from the command line: `NAME=VALUE`.
@@ -148,72 +105,48 @@ pub fn header(text: &str) -> Result<proto::Header, String> {
 
 /// Parses a time for which something is kept, in hours: `12h`, `7d`, or 0.
 pub fn hours(text: &str) -> Result<u32, String> {
-    let seconds = values::span(text)?.as_secs();
-    match u32::try_from(seconds / 3_600) {
-        Ok(hours) if seconds.is_multiple_of(3_600) => Ok(hours),
+    let ms = values::span(text)?.as_millis();
+    match u32::try_from(ms / 3_600_000) {
+        Ok(hours) if ms.is_multiple_of(3_600_000) => Ok(hours),
         _ => Err(format!(
             "{text:?} is not allowed here: hours or days, such as 12h or 7d"
         )),
     }
 }
 
-/// Parses a number with an optional unit, in powers of 1,024: `512`, `64k`, `16M`, `1G`.
+/// Parses a size: `512`, `64k`, `16MiB`, `1GB`.
 pub fn size(text: &str) -> Result<u64, String> {
-    let (digits, shift) = match text.char_indices().last() {
-        Some((end, 'k' | 'K')) => (&text[..end], 10),
-        Some((end, 'm' | 'M')) => (&text[..end], 20),
-        Some((end, 'g' | 'G')) => (&text[..end], 30),
-        _ => (text, 0),
-    };
-    let number: Option<u64> = digits.parse().ok();
-    number
-        .and_then(|number| number.checked_mul(1 << shift))
-        .ok_or_else(|| format!("{text:?} is no size; allowed: a number, as 512, 64k, 16M or 1G"))
+    units::size(text).map_err(|error| error.to_string())
 }
 
-/// Keys and values from the command line.
-type Pairs<'a> = Vec<(&'a str, &'a str)>;
+/// Parses a time span, or a number of seconds.
+pub fn seconds(text: &str) -> Result<Duration, String> {
+    units::duration_or(text, Duration::from_secs(1)).map_err(|error| error.to_string())
+}
 
-fn named(text: &str) -> Result<(String, Pairs<'_>), String> {
-    let mut parts = text.split(',');
-    let name = parts.next().unwrap_or_default().trim();
-    if name.is_empty() || name.contains('=') {
-        return Err("begins with a name: NAME[,KEY=VALUE…]".to_owned());
+/// Refuses a blank value, which is usually a shell variable that is not set.
+pub fn not_blank(text: &str) -> Result<String, String> {
+    match text.trim().is_empty() {
+        true => Err("the value is empty".to_owned()),
+        false => Ok(text.to_owned()),
     }
-    let settings = parts.map(|part| {
-        part.split_once('=')
-            .map(|(key, value)| (key.trim(), value.trim()))
-            .ok_or_else(|| format!("{part:?} is not KEY=VALUE"))
-    });
-    Ok((name.to_owned(), settings.collect::<Result<_, _>>()?))
 }
 
-fn number(key: &str, value: &str) -> Result<u32, String> {
-    match value.parse() {
-        Ok(number) if number > 0 => Ok(number),
-        _ => Err(format!(
-            "{key} is {value:?}; allowed: a number from 1 to {}",
-            u32::MAX
+fn timeout(text: &str) -> Result<Duration, String> {
+    match seconds(text)? {
+        time if time.is_zero() || time > TIMEOUT_MAX => Err("allowed: 1ms to 1d".to_owned()),
+        time => Ok(time),
+    }
+}
+
+/// Refuses a text that the audit trail would truncate.
+fn why(text: &str) -> Result<String, String> {
+    match text.len() {
+        0..=REASON_BYTES_MAX => Ok(text.to_owned()),
+        bytes => Err(format!(
+            "it has {bytes} bytes; allowed: at most {REASON_BYTES_MAX}"
         )),
     }
-}
-
-/// Parses a number of milliseconds, or a time span with its unit.
-fn milliseconds<T: TryFrom<u64>>(key: &str, value: &str) -> Result<T, String> {
-    let span = || values::span(value).ok();
-    let ms = value
-        .parse()
-        .ok()
-        .or_else(|| u64::try_from(span()?.as_millis()).ok());
-    ms.filter(|ms| *ms > 0)
-        .and_then(|ms| T::try_from(ms).ok())
-        .ok_or_else(|| {
-            format!("{key} is {value:?}; allowed: a number of milliseconds from 1 on, or such as 30s, 15m or 14d")
-        })
-}
-
-fn unknown_key(key: &str, allowed: &str) -> String {
-    format!("{key:?} is not known here; allowed: {allowed}")
 }
 
 #[cfg(test)]
@@ -223,54 +156,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stage_is_a_name_with_settings() {
-        let plain = stage("validate").unwrap();
-        assert_eq!(
-            plain,
-            proto::StageConfig {
-                name: "validate".into(),
-                ..Default::default()
-            }
-        );
-        let set = stage("enrich,max_attempts=5, lease_ms=60000").unwrap();
-        assert_eq!(
-            (set.max_attempts, set.lease_ms, set.max_losses),
-            (5, 60_000, 0)
-        );
-        let times = stage("track,deadline_ms=14d,pause_ms_max=10m,lease_ms=90s").unwrap();
-        assert_eq!(
-            (times.deadline_ms, times.pause_ms_max, times.lease_ms),
-            (1_209_600_000, 600_000, 90_000)
-        );
-        for (wrong, part) in [
-            ("", "a name"),
-            ("a,lease_ms=50d", "\"50d\""),
-            ("lease_ms=1", "a name"),
-            ("a,lease", "KEY=VALUE"),
-            ("a,lease_ms=0", "from 1"),
-            ("a,lease_ms=x", "\"x\""),
-            ("a,colour=2", "allowed: max_attempts"),
-        ] {
-            let error = stage(wrong).unwrap_err();
-            assert!(error.contains(part), "{wrong}: {error}");
+    fn a_time_limit_is_a_number_of_seconds_or_has_a_unit() {
+        for text in ["90", "90s", "1.5m", "1m 30S"] {
+            assert_eq!(timeout(text), Ok(Duration::from_secs(90)), "{text}");
         }
-    }
-
-    #[test]
-    fn a_destination_is_a_name_with_settings() {
-        let set = destination("lab,max_in_flight=1").unwrap();
-        assert_eq!(
-            (set.name.as_str(), set.max_in_flight, set.max_attempts),
-            ("lab", 1, 0)
-        );
-        let holds = destination("lab,on_failure=hold 2h then halt").unwrap();
-        let policy = values::on_failure("hold 2h then halt").unwrap();
-        assert_eq!(holds.on_failure, Some(policy));
-        assert!(
-            destination("lab,lease_ms=1")
-                .unwrap_err()
-                .contains("max_in_flight")
-        );
+        assert!(timeout("0").is_err() && timeout("25h").is_err());
     }
 
     #[test]
@@ -279,7 +169,7 @@ mod tests {
             ["12h", "7d", "0", "120m"].map(|text| hours(text).unwrap()),
             [12, 168, 0, 2]
         );
-        assert!(hours("90m").is_err() && hours("7").is_err());
+        assert!(hours("90m").is_err() && hours("7").is_err() && hours("1h 1ms").is_err());
     }
 
     #[test]
@@ -289,7 +179,7 @@ mod tests {
         assert_eq!(size("16M").unwrap(), 16 << 20);
         assert_eq!(size("1G").unwrap(), 1 << 30);
         assert!(size("99999999999999G").is_err());
-        assert!(size("k").is_err() && size("").is_err() && size("5T").is_err());
+        assert!(size("k").is_err() && size("").is_err() && size("5x").is_err());
     }
 
     #[test]

@@ -34,6 +34,11 @@ pub struct NotFound(pub String);
 #[error("{0}")]
 pub struct Conflict(pub String);
 
+/// The command could not start its work now.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Unavailable(pub String);
+
 /// The command stopped half-way, and would do the first half again.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
@@ -71,6 +76,9 @@ impl Exit {
         }
         if cause.is::<Conflict>() {
             return Some(Self::Conflict);
+        }
+        if cause.is::<Unavailable>() {
+            return Some(Self::Unavailable);
         }
         if cause.is::<DoneInPart>() {
             return Some(Self::Failure);
@@ -140,6 +148,7 @@ impl Exit {
             | Reason::AlreadyInitialized
             | Reason::Membership
             | Reason::Replaced
+            | Reason::FeatureLevel
             | Reason::Quarantined => Self::Conflict,
             Reason::TooLarge | Reason::CapReached => Self::Failure,
             _ if refusal.is_transient() => Self::Unavailable,

@@ -5,7 +5,9 @@ mod bench;
 mod cli;
 mod commands;
 mod demo;
+mod escape;
 mod exit;
+mod input;
 mod logs;
 mod nodes;
 mod output;
@@ -33,8 +35,11 @@ fn main() -> ExitCode {
         Err(error) => {
             let status = exit::status(&error);
             match output {
-                OutputFormat::Table => eprintln!("ordo: {error:#}{}", hint(&error, &cluster)),
-                OutputFormat::Json => eprintln!("{}", views::error(&error, status)),
+                OutputFormat::Table => {
+                    let text = format!("ordo: {error:#}{}", hint(&error, &cluster));
+                    eprintln!("{}", escape::lines(&text));
+                }
+                OutputFormat::Json => eprintln!("{}", escape::json(&views::error(&error, status))),
             }
             ExitCode::from(status)
         }
@@ -70,13 +75,20 @@ fn runtime(few_threads: bool) -> io::Result<Runtime> {
     }
 }
 
-/// If no node was reached, names the addresses that were tried.
+/// If no node was reached, names the addresses that were tried; for a feature that is not enabled, the command.
 fn hint(error: &anyhow::Error, cluster: &str) -> String {
-    let refusal = error.chain().find_map(views::refusal_of);
-    if refusal.is_some_and(|refusal| refusal.reason == Reason::Unspecified) {
-        format!("\n      the cluster was looked for at {cluster} (--cluster, ORDO_CLUSTER)")
-    } else {
-        String::new()
+    const RAISE: &str = "ordo cluster level raise";
+    let Some(refusal) = error.chain().find_map(views::refusal_of) else {
+        return String::new();
+    };
+    match refusal.reason {
+        Reason::Unspecified => {
+            format!("\n      the cluster was looked for at {cluster} (--cluster, ORDO_CLUSTER)")
+        }
+        Reason::FeatureLevel if !refusal.text.contains(RAISE) => {
+            format!("\n      upgrade all nodes, then run `{RAISE}`")
+        }
+        _ => String::new(),
     }
 }
 

@@ -1,12 +1,13 @@
 //! Printing results: aligned tables for people, JSON for programs.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 
 use anyhow::Result;
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
 
 use crate::args::OutputFormat;
+use crate::escape;
 
 /// An object that prints as a row of a table.
 pub trait Row: Serialize {
@@ -74,6 +75,15 @@ impl Output {
         }
     }
 
+    /// Reports a side effect: with the result for people, on standard error for programs.
+    pub fn remark(self, sentence: &str) -> Result<()> {
+        if self.is_json() {
+            note(sentence);
+            return Ok(());
+        }
+        line(&escape::one_line(sentence))
+    }
+
     /// Prints one of many objects, on a line of its own.
     pub fn json_line<T: Serialize>(self, object: &T) -> Result<()> {
         json(object, false)
@@ -101,7 +111,7 @@ pub fn table<T: Row>(rows: &[T]) -> String {
         }
     }
     for row in rows {
-        table.add_row(row.cells());
+        table.add_row(row.cells().iter().map(|cell| escape::one_line(cell)));
     }
     trimmed(&table.to_string())
 }
@@ -119,10 +129,26 @@ pub fn properties(properties: &[(&str, String)]) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
-/// Prints a line to standard output.
+/// Prints text to standard output, with control characters other than line feeds escaped.
 pub fn line(text: &str) -> Result<()> {
-    writeln!(io::stdout().lock(), "{text}")?;
+    writeln!(io::stdout().lock(), "{}", escape::lines(text))?;
     Ok(())
+}
+
+/// Prints one line to standard error, with control characters escaped.
+pub fn note(text: &str) {
+    // There is no other place to report that standard error is closed.
+    let _ = writeln!(io::stderr().lock(), "{}", escape::one_line(text));
+}
+
+/// Prints a payload: byte for byte, unless standard output is a terminal.
+pub fn payload(bytes: &[u8]) -> Result<()> {
+    let mut out = io::stdout().lock();
+    match out.is_terminal() {
+        true => out.write_all(escape::payload(bytes).as_bytes())?,
+        false => out.write_all(bytes)?,
+    }
+    Ok(out.flush()?)
 }
 
 fn json<T: Serialize + ?Sized>(value: &T, pretty: bool) -> Result<()> {
@@ -131,7 +157,8 @@ fn json<T: Serialize + ?Sized>(value: &T, pretty: bool) -> Result<()> {
     } else {
         serde_json::to_string(value)?
     };
-    line(&text)
+    writeln!(io::stdout().lock(), "{}", escape::json(&text))?;
+    Ok(())
 }
 
 fn trimmed(text: &str) -> String {

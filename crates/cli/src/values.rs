@@ -4,6 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ordo_client::proto::{FailureAction, FailurePolicy};
+use ordo_wire::units;
+
+use crate::escape;
 
 /// Begins bytes that are written in hexadecimal digits.
 const HEX: &str = "hex:";
@@ -20,6 +23,13 @@ const UNITS: [(&str, u64); 5] = [
 /// Formats a key: as it is where that is printable text, otherwise as `hex:…`.
 pub fn key_text(key: &[u8]) -> String {
     text_or_hex(key, |character| !character.is_control())
+}
+
+/// Formats a key as one word of a command that is printed for an operator to run.
+pub fn key_argument(key: &[u8]) -> String {
+    shell_word(&text_or_hex(key, |character| {
+        !escape::is_special(character)
+    }))
 }
 
 /// Formats bytes as text where they are UTF-8 and every character `fits`, otherwise as `hex:…`.
@@ -51,23 +61,15 @@ fn from_hex(digits: &str) -> Option<Vec<u8>> {
     pairs.collect()
 }
 
-/// Parses a time span: `350ms`, `30s`, `15m`, `2h`, `7d`, or 0.
+/// Parses a time span with its unit: `350ms`, `2H`, `1.5h`, `1h30m`, or 0.
 pub fn span(text: &str) -> Result<Duration, String> {
-    let end = text.find(|character: char| !character.is_ascii_digit());
-    let (digits, unit) = text.split_at(end.unwrap_or(text.len()));
-    let number: Option<u64> = digits.parse().ok();
-    let unit = match (number, unit) {
-        (Some(0), "") => Some(1),
-        _ => UNITS
-            .iter()
-            .find(|(name, _)| *name == unit)
-            .map(|(_, ms)| *ms),
-    };
-    let ms = number
-        .zip(unit)
-        .and_then(|(number, ms)| number.checked_mul(ms));
-    ms.map(Duration::from_millis)
-        .ok_or_else(|| format!("{text:?} is no time; allowed: such as 350ms, 30s, 15m, 2h or 7d"))
+    units::duration(text).map_err(|error| error.to_string())
+}
+
+/// Converts an age to milliseconds since 1970; `None` becomes 0, which a node reads as no bound.
+pub fn ago(now: Duration, age: Option<Duration>) -> u64 {
+    let ms = age.map(|age| now.saturating_sub(age).as_millis().max(1));
+    ms.map_or(0, |ms| u64::try_from(ms).unwrap_or(u64::MAX))
 }
 
 /// Formats a time span exactly, as [`span`] reads it.
@@ -81,21 +83,22 @@ pub fn span_text(ms: u64) -> String {
     )
 }
 
-/// Parses what a failure does: `skip`, `hold 2h`, `hold 2h then halt`, `halt`.
+/// Parses what a failure does: `skip`, `hold 2h`, `hold 2h then halt`, `halt`, `hold key`.
 pub fn on_failure(text: &str) -> Result<FailurePolicy, String> {
     let words: Vec<&str> = text.split_whitespace().collect();
     let (action, hold) = match words[..] {
         ["skip"] => (FailureAction::Skip, None),
         ["halt"] => (FailureAction::Halt, None),
-        ["hold", hold] => (FailureAction::Hold, Some(hold)),
-        ["hold", hold, "then", "halt"] => (FailureAction::HoldThenHalt, Some(hold)),
+        ["hold", "key"] | ["hold-key" | "hold_key"] => (FailureAction::HoldKey, None),
+        ["hold", ref hold @ .., "then", "halt"] => (FailureAction::HoldThenHalt, Some(hold)),
+        ["hold", ref hold @ ..] if !hold.is_empty() => (FailureAction::Hold, Some(hold)),
         _ => {
             return Err(format!(
-                "{text:?} is not known here; allowed: skip, hold 2h, hold 2h then halt, halt"
+                "{text:?} is not known here; allowed: skip, hold 2h, hold 2h then halt, halt, and for destinations hold key"
             ));
         }
     };
-    let hold = hold.map_or(Ok(Duration::ZERO), span)?;
+    let hold = hold.map_or(Ok(Duration::ZERO), |words| span(&words.join(" ")))?;
     Ok(FailurePolicy {
         action: action.into(),
         hold_ms: u64::try_from(hold.as_millis()).unwrap_or(u64::MAX),
@@ -164,27 +167,22 @@ mod tests {
             assert_eq!(span(text).unwrap(), Duration::from_millis(ms));
             assert_eq!(span_text(ms), text);
         }
-        for wrong in [
-            "",
-            "5",
-            "h",
-            "5 h",
-            "-5h",
-            "1.5h",
-            "5w",
-            "99999999999999999d",
-        ] {
+        for wrong in ["", "5", "h", "-5h", "99999999999999999d"] {
             assert!(span(wrong).is_err(), "{wrong}");
         }
     }
 
     #[test]
     fn what_a_failure_does_is_read_as_it_is_shown() {
-        for text in ["skip", "hold 2h", "hold 90s then halt", "halt"] {
+        for text in ["skip", "hold 2h", "hold 90s then halt", "halt", "hold key"] {
             let policy = on_failure(text).unwrap();
             assert_eq!(on_failure_text(Some(&policy)), text);
         }
         assert_eq!(on_failure_text(None), "skip");
+        assert_eq!(
+            on_failure("hold 1 H 30 m then halt"),
+            on_failure("hold 90m then halt")
+        );
         for wrong in [
             "",
             "hold",

@@ -89,6 +89,15 @@ pub fn unless_zero(number: u64) -> String {
     }
 }
 
+/// Warns that a message arrives after later ones with its key.
+pub fn overtaken(count: u64) -> String {
+    let later = match count {
+        1 => "1 later message with the same key is".to_owned(),
+        count => format!("{count} later messages with the same key are"),
+    };
+    format!("warning: out of order within a key: {later} delivered first")
+}
+
 #[derive(Serialize)]
 struct ErrorView {
     error: String,

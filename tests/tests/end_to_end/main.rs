@@ -5,6 +5,10 @@
 mod bad_input;
 mod bench;
 mod cli;
+mod cli_decisions;
+mod cli_exec;
+mod cli_input;
+mod cli_update;
 mod corruption;
 mod damage;
 mod decisions;
@@ -30,6 +34,7 @@ mod pause;
 mod power_loss;
 mod reclaim;
 mod room;
+mod shell;
 mod shipping;
 mod takeover;
 mod upgrade;

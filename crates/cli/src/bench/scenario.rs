@@ -54,8 +54,8 @@ pub struct Scenario {
     /// Measure the highest rate first, and then latencies at rates from 10 a second up to it.
     #[arg(long, conflicts_with = "rate")]
     pub sweep: bool,
-    /// With --sweep: how long each rate is kept, in seconds.
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3_600), requires = "sweep")]
+    /// With --sweep: how long each rate is kept: seconds, or such as 2m.
+    #[arg(long, value_name = "TIME", default_value_t = 10, value_parser = whole_seconds, requires = "sweep")]
     pub seconds: u64,
     /// With --sweep: the file for the plot of latency against load.
     #[arg(
@@ -126,6 +126,14 @@ impl Scenario {
     /// Number of the stage in which chosen messages fail.
     pub fn failing_stage(&self) -> u32 {
         FAILING_STAGE.min(self.stages)
+    }
+}
+
+fn whole_seconds(text: &str) -> Result<u64, String> {
+    let time = args::seconds(text)?;
+    match (time.as_secs(), time.subsec_nanos()) {
+        (seconds @ 1..=3_600, 0) => Ok(seconds),
+        _ => Err("allowed: whole seconds from 1s to 1h".to_owned()),
     }
 }
 

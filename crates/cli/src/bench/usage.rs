@@ -115,15 +115,16 @@ mod tests {
         let processes = Processes::find(&[std::process::id()]).unwrap();
         let before = processes.usage().unwrap();
         let start = Instant::now();
-        let mut number = 0_u64;
-        while start.elapsed() < Duration::from_millis(200) {
-            number = std::hint::black_box(number + 1);
+        // On a busy machine it takes longer to get the CPU time.
+        let mut used = processes.usage().unwrap().since(&before);
+        while used.processes[0].cpu.min(used.machine_cpu) < Duration::from_millis(20)
+            && start.elapsed() < Duration::from_secs(60)
+        {
+            used = processes.usage().unwrap().since(&before);
         }
-        let used = processes.usage().unwrap().since(&before);
         let names: Vec<_> = used.processes.iter().map(|there| &there.name).collect();
         assert_eq!(names, ["node1", BENCH]);
         assert_eq!(used.nodes().count(), 1);
-        // On a busy machine it may get less than the time that passes.
         let own = used.processes[0].cpu;
         assert!(own >= Duration::from_millis(20), "{used:?}");
         assert!(used.machine_cpu >= Duration::from_millis(20), "{used:?}");

@@ -5,6 +5,7 @@ use ordo_client::Admin;
 use ordo_client::proto::ListAuditRowsRequest;
 
 use crate::args::Global;
+use crate::exit::NotFound;
 use crate::output::{self, Output};
 use crate::views::{Account, AuditRow};
 
@@ -43,6 +44,12 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
         Command::Verify(verify) => {
             let checked = admin.verify_audit_rows().await?;
             let interfaces = admin.all_interfaces(&verify.prefix).await?;
+            if interfaces.is_empty() && !verify.prefix.is_empty() {
+                bail!(NotFound(format!(
+                    "no interface begins with {:?}",
+                    verify.prefix
+                )));
+            }
             let mut accounts = Vec::new();
             for interface in interfaces {
                 accounts.push(Account::of(&admin, &interface.name).await?);
@@ -82,9 +89,10 @@ async fn rows(admin: &Admin, list: List) -> Result<Vec<AuditRow>> {
 /// Prints accounts, and fails where one is wrong.
 pub fn tell(output: Output, accounts: &[Account]) -> Result<()> {
     let rows: Vec<_> = accounts.iter().flat_map(Account::rows).collect();
-    output.rows(&rows, "no interfaces")?;
+    // A closed pipe must not hide a problem.
+    let printed = output.rows(&rows, "no interfaces");
     match accounts.iter().find_map(Account::problem) {
         Some(problem) => bail!(problem),
-        None => Ok(()),
+        None => printed,
     }
 }

@@ -6,7 +6,7 @@ use ordo_client::proto::CancelMessageRequest;
 use serde_json::json;
 
 use super::message::selector;
-use crate::args::Global;
+use crate::args::{self, Global};
 use crate::output::Output;
 
 #[derive(Debug, clap::Args)]
@@ -17,19 +17,15 @@ pub struct Args {
     #[arg(value_name = "SEQUENCE|ID", value_parser = selector)]
     message: MessageSelector,
     /// Stop a released message for this destination only, which has not acknowledged it.
-    #[arg(
-        long,
-        value_name = "NAME",
-        default_value = "",
-        hide_default_value = true
-    )]
-    destination: String,
+    #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
+    destination: Option<String>,
 }
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
+    let destination = args.destination.unwrap_or_default();
     let mut request = CancelMessageRequest {
         interface: args.interface.clone(),
-        destination: args.destination.clone(),
+        destination: destination.clone(),
         ..CancelMessageRequest::default()
     };
     match args.message {
@@ -38,7 +34,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     }
     let answer = global.admin()?.cancel_message(request).await?;
     let name = format!("{} #{}", args.interface, answer.sequence);
-    let sentence = match (args.destination.as_str(), answer.may_have_been_sent) {
+    let sentence = match (destination.as_str(), answer.may_have_been_sent) {
         ("", _) => format!("{name} is cancelled: nobody gets it"),
         (to, false) => format!("{name} is cancelled for {to}, to which it was never sent"),
         (to, true) => format!("{name} is cancelled for {to}, which may have got it before"),
@@ -46,7 +42,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let object = json!({
         "interface": args.interface,
         "sequence": answer.sequence,
-        "destination": args.destination,
+        "destination": destination,
         "may_have_been_sent": answer.may_have_been_sent,
     });
     Output::new(global.output).done(&sentence, &object)

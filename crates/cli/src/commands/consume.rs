@@ -1,38 +1,40 @@
 //! `ordo consume`.
 
+mod wait;
+
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use ordo_client::proto::DeliveredMessage;
-use ordo_client::{Answer, ConsumeError, Delivery, GrantState, SubscribeTo, Subscription};
+use ordo_client::{Answer, Delivery, SubscribeTo, Subscription};
 use serde::Serialize;
 
-use super::exec::{Exec, TIMEOUT_S, Verdict};
+use self::wait::Waiter;
+use super::PATIENCE;
+use super::exec::{self, Exec, Verdict};
 use super::shutdown::Signals;
-use crate::args::Global;
-use crate::output::Output;
+use crate::args::{self, Global};
+use crate::exit::Conflict;
+use crate::output::{self, Output};
 use crate::values;
 use crate::views::{self, Payload};
 
 /// Pause before a delivery is tried again at a program's request.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Silence after which a person is told that there is no grant yet.
-const PATIENCE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Each message is acknowledged when it has been printed, written or handled. A program gets the \
+    after_help = format!("Each message is acknowledged when it has been printed, written or handled. A program gets the \
                         payload on standard input and answers by its exit status: 0 done, 69 the receiver can't be \
                         reached (no attempt is counted; so with 126 and 127, by which the shell says that it could not \
                         run the program), 65 and 77 never, 75 and any other again later (an attempt is \
                         counted); the last line on standard error is the reason. One that was killed may have reached \
-                        the receiver: its message comes again, and no attempt is counted. A program runs for as long \
-                        as anything that it has started has its output open. It finds ORDO_INTERFACE, \
+                        the receiver: its message comes again, and no attempt is counted. It finds ORDO_INTERFACE, \
                         ORDO_INTERFACE_ID, ORDO_INCARNATION, ORDO_SEQUENCE, ORDO_ORIGIN, ORDO_EPOCH, \
-                        ORDO_MESSAGE_ID and ORDO_KEY in its environment."
+                        ORDO_MESSAGE_ID and ORDO_KEY in its environment.\n\n{}", exec::HELP)
 )]
 pub struct Args {
     /// The interface's name.
@@ -44,18 +46,19 @@ pub struct Args {
     #[arg(long, value_name = "FOLDER", conflicts_with = "exec")]
     dir: Option<PathBuf>,
     /// Run this command (with sh -c) for each message rather than print it.
-    #[arg(long, value_name = "COMMAND")]
+    #[arg(long, value_name = "COMMAND", value_parser = args::not_blank)]
     exec: Option<String>,
-    /// Time limit of that command for one message, in seconds; then it is killed with everything it has started, and
+    /// Time limit of that command for one message, in seconds or such as 2m; then it is killed with everything it has started, and
     /// the message comes again. 0: no limit.
-    #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_S, requires = "exec")]
-    exec_timeout: u64,
-    /// Stop after this many deliveries, skip markers included.
+    #[arg(long, value_name = "TIME", default_value = exec::TIMEOUT, value_parser = args::seconds, requires = "exec")]
+    exec_timeout: Duration,
+    /// Stop after this many acknowledged deliveries, skip markers included.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// Stop when nothing has arrived for this time, in seconds.
-    #[arg(long, value_name = "SECONDS")]
-    idle: Option<u64>,
+    /// Stop when nothing has arrived for this time, in seconds or such as 2m. If no leader answers or another consumer
+    /// receives for as long, and for --timeout, the exit status is 5.
+    #[arg(long, value_name = "TIME", value_parser = args::seconds)]
+    idle: Option<Duration>,
     /// Name under which people see the consumer.
     #[arg(long, default_value = "ordo-consume")]
     name: String,
@@ -76,70 +79,83 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             std::fs::create_dir_all(&folder).with_context(|| format!("{}", folder.display()))?;
             Receiver::Folder(folder, output)
         }
-        (None, Some(command)) => {
-            let time_max = Duration::from_secs(args.exec_timeout);
-            Receiver::Program(Exec::new(command, time_max), output)
-        }
+        (None, Some(command)) => Receiver::Program(Exec::new(command, args.exec_timeout), output),
         (None, None) => Receiver::Print(output),
     };
-    let consumer = global.connect()?.consumer().name(args.name).start()?;
-    let mut to = SubscribeTo::interface(args.interface);
-    if !args.destination.is_empty() {
-        to = to.destination(args.destination);
+    let cluster = global.connect()?;
+    let consumer = cluster.consumer().name(args.name).start()?;
+    let destination = match args.destination.is_empty() {
+        true => "default".to_owned(),
+        false => args.destination,
+    };
+    let mut subscription =
+        consumer.subscribe(SubscribeTo::interface(&args.interface).destination(&destination));
+    let mut waiter = Waiter {
+        admin: cluster.admin().timeout(PATIENCE),
+        interface: args.interface,
+        destination,
+        idle: args.idle,
+        grant_timeout: global.call_timeout(),
+        told: None,
+    };
+    let count = args.count.unwrap_or(u64::MAX);
+    let consumed = consume(
+        &mut subscription,
+        &mut waiter,
+        &receiver,
+        &mut signals,
+        count,
+    )
+    .await;
+    // Also after an error: otherwise the last acknowledgements are lost, and the grant's end counts as a repeat.
+    consumer.close().await;
+    if let Receiver::Program(exec, _) = &receiver {
+        exec.note_background();
     }
-    let mut subscription = consumer.subscribe(to);
-    let idle = args.idle.map_or(Duration::MAX, Duration::from_secs);
-    let (mut done, mut told) = (0, None);
-    while args.count.is_none_or(|count| done < count) {
-        let delivery = tokio::select! {
+    consumed
+}
+
+async fn consume(
+    subscription: &mut Subscription,
+    waiter: &mut Waiter,
+    receiver: &Receiver,
+    signals: &mut Signals,
+    count: u64,
+) -> Result<()> {
+    let (mut done, mut is_stopping) = (0, false);
+    while done < count && !is_stopping {
+        let next = tokio::select! {
             biased;
-            () = signals.arrived() => break,
-            next = tokio::time::timeout(idle, next(&mut subscription, &mut told)) => match next {
-                Ok(Some(delivery)) => delivery?,
-                Ok(None) | Err(_) => break,
-            },
+            () = signals.arrived() => None,
+            next = waiter.next(subscription) => next?,
+        };
+        let Some(delivery) = next else { break };
+        let mut is_killed = false;
+        let second_signal = async {
+            signals.arrived().await;
+            is_stopping = true;
+            output::note("stopping after the message in flight; a second signal kills its program");
+            signals.arrived().await;
+            is_killed = true;
         };
         let answer = tokio::select! {
+            biased;
             answer = receiver.receive(&delivery) => answer?,
             // The handling is cut off here, before another consumer can begin.
             () = delivery.revoked() => Answer::unavailable_sent(PAUSE, "the grant may be another's by now"),
-            // The delivery in hand is not acknowledged, and comes again.
-            () = signals.arrived() => break,
+            () = second_signal => Answer::unavailable_sent(PAUSE, "the program was killed: its consumer was interrupted"),
         };
-        done += u64::from(answer == Answer::Ack);
+        let (sequence, is_done) = (delivery.sequence(), answer == Answer::Ack);
+        let reported = receiver.report(&delivery, &answer);
+        done += u64::from(is_done);
         give(delivery, answer);
+        reported?;
+        ensure!(
+            !is_killed,
+            "interrupted: #{sequence} may have reached its receiver, and will be delivered again"
+        );
     }
-    drop(subscription);
-    consumer.close().await;
     Ok(())
-}
-
-/// Waits for the next delivery. While there is no grant, a person is told the reason, once for each.
-async fn next(
-    subscription: &mut Subscription,
-    told: &mut Option<String>,
-) -> Option<Result<Delivery, ConsumeError>> {
-    loop {
-        if let Ok(next) = tokio::time::timeout(PATIENCE, subscription.next()).await {
-            return next;
-        }
-        let waits = waits(&subscription.state());
-        if waits.is_some() && *told != waits {
-            eprintln!("{}", waits.as_deref().unwrap_or_default());
-            *told = waits;
-        }
-    }
-}
-
-/// Reason why nothing can arrive.
-fn waits(state: &GrantState) -> Option<String> {
-    match state {
-        GrantState::Connecting => Some("waits: no leader has answered yet".to_owned()),
-        GrantState::Waiting { holder } => {
-            Some(format!("waits in line: consumer {holder} receives now"))
-        }
-        GrantState::Granted { .. } | GrantState::Ended => None,
-    }
 }
 
 fn give(delivery: Delivery, answer: Answer) {
@@ -232,19 +248,27 @@ impl Receiver {
                 output.json_line(&Received::new(delivery, true))?
             }
             Self::Print(_) => print(delivery)?,
-            Self::Folder(folder, output) => {
-                write(folder, delivery)?;
-                note(*output, delivery)?;
-            }
-            Self::Program(exec, output) => {
-                let answer = run_program(exec, delivery).await;
-                if answer == Answer::Ack {
-                    note(*output, delivery)?;
-                }
-                return Ok(answer);
-            }
+            Self::Folder(folder, _) => write(folder, delivery)?,
+            Self::Program(exec, _) => return Ok(run_program(exec, delivery).await),
         }
         Ok(Answer::Ack)
+    }
+
+    /// Says what became of a delivery. The answer stands even if this fails.
+    fn report(&self, delivery: &Delivery, answer: &Answer) -> Result<()> {
+        let (what, reason) = match (answer, self) {
+            (Answer::Ack, Self::Print(_)) => return Ok(()),
+            (Answer::Ack, Self::Folder(_, output) | Self::Program(_, output)) => {
+                // Unlike a reader of printed payloads, this one has not asked for the consumer to stop.
+                return note(*output, delivery)
+                    .map_err(|error| anyhow!("standard output: {error}"));
+            }
+            (Answer::Reject { reason }, _) => ("rejected", reason),
+            (Answer::Retry { reason, .. }, _) => ("failed an attempt", reason),
+            (Answer::Unavailable { reason, .. }, _) => ("will be delivered again", reason),
+        };
+        output::note(&format!("#{} {what}: {reason}", delivery.sequence()));
+        Ok(())
     }
 }
 
@@ -255,12 +279,10 @@ fn print(delivery: &Delivery) -> Result<()> {
         eprintln!("#{} skipped: {reason}", delivery.sequence());
         return Ok(());
     }
-    let mut out = io::stdout().lock();
-    out.write_all(delivery.payload())?;
+    output::payload(delivery.payload())?;
     if delivery.payload().last() != Some(&b'\n') {
-        out.write_all(b"\n")?;
+        output::payload(b"\n")?;
     }
-    out.flush()?;
     Ok(())
 }
 
@@ -271,6 +293,13 @@ fn write(folder: &Path, delivery: &Delivery) -> Result<()> {
     }
     let name = format!("{:012}", delivery.sequence());
     let (path, unfinished) = (folder.join(&name), folder.join(format!(".{name}.part")));
+    // The same contents are a repeated delivery.
+    if std::fs::read(&path).is_ok_and(|there| there != *delivery.payload()) {
+        bail!(Conflict(format!(
+            "{} exists with other contents; move it away or use another directory",
+            path.display()
+        )));
+    }
     let store = || -> io::Result<()> {
         let mut file = std::fs::File::create(&unfinished)?;
         file.write_all(delivery.payload())?;
@@ -289,9 +318,9 @@ fn note(output: Output, delivery: &Delivery) -> Result<()> {
     match delivery.skip_reason() {
         Some(reason) => {
             let reason = views::word(reason.as_str_name(), "SKIP_REASON_");
-            crate::output::line(&format!("#{} skipped: {reason}", delivery.sequence()))
+            output::line(&format!("#{} skipped: {reason}", delivery.sequence()))
         }
-        None => crate::output::line(&format!(
+        None => output::line(&format!(
             "#{} {} {}",
             delivery.sequence(),
             delivery.message_id(),
@@ -315,13 +344,20 @@ async fn run_program(exec: &Exec, delivery: &Delivery) -> Answer {
         ("ORDO_MESSAGE_ID", delivery.message_id().to_string()),
         ("ORDO_KEY", values::key_text(&message.key)),
     ];
-    answer_of(exec.run(delivery.payload(), &variables).await)
+    answer_of(
+        exec.run(delivery.payload(), delivery.headers(), &variables)
+            .await,
+    )
 }
 
 fn answer_of(verdict: Verdict) -> Answer {
     match verdict {
         Verdict::Done(_) => Answer::Ack,
-        Verdict::Retry(reason) | Verdict::Defer { reason, .. } => Answer::retry(PAUSE, reason),
+        Verdict::Retry(reason) | Verdict::InvalidDefer(reason) => Answer::retry(PAUSE, reason),
+        Verdict::Defer { reason, .. } => Answer::retry(
+            PAUSE,
+            format!("{reason}; only workers can `defer`, exit status 69 waits without an attempt"),
+        ),
         Verdict::Unavailable(reason) => Answer::unavailable(PAUSE, reason),
         // Only an answer of the receiver counts as an attempt, and this was none.
         Verdict::Killed(reason) => Answer::unavailable_sent(PAUSE, reason),
@@ -332,18 +368,6 @@ fn answer_of(verdict: Verdict) -> Answer {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_consumer_without_the_grant_says_who_has_it() {
-        let holder = "lab-1".to_owned();
-        let text = waits(&GrantState::Waiting { holder });
-        assert!(text.is_some_and(|text| text.contains("lab-1")));
-        let granted = GrantState::Granted {
-            epoch: 1,
-            checkpoint: 0,
-        };
-        assert_eq!(waits(&granted), None);
-    }
 
     #[test]
     fn a_programs_verdict_becomes_an_answer() {

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use serde_json::json;
 
-use crate::args::Global;
+use crate::args::{self, Global};
 use crate::output::Output;
 
 #[derive(Debug, clap::Subcommand)]
@@ -19,7 +19,7 @@ pub struct Skip {
     /// The interface's name.
     interface: String,
     /// The destination's name.
-    #[arg(long, value_name = "NAME", default_value = "default")]
+    #[arg(long, value_name = "NAME", default_value = "default", value_parser = args::not_blank)]
     destination: String,
     /// The message's sequence: the one after the destination's checkpoint.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
@@ -35,7 +35,7 @@ pub struct Resume {
     /// The interface's name.
     interface: String,
     /// The destination's name.
-    #[arg(long, value_name = "NAME", default_value = "default")]
+    #[arg(long, value_name = "NAME", default_value = "default", value_parser = args::not_blank)]
     destination: String,
     /// Only if the destination's turn is still this one.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]

@@ -2,8 +2,6 @@
 
 mod filter;
 
-use std::io::{self, Write};
-
 use anyhow::{Context, Result};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::proto::{
@@ -16,8 +14,8 @@ use serde_json::json;
 use self::filter::{Filter, Name, OF_MANY, Selection, all};
 use super::resolve::{Edit, edited_dead_letter};
 use crate::args::Global;
-use crate::output::Output;
-use crate::views::{DeadLetter, DeadLetterRow, RedriveRow};
+use crate::output::{self, Output};
+use crate::views::{DeadLetter, DeadLetterRow, RedriveRow, overtaken};
 
 /// Dead letters fetched at once for an export.
 const FETCHED_AT_ONCE: usize = 8;
@@ -61,7 +59,7 @@ pub struct List {
 pub struct Show {
     #[command(flatten)]
     name: Name,
-    /// Include the payload; as a table, print nothing but the payload, byte for byte.
+    /// Include the payload; as a table, print nothing but the payload, byte for byte unless to a terminal.
     #[arg(long)]
     payload: bool,
 }
@@ -118,8 +116,16 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
     match command {
         Command::List(list) => {
             let limit = list.limit.map_or(usize::MAX, |limit| limit as usize);
-            let filter = list.filter.to_proto();
-            let dead_letters = all(&admin, &list.interface, &filter, list.after, limit).await?;
+            let filter = for_reading(&list.filter);
+            let one_more = limit.saturating_add(1);
+            let mut dead_letters =
+                all(&admin, &list.interface, &filter, list.after, one_more).await?;
+            if dead_letters.len() > limit {
+                dead_letters.truncate(limit);
+                output::note(&format!(
+                    "more dead letters match than --limit {limit} shows"
+                ));
+            }
             rows(output, dead_letters)
         }
         Command::Show(show) => {
@@ -133,8 +139,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 .get_dead_letter(&interface, sequence, &destination)
                 .await?;
             if show.payload && !output.is_json() {
-                io::stdout().lock().write_all(&dead_letter.payload)?;
-                return Ok(());
+                return output::payload(&dead_letter.payload);
             }
             output.card(&DeadLetter::new(dead_letter, show.payload))
         }
@@ -165,6 +170,14 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
         }
         Command::Export(export) => self::export(&admin, output, export).await,
     }
+}
+
+/// Converts the filter of a command that changes nothing.
+fn for_reading(filter: &Filter) -> DeadLetterFilter {
+    if let Some(option) = filter.blank_option() {
+        output::note(&format!("{option} is empty and matches every dead letter"));
+    }
+    filter.to_proto()
 }
 
 fn rows(output: Output, dead_letters: Vec<proto::DeadLetter>) -> Result<()> {
@@ -208,16 +221,21 @@ async fn redriven(admin: &Admin, output: Output, request: RedriveDeadLetterReque
         None => "",
     };
     let answer = admin.redrive_dead_letter_with(request).await?;
-    let sentence = if answer.in_place {
+    let mut sentence = if answer.in_place {
         format!("{name} is back at work in its own place{contents}")
     } else {
         let sequence = answer.sequence;
         format!("{name} is at work again at the tail, as #{sequence}{contents}")
     };
-    output.done(
-        &sentence,
-        &json!({ "in_place": answer.in_place, "sequence": answer.sequence }),
-    )
+    if answer.overtaken_by_key > 0 {
+        sentence.push_str(&format!("\n{}", overtaken(answer.overtaken_by_key)));
+    }
+    let object = json!({
+        "in_place": answer.in_place,
+        "sequence": answer.sequence,
+        "overtaken_by_key": answer.overtaken_by_key,
+    });
+    output.done(&sentence, &object)
 }
 
 /// A node tells this of all that fit a filter: of one dead letter, by the moment in which it failed.
@@ -245,7 +263,10 @@ async fn dry_run_of_one(
     answer
         .redrives
         .retain(|redrive| redrive.sequence == sequence && redrive.destination == destination);
-    (answer.more, answer.being_redriven, answer.key_held) = (false, 0, 0);
+    if !answer.redrives.is_empty() {
+        (answer.being_redriven, answer.key_held) = (0, 0);
+    }
+    answer.more = false;
     redrive_rows(output, answer)
 }
 
@@ -260,8 +281,17 @@ async fn redrive_many(admin: &Admin, output: Output, redrive: Redrive) -> Result
 }
 
 fn redrive_rows(output: Output, answer: RedriveDeadLettersResponse) -> Result<()> {
+    let redrives = answer.redrives.iter();
+    let out_of_order = redrives
+        .filter(|redrive| redrive.overtaken_by_key > 0)
+        .count();
     let rows: Vec<_> = answer.redrives.into_iter().map(RedriveRow::from).collect();
     output.rows(&rows, "no dead letters that can be redriven now")?;
+    if out_of_order > 0 {
+        output.remark(&format!(
+            "warning: out of order within a key: later messages with the same key are delivered before {out_of_order} of these"
+        ))?;
+    }
     if answer.keys_counted_from > 1 {
         let from = answer.keys_counted_from;
         eprintln!("messages of the same key are counted from #{from} on");
@@ -344,7 +374,7 @@ async fn discard_many(
 
 async fn export(admin: &Admin, output: Output, export: Export) -> Result<()> {
     let interface = export.interface.as_str();
-    let filter = export.filter.to_proto();
+    let filter = for_reading(&export.filter);
     let found = all(admin, interface, &filter, 0, usize::MAX).await?;
     let fetched = stream::iter(found).map(async |found| {
         let fetched = admin.get_dead_letter(interface, found.sequence, &found.destination);
@@ -404,6 +434,11 @@ mod tests {
             assert!(is_enough(line), "{line}");
         }
         assert!(!is_enough("redrive RAD") && !is_enough("discard RAD --dry-run"));
+        for option in ["--stage=", "--destination=", "--reason=\t"] {
+            for command in ["discard RAD", "redrive RAD", "discard RAD --cause losses"] {
+                assert!(!is_enough(&format!("{command} {option}")), "{option}");
+            }
+        }
         for wrong in [
             "redrive RAD 7 --stage validate",
             "redrive RAD 7 --all",

@@ -1,17 +1,26 @@
 //! Programs that handle messages: payload on standard input, answer by exit status.
 
-use std::collections::VecDeque;
+mod group;
+mod pipes;
+
+use std::collections::BTreeMap;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use ordo_client::Header;
+use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
+use tokio::sync::Semaphore;
+use tokio::time::{sleep, timeout};
 
-use crate::values;
+use self::group::{Group, Guard};
+use self::pipes::Pipes;
+use crate::input::PAYLOAD_BYTES_MAX;
+use crate::{output, values, views};
 
 /// EX_TEMPFAIL of sysexits.h: try again later.
 const RETRY: i32 = 75;
@@ -26,18 +35,36 @@ const NOT_ALLOWED: i32 = 126;
 /// The shell does not find the program.
 const NOT_FOUND: i32 = 127;
 
-/// Largest standard output accepted as a payload, in bytes: the client sends no more in one message.
-const OUTPUT_BYTES_MAX: u64 = 32 << 20;
-/// Bytes kept from the end of standard error, for the reason.
-const ERROR_BYTES_MAX: usize = 4096;
-/// Default time limit of a program for one message, in seconds.
-pub const TIMEOUT_S: u64 = 600;
+/// Default time limit of a program for one message.
+pub const TIMEOUT: &str = "600";
+/// Time after a program's exit in which its children may still write its output, as a process substitution does.
+const OUTPUT_GRACE: Duration = Duration::from_millis(200);
+/// Most finished programs whose background processes are left running; each costs two file descriptors.
+const BACKGROUND_MAX: usize = 256;
+const BACKGROUND_CHECK_EVERY: Duration = Duration::from_millis(200);
+/// Makes the shell wait for a line feed, which is sent once the guard knows its process group.
+const GATE: &str = "read -r _ || exit; ";
+const HEADER_PREFIX: &str = "ORDO_HEADER_";
+/// Characters of a `defer` line that a reason quotes.
+const QUOTED_MAX: usize = 40;
+
+/// What the help of `--exec` says for workers and consumers alike.
+pub const HELP: &str = "Each header is in ORDO_HEADER_<NAME> (upper case, with _ for all but letters and digits), and all of \
+    them as a JSON object in ORDO_HEADERS. For an order built from parts, `ordo order unpack` gives the items \
+    separately.\n\n\
+    The program's exit status decides, even if a background process keeps its output open. SIGTERM and SIGINT let a \
+    running program finish; a second signal kills it. Its process group is killed when this command ends, however it \
+    ends.";
 
 /// A command line for the shell.
 #[derive(Clone, Debug)]
 pub struct Exec {
     command: String,
     time_max: Option<Duration>,
+    guard: Arc<Guard>,
+    background: Arc<Semaphore>,
+    /// Header variables of this process, which belong to another message.
+    inherited: Vec<String>,
 }
 
 /// A program's verdict on a message.
@@ -56,6 +83,8 @@ pub enum Verdict {
         /// Reason for those who can't defer.
         reason: String,
     },
+    /// Exit status 75 with a `defer` line that is not understood.
+    InvalidDefer(String),
     /// Exit status 65.
     Reject(String),
     /// Exit status 77.
@@ -79,6 +108,7 @@ impl std::fmt::Debug for Verdict {
                 .field("after", after)
                 .field("bytes", &state.len())
                 .finish(),
+            Self::InvalidDefer(reason) => f.debug_tuple("InvalidDefer").field(reason).finish(),
             Self::Reject(reason) => f.debug_tuple("Reject").field(reason).finish(),
             Self::Filter(reason) => f.debug_tuple("Filter").field(reason).finish(),
             Self::Unavailable(reason) => f.debug_tuple("Unavailable").field(reason).finish(),
@@ -91,137 +121,202 @@ impl Exec {
     /// Creates a runner that passes `command` to `sh -c`, with a time limit of `time_max`; zero stands for none.
     pub fn new(command: String, time_max: Duration) -> Self {
         let time_max = (!time_max.is_zero()).then_some(time_max);
-        Self { command, time_max }
+        let names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
+        Self {
+            command: format!("{GATE}{command}"),
+            time_max,
+            guard: Arc::default(),
+            background: Arc::new(Semaphore::new(BACKGROUND_MAX)),
+            inherited: names
+                .filter(|name| name.starts_with(HEADER_PREFIX))
+                .collect(),
+        }
     }
 
-    /// Runs the program for one message, with `variables` added to its environment. Dropping the future kills the
-    /// program and everything it has started.
-    pub async fn run(&self, payload: &Bytes, variables: &[(&str, String)]) -> Verdict {
-        let running = self.try_run(payload, variables);
-        let ended = match self.time_max {
-            None => running.await,
-            Some(time_max) => match tokio::time::timeout(time_max, running).await {
-                Ok(ended) => ended,
-                Err(_) => {
-                    return Verdict::Killed(format!(
-                        "the program was killed: it ran for longer than {} s",
-                        time_max.as_secs_f64()
-                    ));
-                }
-            },
+    /// Runs the program for one message, with `headers` and `variables` added to its environment. Dropping the future
+    /// kills the program and everything it has started.
+    pub async fn run(
+        &self,
+        payload: &Bytes,
+        headers: &[Header],
+        variables: &[(&str, String)],
+    ) -> Verdict {
+        let (mut child, mut group) = match self.start(headers, variables) {
+            Ok(started) => started,
+            Err(error) => {
+                return Verdict::Unavailable(format!("the program could not be run: {error}"));
+            }
         };
-        ended.unwrap_or_else(|error| Verdict::Killed(format!("the program was killed: {error}")))
+        let mut pipes = Pipes::of(&mut child);
+        let time_max = self.time_max.unwrap_or(Duration::MAX);
+        let status = match timeout(time_max, exit_of(&mut child, &mut pipes, payload)).await {
+            Ok(Ok(status)) => status,
+            Ok(Err(error)) => return Verdict::Killed(format!("the program was killed: {error}")),
+            Err(_) => {
+                return Verdict::Killed(format!(
+                    "the program was killed: it ran for longer than {} s",
+                    time_max.as_secs_f64()
+                ));
+            }
+        };
+        if !matches!(timeout(OUTPUT_GRACE, pipes.read()).await, Ok(Ok(()))) {
+            pipes.read_buffered();
+        }
+        let Some(status) = status.filter(|_| !pipes.is_too_large()) else {
+            return Verdict::Reject(format!(
+                "the program wrote more than {PAYLOAD_BYTES_MAX} bytes"
+            ));
+        };
+        let verdict = verdict(status, pipes.take_output(), &pipes.last_error_line());
+        // What a killed program has started must not run beside the next try.
+        if !group.has_ended() && !matches!(verdict, Verdict::Killed(_)) {
+            self.leave_running(group, pipes);
+        }
+        verdict
     }
 
-    async fn try_run(&self, payload: &Bytes, variables: &[(&str, String)]) -> io::Result<Verdict> {
+    fn start(
+        &self,
+        headers: &[Header],
+        variables: &[(&str, String)],
+    ) -> io::Result<(Child, Group)> {
         let mut command = Command::new("sh");
         command.arg("-c").arg(&self.command).kill_on_drop(true);
+        for name in &self.inherited {
+            command.env_remove(name);
+        }
+        command.envs(header_variables(headers));
         command.envs(variables.iter().map(|(name, value)| (name, value)));
         command
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .process_group(0);
-        let mut child = match command.spawn() {
-            Ok(child) => child,
-            Err(error) => {
-                let reason = format!("the program could not be run: {error}");
-                return Ok(Verdict::Unavailable(reason));
-            }
+        let child = command.spawn()?;
+        let group = Group::of(child.id().expect("not waited for yet"), &self.guard)?;
+        Ok((child, group))
+    }
+
+    /// Lets the background processes of a finished program run, for the time limit at most.
+    fn leave_running(&self, mut group: Group, mut pipes: Pipes) {
+        let Ok(permit) = Arc::clone(&self.background).try_acquire_owned() else {
+            output::note(&format!(
+                "killing a program's background processes: those of {BACKGROUND_MAX} earlier runs have not ended"
+            ));
+            return;
         };
-        let group = Group::of(&child);
-        let (output, errors) = talk(&mut child, payload).await?;
-        let status = child.wait().await?;
-        group.has_ended();
-        Ok(match output {
-            Some(output) => verdict(status, output, &last_line(&errors)),
-            None => Verdict::Reject(format!(
-                "the program wrote more than {OUTPUT_BYTES_MAX} bytes"
-            )),
-        })
-    }
-}
-
-/// A program and everything it has started; killed when dropped.
-struct Group(Option<Pid>);
-
-impl Group {
-    /// Takes over `child`, which leads a process group of its own.
-    fn of(child: &Child) -> Self {
-        let id = child.id().and_then(|id| i32::try_from(id).ok());
-        Self(id.and_then(Pid::from_raw))
+        let time_max = self.time_max.unwrap_or(Duration::MAX);
+        tokio::spawn(async move {
+            let _permit = permit;
+            let discard = async {
+                pipes.discard().await;
+                std::future::pending::<()>().await;
+            };
+            let ended = async {
+                while !group.has_ended() {
+                    sleep(BACKGROUND_CHECK_EVERY).await;
+                }
+            };
+            tokio::select! {
+                () = ended => {}
+                _ = timeout(time_max, discard) => output::note("killing a program's background processes after --exec-timeout"),
+            }
+        });
     }
 
-    /// Forgets the group after the program has ended: another process may get its number from now on.
-    fn has_ended(mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for Group {
-    fn drop(&mut self) {
-        if let Some(group) = self.0 {
-            // Fails if nobody is left in the group: then there is nothing to do.
-            let _ = kill_process_group(group, Signal::KILL);
+    /// Says on standard error if background processes are about to be killed with this process.
+    pub fn note_background(&self) {
+        let runs = BACKGROUND_MAX - self.background.available_permits();
+        if runs > 0 {
+            output::note(&format!(
+                "killing the background processes that {runs} runs of the program have left"
+            ));
         }
     }
 }
 
-/// Writes and reads concurrently, as a program may do in any order. Returns no output if it is too large.
-async fn talk(child: &mut Child, payload: &Bytes) -> io::Result<(Option<Bytes>, Vec<u8>)> {
+/// Writes and reads concurrently until the program exits. Returns no status if its output is too large.
+async fn exit_of(
+    child: &mut Child,
+    pipes: &mut Pipes,
+    payload: &Bytes,
+) -> io::Result<Option<ExitStatus>> {
     let mut input = child.stdin.take().expect("piped");
-    let output = child.stdout.take().expect("piped");
-    let errors = child.stderr.take().expect("piped");
     let write = async move {
-        match input.write_all(payload).await {
-            // A program need not read its whole input.
-            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
-            _ => Ok(()),
-        }
+        input.write_all(b"\n").await?;
+        input.write_all(payload).await
     };
-    let read = async move {
-        let mut bytes = Vec::new();
-        output
-            .take(OUTPUT_BYTES_MAX + 1)
-            .read_to_end(&mut bytes)
-            .await?;
-        io::Result::Ok((bytes.len() as u64 <= OUTPUT_BYTES_MAX).then(|| Bytes::from(bytes)))
-    };
-    let ((), output, errors) = tokio::try_join!(write, read, tail(errors))?;
-    Ok((output, errors))
-}
-
-/// Reads a stream and returns its end, up to a limit.
-async fn tail(mut stream: impl AsyncRead + Unpin) -> io::Result<Vec<u8>> {
-    let mut kept = VecDeque::new();
-    let mut buffer = [0; ERROR_BYTES_MAX];
-    loop {
-        let count = stream.read(&mut buffer).await?;
-        if count == 0 {
-            return Ok(kept.into());
+    let mut write = std::pin::pin!(write);
+    let (mut is_writing, mut is_reading) = (true, true);
+    while !pipes.is_too_large() {
+        tokio::select! {
+            status = child.wait() => return status.map(Some),
+            written = &mut write, if is_writing => match written {
+                // A program need not read its whole input.
+                Err(error) if error.kind() != io::ErrorKind::BrokenPipe => return Err(error),
+                _ => is_writing = false,
+            },
+            read = pipes.read(), if is_reading => {
+                read?;
+                is_reading = false;
+            }
         }
-        kept.extend(&buffer[..count]);
-        kept.drain(..kept.len().saturating_sub(ERROR_BYTES_MAX));
     }
+    Ok(None)
 }
 
-/// The last line that is not blank.
-fn last_line(errors: &[u8]) -> String {
-    let text = String::from_utf8_lossy(errors);
-    text.lines()
-        .map(str::trim)
-        .rfind(|line| !line.is_empty())
-        .unwrap_or_default()
-        .to_owned()
+/// The variables for a message's headers. Of two names that give the same variable, the later header wins.
+fn header_variables(headers: &[Header]) -> BTreeMap<String, String> {
+    let variable = |header: &Header| {
+        let name = header
+            .name
+            .replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        let value = values::text_or_hex(header.value.as_bytes(), |c| c != '\0');
+        (
+            format!("{HEADER_PREFIX}{}", name.to_ascii_uppercase()),
+            value,
+        )
+    };
+    let all = serde_json::to_string(&views::headers(headers)).expect("texts serialize");
+    headers
+        .iter()
+        .map(variable)
+        .chain([("ORDO_HEADERS".to_owned(), all)])
+        .collect()
 }
 
-/// Reads `defer 15m` on the first line; what follows that line is the state.
-fn deferral(output: &Bytes) -> Option<(Duration, Bytes)> {
-    let end = output.iter().position(|byte| *byte == b'\n');
-    let end = end.unwrap_or(output.len());
-    let line = std::str::from_utf8(&output[..end]).ok()?;
-    let after = values::span(line.strip_prefix("defer ")?.trim()).ok()?;
-    Some((after, output.slice(output.len().min(end + 1)..)))
+/// Returns what follows the word `defer` at the start of a line.
+fn after_defer(line: &str) -> Option<&str> {
+    let (word, rest) = line
+        .trim_start_matches('\u{feff}')
+        .trim()
+        .split_at_checked("defer".len())?;
+    word.eq_ignore_ascii_case("defer").then_some(rest)
+}
+
+/// Reads `defer 15m` on the first line of the output; what follows that line is the state. An error says why a line
+/// that begins with `defer` is not understood.
+pub fn deferral(
+    output: &Bytes,
+    last_error_line: &str,
+) -> Result<Option<(Duration, Bytes)>, String> {
+    let mut lines = output.split(|byte| *byte == b'\n');
+    let first = lines.next().unwrap_or_default();
+    if let Some(time) = after_defer(&String::from_utf8_lossy(first)) {
+        // The output may be a payload, of which no more than this may reach a reason.
+        if time.chars().count() > QUOTED_MAX {
+            return Err("it is too long; expected such as `defer 15m`".to_owned());
+        }
+        let state = output.slice(output.len().min(first.len() + 1)..);
+        return Ok(Some((values::span(time.trim())?, state)));
+    }
+    let is_deferral = |line: &str| after_defer(line).is_some_and(|time| values::span(time).is_ok());
+    match is_deferral(last_error_line)
+        || lines.any(|line| std::str::from_utf8(line).is_ok_and(is_deferral))
+    {
+        true => Err("it must be the first line on standard output".to_owned()),
+        false => Ok(None),
+    }
 }
 
 fn verdict(status: ExitStatus, output: Bytes, last_line: &str) -> Verdict {
@@ -233,13 +328,16 @@ fn verdict(status: ExitStatus, output: Bytes, last_line: &str) -> Verdict {
         (Some(0), _) => Verdict::Done(output),
         (Some(RETRY), _) => {
             let reason = reason("the program asked for another try (exit status 75)");
-            match deferral(&output) {
-                Some((after, state)) => Verdict::Defer {
+            match deferral(&output, last_line) {
+                Ok(Some((after, state))) => Verdict::Defer {
                     after,
                     state,
                     reason,
                 },
-                None => Verdict::Retry(reason),
+                Ok(None) => Verdict::Retry(reason),
+                Err(cause) => Verdict::InvalidDefer(format!(
+                    "the `defer` line is not understood, so an attempt counts: {cause}"
+                )),
             }
         }
         (Some(REJECT), _) => Verdict::Reject(reason("the program rejected it (exit status 65)")),
@@ -268,7 +366,7 @@ mod tests {
     async fn run(command: &str, payload: &str) -> Verdict {
         let payload = Bytes::copy_from_slice(payload.as_bytes());
         Exec::new(command.to_owned(), Duration::ZERO)
-            .run(&payload, &[("ORDO_SEQUENCE", "17".to_owned())])
+            .run(&payload, &[], &[("ORDO_SEQUENCE", "17".to_owned())])
             .await
     }
 
@@ -331,13 +429,57 @@ mod tests {
             defer(900, "shipment 7\n")
         );
         assert_eq!(run(&say("defer 2h"), "").await, defer(7_200, ""));
-        for other in ["", "defer", "defer soon", "deferred 15m", "x\\ndefer 15m"] {
+        assert_eq!(
+            run(&say(" Defer\\t1h 30M\\r\\n"), "").await,
+            defer(5_400, "")
+        );
+        for (wrong, cause) in [
+            ("defer", "expected a number"),
+            ("defer 900", "no unit"),
+            ("deferred 15m", "expected a number"),
+            ("x\\ndefer 15m", "first line"),
+        ] {
+            let verdict = run(&say(wrong), "").await;
+            assert!(
+                matches!(&verdict, Verdict::InvalidDefer(reason) if reason.contains(cause)),
+                "{verdict:?}"
+            );
+        }
+        for other in ["", "try later"] {
             assert_eq!(
                 run(&say(other), "").await,
                 Verdict::Retry("not shipped".into()),
                 "{other}"
             );
         }
+    }
+
+    #[tokio::test]
+    async fn the_exit_status_decides_while_a_background_process_keeps_the_pipes_open() {
+        let payload = "x".repeat(1 << 20);
+        let done = run("exec 3<&0; sleep 1000 <&3 & printf filed", &payload).await;
+        assert_eq!(done, Verdict::Done("filed".into()));
+        let rejected = run("sleep 1000 & echo no >&2; exit 65", "").await;
+        assert_eq!(rejected, Verdict::Reject("no".into()));
+    }
+
+    #[tokio::test]
+    async fn endless_output_is_rejected() {
+        let verdict = run("cat /dev/zero", "").await;
+        assert!(
+            matches!(&verdict, Verdict::Reject(reason) if reason.contains("wrote more")),
+            "{verdict:?}"
+        );
+    }
+
+    #[tokio::test]
+    async fn a_program_finds_the_headers_in_its_environment() {
+        let headers = ["MSH-10=17 $x", "zero=\0"].map(|text| crate::args::header(text).unwrap());
+        let command = r#"printf '%s;' "$ORDO_HEADER_MSH_10" "$ORDO_HEADER_ZERO" "$ORDO_HEADERS""#;
+        let exec = Exec::new(command.to_owned(), Duration::ZERO);
+        let expected = r#"17 $x;hex:00;{"MSH-10":"17 $x","zero":"\u0000"};"#;
+        let verdict = exec.run(&Bytes::new(), &headers, &[]).await;
+        assert_eq!(verdict, Verdict::Done(expected.into()));
     }
 
     #[tokio::test]
@@ -360,7 +502,9 @@ mod tests {
         }
         // An environment takes no zero bytes, so that not even the shell is started.
         let exec = Exec::new("exit 0".to_owned(), Duration::ZERO);
-        let verdict = exec.run(&Bytes::new(), &[("X", "\0".to_owned())]).await;
+        let verdict = exec
+            .run(&Bytes::new(), &[], &[("X", "\0".to_owned())])
+            .await;
         assert!(
             matches!(&verdict, Verdict::Unavailable(reason) if reason.contains("could not be run")),
             "{verdict:?}"
@@ -374,7 +518,7 @@ mod tests {
         // The second one holds on to standard output, too.
         let command = format!("sleep 1000 & echo $$ $! > {}; sleep 1000", pids.display());
         let exec = Exec::new(command, Duration::from_millis(300));
-        let verdict = exec.run(&Bytes::new(), &[]).await;
+        let verdict = exec.run(&Bytes::new(), &[], &[]).await;
         assert_eq!(
             verdict,
             Verdict::Killed("the program was killed: it ran for longer than 0.3 s".into())

@@ -1,6 +1,9 @@
 //! `ordo held`.
 
+use std::collections::HashMap;
+
 use anyhow::Result;
+use ordo_client::proto::{Held, Interface};
 
 use crate::args::Global;
 use crate::output::{self, Output};
@@ -14,14 +17,40 @@ pub struct Args {
 }
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
-    let held = global.admin()?.all_held(&args.prefix).await?;
-    let rows: Vec<_> = held.into_iter().map(HeldRow::from).collect();
+    let admin = global.admin()?;
+    let held = admin.all_held(&args.prefix).await?;
+    let interfaces = admin.all_interfaces(&args.prefix).await?;
+    if interfaces.is_empty() && !args.prefix.is_empty() {
+        output::note(&format!("no interface begins with {:?}", args.prefix));
+    }
+    let has_holds = held.iter().any(|held| held.expired_orders == 0);
+    let dead_letters = dead_letter_rows(&held, interfaces);
+    let rows = held.into_iter().map(HeldRow::from).chain(dead_letters);
     let output = Output::new(global.output);
-    output.rows(&rows, "nothing waits for a person")?;
-    if rows.is_empty() || output.is_json() {
+    output.rows(&rows.collect::<Vec<_>>(), "nothing waits for a person")?;
+    if !has_holds || output.is_json() {
         return Ok(());
     }
     output::line(
         "\nIn place of `retry`, `skip` gives a message up, and `edit` tries it with other contents.",
     )
+}
+
+/// One row for each interface with dead letters other than those that its holds stand for.
+fn dead_letter_rows(held: &[Held], interfaces: Vec<Interface>) -> Vec<HeldRow> {
+    let mut listed: HashMap<&str, u64> = HashMap::new();
+    for hold in held {
+        *listed.entry(&hold.interface).or_default() += match hold.key.is_empty() {
+            // The failed message and the parked ones.
+            false => 1 + hold.behind,
+            // The head of a held destination is no dead letter yet.
+            true => u64::from(hold.destination.is_empty() && hold.expired_orders == 0),
+        };
+    }
+    let rows = interfaces.into_iter().filter_map(|interface| {
+        let listed = listed.get(interface.name.as_str()).copied();
+        let count = interface.dead_letters.saturating_sub(listed.unwrap_or(0));
+        (count > 0).then(|| HeldRow::of_dead_letters(interface.name, count))
+    });
+    rows.collect()
 }

@@ -132,18 +132,14 @@ impl Find {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
-        let ago = |span: Option<Duration>| {
-            let ms = span.map(|span| now.saturating_sub(span).as_millis());
-            ms.map_or(0, |ms| u64::try_from(ms).unwrap_or(u64::MAX))
-        };
         let id = self.id.map(|id| Bytes::copy_from_slice(id.as_bytes()));
         FindMessagesRequest {
             interface: self.interface,
             message_id: id.unwrap_or_default(),
             key: self.key.unwrap_or_default(),
             header: self.header,
-            accepted_from_ms: ago(self.newer_than),
-            accepted_before_ms: ago(self.older_than),
+            accepted_from_ms: values::ago(now, self.newer_than),
+            accepted_before_ms: values::ago(now, self.older_than),
             after_sequence: self.after,
             limit: self.limit,
             ..FindMessagesRequest::default()

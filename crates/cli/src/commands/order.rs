@@ -1,9 +1,11 @@
 //! `ordo order`.
 
+mod unpack;
+
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Result, bail};
 use bytes::Bytes;
 use ordo_client::proto::{
     AbandonOrderRequest, AddItemsRequest, BeginOrderRequest, FinishOrderRequest, Header,
@@ -13,6 +15,8 @@ use ordo_client::{Orders, Uuid};
 use serde_json::json;
 
 use crate::args::{self, Global};
+use crate::exit::Conflict;
+use crate::input;
 use crate::output::Output;
 use crate::values;
 use crate::views::{ItemRow, OrderRow};
@@ -31,6 +35,8 @@ pub enum Command {
     Items(Which),
     /// List the orders of an interface that are not messages yet.
     List(List),
+    /// Read a finished order's payload from standard input, as a command of --exec gets it, and give its items separately.
+    Unpack(unpack::Args),
 }
 
 #[derive(Debug, clap::Args)]
@@ -46,7 +52,7 @@ pub struct Begin {
     #[command(flatten)]
     which: Which,
     /// Time to finish it, such as 2h; then it is kept for a person. 24 hours if not given.
-    #[arg(long, value_name = "TIME", value_parser = values::span)]
+    #[arg(long, value_name = "TIME", value_parser = within)]
     within: Option<Duration>,
     /// What it shares with other messages of one patient; text, or bytes as hex:…
     #[arg(long, value_parser = values::key)]
@@ -95,6 +101,12 @@ pub struct List {
     expired: bool,
 }
 
+/// A node would read 0 as the default.
+fn within(text: &str) -> Result<Duration, String> {
+    let time = Some(values::span(text)?).filter(|time| !time.is_zero());
+    time.ok_or_else(|| "allowed: more than 0".to_owned())
+}
+
 fn item(text: &str) -> Result<(String, PathBuf), String> {
     match text.split_once('=') {
         Some((key, file)) if !key.is_empty() && !file.is_empty() => {
@@ -121,10 +133,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
         }
         Command::Add(args) => {
             let items = args.items.into_iter().map(|(key, file)| {
-                let payload = std::fs::read(&file);
-                let payload = payload
-                    .with_context(|| format!("{}", file.display()))?
-                    .into();
+                let payload = input::payload(&file)?;
                 Ok(OrderItem { key, payload })
             });
             let request = AddItemsRequest {
@@ -154,15 +163,18 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 expired: args.expired,
             };
             let sequence = orders.abandon(request).await?.sequence;
-            let sentence = match sequence {
-                0 => "the order is deleted".to_owned(),
-                sequence => {
-                    format!("the order stays: it is a message already, sequence {sequence}")
-                }
-            };
-            output.done(&sentence, &json!({ "sequence": sequence }))
+            if sequence > 0 {
+                bail!(Conflict(format!(
+                    "the order stays: it is a message already, sequence {sequence}; `ordo cancel` stops a message"
+                )));
+            }
+            output.done(
+                "the order is deleted, or did not exist",
+                &json!({ "sequence": sequence }),
+            )
         }
         Command::Items(which) => items(&orders, output, which).await,
+        Command::Unpack(args) => unpack::run(output, &args),
         Command::List(args) => list(&orders, output, args).await,
     }
 }

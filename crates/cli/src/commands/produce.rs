@@ -1,18 +1,24 @@
 //! `ordo produce`.
 
-use std::collections::VecDeque;
-use std::io::{self, BufRead, BufReader, IsTerminal};
-use std::path::{Path, PathBuf};
+mod hl7_file;
+mod lines;
+mod source;
 
-use anyhow::{Context, Result, bail, ensure};
+use std::collections::VecDeque;
+use std::io::{self, IsTerminal};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, bail};
 use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressStyle};
 use ordo_client::{Accepted, Admin, Message, OnRefusal, Producer, Receipt, SendError, Uuid, proto};
-use ordo_gateway::msh::Msh;
 use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
+pub use self::source::files_of;
+use self::source::{Item, Source};
 use super::PATIENCE;
 use super::shutdown::Signals;
 use crate::args::{self, Global};
@@ -22,15 +28,17 @@ use crate::values;
 
 /// Most unanswered messages: at most half of an interface's default `dedup_messages`.
 const UNANSWERED_MAX: usize = 500;
-/// Longest line accepted as a message, in bytes.
-const LINE_BYTES_MAX: usize = 32 << 20;
+/// Pause in the input after which the answers so far are collected and reported.
+const INPUT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Name space of ids made from a producer's name and its numbers, so that the same input gets the same ids again.
 const NUMBERED: Uuid = Uuid::from_u128(0x9d0c_27a1_5a52_4c0e_9f3e_6b1d_0f4a_77c2);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Without --file, --whole or --hl7-dir the messages are the lines of standard input."
+    after_help = "Without --file, --whole or --hl7-dir the messages are the lines of standard input.\n\n\
+                  Lines and HL7 files may have a byte order mark and end with LF, CRLF or CR. UTF-16 is converted to \
+                  UTF-8, and blank lines are skipped."
 )]
 pub struct Args {
     /// The interface's name.
@@ -38,12 +46,17 @@ pub struct Args {
     /// Send each line of this file as a message.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["whole", "hl7_dir"])]
     file: Option<PathBuf>,
-    /// Send each of these files as a message.
+    /// Send each of these files as a message, byte for byte.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "hl7_dir")]
     whole: Vec<PathBuf>,
-    /// Send each file of this folder as an HL7 message, ordered by file name; ids come from the messages' headers.
+    /// Send the HL7 messages of this directory's .hl7 files, ordered by file name, with segments that end with CR; ids
+    /// come from the messages' headers.
     #[arg(long, value_name = "FOLDER")]
     hl7_dir: Option<PathBuf>,
+    /// Change and skip nothing: a line is exactly the bytes between two line feeds, an HL7 file is one message as it
+    /// is, and --whole accepts a file with several HL7 messages.
+    #[arg(long)]
+    raw: bool,
     /// Add this header to every message.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = args::header)]
     headers: Vec<proto::Header>,
@@ -56,20 +69,6 @@ pub struct Args {
     /// Fail if the interface can't take a message now (paused, window full) rather than wait; sends one at a time.
     #[arg(long)]
     no_wait: bool,
-}
-
-/// Source of the messages.
-enum Source {
-    Lines(Box<dyn BufRead + Send>),
-    Files(VecDeque<PathBuf>),
-    Hl7(VecDeque<PathBuf>),
-}
-
-/// One message, or the reason why there is none.
-struct Item {
-    /// Number of the line, or name of the file.
-    label: String,
-    message: Result<(Option<Uuid>, Bytes), String>,
 }
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
@@ -102,7 +101,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         worst: None,
     };
     tokio::select! {
-        pumped = run.pump(source.read(), &producer, &args) => pumped?,
+        pumped = run.pump(source.read(args.raw), &producer, &args) => pumped?,
         () = signals.arrived() => {
             let unanswered = run.unanswered;
             run.bar.finish_and_clear();
@@ -166,12 +165,22 @@ impl Run {
         args: &Args,
     ) -> Result<()> {
         let (mut number, is_numbered) = (0, !args.producer.is_empty());
-        while let Some(item) = items.recv().await {
-            let Item { label, message } = item?;
+        while let Some(item) = self.next(&mut items).await? {
+            let Item { label, message } = match item {
+                Ok(item) => item,
+                Err(error) => {
+                    self.settle(0).await?;
+                    let accepted = self.summary.accepted;
+                    return Err(
+                        error.context(format!("stopped reading, {accepted} accepted before"))
+                    );
+                }
+            };
             let (message_id, payload) = match message {
                 Ok(message) => message,
                 Err(text) => {
                     self.refused(&label, None, &text)?;
+                    self.worst.get_or_insert_with(|| anyhow!("{label}: {text}"));
                     continue;
                 }
             };
@@ -196,6 +205,26 @@ impl Run {
             self.send(producer, label, message).await?;
         }
         self.settle(0).await
+    }
+
+    /// Waits for more input. While there is none, refusals and waits of earlier messages are reported.
+    async fn next(
+        &mut self,
+        items: &mut mpsc::Receiver<Result<Item>>,
+    ) -> Result<Option<Result<Item>>> {
+        if let Ok(item) = timeout(INPUT_PAUSE, items.recv()).await {
+            return Ok(item);
+        }
+        self.settle(0).await?;
+        Ok(items.recv().await)
+    }
+
+    /// Prints a line of JSON. A closed output is a failure here, since the rest of the input is not sent.
+    fn print(&self, line: &Line<'_>) -> Result<()> {
+        let accepted = self.summary.accepted;
+        self.output.json_line(line).map_err(|error| {
+            anyhow!("standard output: {error}; stopped after {accepted} accepted, and more may have been")
+        })
     }
 
     async fn send(&mut self, producer: &Producer, label: String, message: Message) -> Result<()> {
@@ -238,8 +267,11 @@ impl Run {
             Err(error) => error.to_string(),
         };
         let name = &self.interface;
-        self.bar
-            .suspend(|| eprintln!("{label} waits: {why} (`ordo why {name}` says more)"));
+        self.bar.suspend(|| {
+            output::note(&format!(
+                "{label} waits: {why} (`ordo why {name}` says more)"
+            ))
+        });
     }
 
     fn accepted(&mut self, label: &str, message_id: Uuid, accepted: Accepted) -> Result<()> {
@@ -261,7 +293,7 @@ impl Run {
         if !self.output.is_json() {
             return Ok(());
         }
-        self.output.json_line(&Line {
+        self.print(&Line {
             input: label,
             message_id: Some(message_id.to_string()),
             sequence: Some(sequence),
@@ -302,7 +334,7 @@ impl Run {
         self.bar.inc(1);
         if self.output.is_json() {
             let message_id = message_id.map(|id| id.to_string());
-            return self.output.json_line(&Line {
+            return self.print(&Line {
                 input: label,
                 message_id,
                 sequence: None,
@@ -310,7 +342,8 @@ impl Run {
                 error: Some(text),
             });
         }
-        self.bar.suspend(|| eprintln!("{label}: {text}"));
+        self.bar
+            .suspend(|| output::note(&format!("{label}: {text}")));
         Ok(())
     }
 
@@ -323,6 +356,7 @@ impl Run {
             first_sequence,
             last_sequence,
         } = self.summary;
+        let mut printed = Ok(());
         if !self.output.is_json() {
             let mut text = format!("{accepted} accepted");
             if accepted > 0 {
@@ -334,13 +368,12 @@ impl Run {
             if refused > 0 {
                 text.push_str(&format!(", {refused} refused"));
             }
-            output::line(&text)?;
+            printed = output::line(&text);
         }
         let what = format!("{refused} not accepted, the first that counts");
         match self.worst {
             Some(error) => Err(error.context(what)),
-            None if refused > 0 => bail!("{refused} not accepted: no messages that can be sent"),
-            None => Ok(()),
+            None => printed,
         }
     }
 }
@@ -380,162 +413,9 @@ fn bar(total: Option<u64>) -> ProgressBar {
     bar.with_style(ProgressStyle::with_template(template).expect("the template is well formed"))
 }
 
-impl Source {
-    fn open(args: &Args) -> Result<Self> {
-        if let Some(folder) = &args.hl7_dir {
-            return Ok(Self::Hl7(files_of(folder)?));
-        }
-        if !args.whole.is_empty() {
-            return Ok(Self::Files(args.whole.iter().cloned().collect()));
-        }
-        match &args.file {
-            Some(path) => {
-                let file = std::fs::File::open(path).with_context(|| path.display().to_string())?;
-                Ok(Self::Lines(Box::new(BufReader::new(file))))
-            }
-            None => Ok(Self::Lines(Box::new(BufReader::new(io::stdin())))),
-        }
-    }
-
-    /// Number of messages, if it is known in advance.
-    fn count(&self) -> Option<u64> {
-        match self {
-            Self::Lines(_) => None,
-            Self::Files(files) | Self::Hl7(files) => Some(files.len() as u64),
-        }
-    }
-
-    /// Reads on a separate thread, a little ahead: standard input may never end.
-    fn read(self) -> mpsc::Receiver<Result<Item>> {
-        let (found, items) = mpsc::channel(64);
-        std::thread::spawn(move || {
-            let give = |item| found.blocking_send(item).is_ok();
-            match self {
-                Self::Lines(mut lines) => {
-                    let mut number = 0;
-                    while let Some(item) = next_line(&mut lines, &mut number).transpose() {
-                        let failed = item.is_err();
-                        if !give(item) || failed {
-                            return;
-                        }
-                    }
-                }
-                Self::Files(files) => {
-                    let read = |path| read_file(path, |_| Ok(None));
-                    files.iter().map(|path| read(path)).all(give);
-                }
-                Self::Hl7(files) => {
-                    let id = |payload: &[u8]| {
-                        let message_id = Msh::scan(payload).and_then(|msh| msh.message_id());
-                        message_id.map(Some).map_err(|error| error.to_string())
-                    };
-                    files.iter().map(|path| read_file(path, id)).all(give);
-                }
-            }
-        });
-        items
-    }
-}
-
-fn next_line(lines: &mut impl BufRead, number: &mut u64) -> Result<Option<Item>> {
-    let mut line = Vec::new();
-    let limit = LINE_BYTES_MAX as u64 + 1;
-    io::Read::take(&mut *lines, limit).read_until(b'\n', &mut line)?;
-    if line.is_empty() {
-        return Ok(None);
-    }
-    *number += 1;
-    if line.last() == Some(&b'\n') {
-        line.pop();
-    }
-    ensure!(
-        line.len() <= LINE_BYTES_MAX,
-        "line {number} is longer than {LINE_BYTES_MAX} bytes"
-    );
-    Ok(Some(Item {
-        label: format!("line {number}"),
-        message: Ok((None, line.into())),
-    }))
-}
-
-fn read_file(path: &Path, id: impl Fn(&[u8]) -> Result<Option<Uuid>, String>) -> Result<Item> {
-    let payload = std::fs::read(path).with_context(|| path.display().to_string())?;
-    let label = path
-        .file_name()
-        .unwrap_or(path.as_os_str())
-        .to_string_lossy()
-        .into_owned();
-    let message = id(&payload).map(|id| (id, Bytes::from(payload)));
-    Ok(Item { label, message })
-}
-
-/// Lists the files of a folder, ordered by name, without hidden files and folders.
-pub fn files_of(folder: &Path) -> Result<VecDeque<PathBuf>> {
-    let entries = std::fs::read_dir(folder).with_context(|| folder.display().to_string())?;
-    let mut files = Vec::new();
-    for entry in entries {
-        let entry = entry.with_context(|| folder.display().to_string())?;
-        let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
-        let is_hl7 = entry
-            .path()
-            .extension()
-            .is_some_and(|extension| extension.eq_ignore_ascii_case("hl7"));
-        if !is_hidden && is_hl7 && entry.path().is_file() {
-            files.push(entry.path());
-        }
-    }
-    ensure!(
-        !files.is_empty(),
-        "{} holds no .hl7 files",
-        folder.display()
-    );
-    files.sort();
-    Ok(files.into())
-}
-
 #[cfg(test)]
 mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
-
     use super::*;
-
-    #[test]
-    fn lines_are_messages_without_their_ends() {
-        let (mut text, mut number) = (&b"one\ntwo\r\n\nlast"[..], 0);
-        let mut lines = Vec::new();
-        while let Some(item) = next_line(&mut text, &mut number).unwrap() {
-            lines.push((item.label, item.message.unwrap().1));
-        }
-        let expected = [
-            ("line 1", "one"),
-            ("line 2", "two\r"),
-            ("line 3", ""),
-            ("line 4", "last"),
-        ];
-        let expected = expected.map(|(label, line)| (label.to_owned(), Bytes::from(line)));
-        assert_eq!(lines, expected);
-    }
-
-    #[test]
-    fn hl7_files_are_taken_by_name_and_identified_by_their_header() {
-        let folder = tempfile::tempdir().unwrap();
-        let message = |id: &str| format!("MSH|^~\\&|A|B|C|D|2026||ORM^O01|{id}|P|2.3\r");
-        for (name, text) in [
-            ("b.hl7", message("2")),
-            ("a.hl7", message("")),
-            ("README.md", String::new()),
-        ] {
-            std::fs::write(folder.path().join(name), text).unwrap();
-        }
-        let mut items = Source::Hl7(files_of(folder.path()).unwrap()).read();
-        let first = items.blocking_recv().unwrap().unwrap();
-        assert_eq!(first.label, "a.hl7");
-        assert!(first.message.unwrap_err().contains("MSH-10"));
-        let second = items.blocking_recv().unwrap().unwrap();
-        assert_eq!(second.label, "b.hl7");
-        assert!(second.message.unwrap().0.is_some());
-        assert!(items.blocking_recv().is_none());
-    }
 
     #[test]
     fn what_a_message_waits_for_is_what_its_interface_lacks() {
@@ -560,16 +440,5 @@ mod tests {
         assert!(wait(false, true, 2).starts_with("the interface is draining"));
         assert!(wait(false, false, 2).starts_with("the backlog is full: 2 released"));
         assert!(wait(false, false, 3).starts_with("2 messages before it"));
-    }
-
-    #[test]
-    fn a_folder_without_messages_is_an_error() {
-        let folder = tempfile::tempdir().unwrap();
-        assert!(
-            files_of(folder.path())
-                .unwrap_err()
-                .to_string()
-                .contains("no .hl7 files")
-        );
     }
 }

@@ -1,11 +1,13 @@
 //! `ordo resend`.
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use ordo_client::proto::ResendMessagesRequest;
 use serde_json::json;
 
-use crate::args::Global;
+use crate::args::{self, Global};
+use crate::exit::NotFound;
 use crate::output::Output;
+use crate::views::overtaken;
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -20,33 +22,47 @@ pub struct Args {
     /// The last sequence, 10,000 from the first at most; the same one if not given.
     through: Option<u64>,
     /// The destination that gets them.
-    #[arg(long, value_name = "NAME", default_value = "default")]
+    #[arg(long, value_name = "NAME", default_value = "default", value_parser = args::not_blank)]
     destination: String,
 }
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
+    let through = args.through.unwrap_or(args.from);
     let request = ResendMessagesRequest {
         interface: args.interface.clone(),
         destination: args.destination.clone(),
         from_sequence: args.from,
-        through_sequence: args.through.unwrap_or(args.from),
+        through_sequence: through,
     };
     let answer = global.admin()?.resend_messages(request).await?;
     let (first, interface, destination) =
         (answer.first_sequence, &args.interface, &args.destination);
-    let sentence = match answer.messages {
-        0 => format!("{interface}: none of them was delivered to {destination}; nothing is sent"),
+    let mut sentence = match answer.messages {
+        0 => bail!(NotFound(format!(
+            "{interface}: none of them was delivered to {destination}; nothing is sent"
+        ))),
         1 => format!("{interface}: 1 message goes to {destination} once more, as #{first}"),
         count => format!(
             "{interface}: {count} messages go to {destination} once more in their order, as #{first} to #{}",
             first + count - 1
         ),
     };
+    let left_out = (through.saturating_sub(args.from) + 1).saturating_sub(answer.messages);
+    if left_out > 0 {
+        sentence.push_str(&format!(
+            "\n{left_out} of the sequences are left out: they were not delivered to {destination}"
+        ));
+    }
+    if answer.overtaken_by_key > 0 {
+        sentence.push_str(&format!("\n{}", overtaken(answer.overtaken_by_key)));
+    }
     let object = json!({
         "interface": interface,
         "destination": destination,
         "first_sequence": first,
         "messages": answer.messages,
+        "left_out": left_out,
+        "overtaken_by_key": answer.overtaken_by_key,
     });
     Output::new(global.output).done(&sentence, &object)
 }

@@ -1,9 +1,8 @@
 //! `ordo resolve`.
 
-use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::{Result, bail};
 use bytes::Bytes;
 use ordo_client::proto::{
     Header, Held, Message, MessageEdit, ResolveKeyRequest, ResolveKeyResponse,
@@ -14,6 +13,7 @@ use serde_json::json;
 
 use crate::args::{self, Global};
 use crate::exit::{NotFound, UsageError};
+use crate::input;
 use crate::output::Output;
 use crate::values::{self, key_text};
 
@@ -25,10 +25,10 @@ use crate::values::{self, key_text};
 pub struct Args {
     /// The interface's name.
     interface: String,
-    /// The sequence of the message that failed or was refused; not with --key.
+    /// The sequence of the message that failed, was refused, is deferred or backs off; not with --key.
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     sequence: Option<u64>,
-    /// The destination whose receiver refused it, where it did not fail in a stage.
+    /// The destination whose receiver refused it, or for which the key is held; not for a failure in a stage.
     #[arg(long, value_name = "NAME", global = true)]
     destination: Option<String>,
     /// The turn of the message, or of the destination, as it was shown.
@@ -47,7 +47,7 @@ pub struct Args {
 /// Decisions about what failed.
 #[derive(Debug, clap::Subcommand)]
 pub enum Decision {
-    /// Try it again.
+    /// Try it again now.
     Retry,
     /// Give it up: a skip marker takes its place, and its dead letter stays.
     Skip,
@@ -89,12 +89,14 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             };
             message.resolve(&admin, output, decision).await
         }
-        (None, Some(key)) if destination.is_none() && turn.is_none() => {
-            resolve_key(&admin, output, &interface, key, generation, decision).await
+        (None, Some(key)) if turn.is_none() => {
+            let destination = destination.as_deref();
+            let held =
+                held_key(&admin, &interface, &key, destination, generation.is_some()).await?;
+            resolve_key(&admin, output, held, generation, decision).await
         }
         _ => Err(UsageError(
-            "name either a sequence, with --destination and --turn, or --key, with --generation"
-                .to_owned(),
+            "name either a sequence, with --turn, or --key, with --generation".to_owned(),
         )
         .into()),
     }
@@ -212,16 +214,20 @@ impl Failed {
 async fn resolve_key(
     admin: &Admin,
     output: Output,
-    interface: &str,
-    key: Bytes,
+    held: Held,
     generation: Option<u64>,
     decision: Decision,
 ) -> Result<()> {
-    let held = held_key(admin, interface, &key).await?;
+    let Held {
+        interface,
+        key,
+        destination,
+        ..
+    } = &held;
     let kind = decision.kind();
     let edit = match decision {
         Decision::Edit(edit) => {
-            Some(edited_dead_letter(admin, interface, held.sequence, "", edit).await?)
+            Some(edited_dead_letter(admin, interface, held.sequence, destination, edit).await?)
         }
         Decision::Retry | Decision::Skip => None,
     };
@@ -231,12 +237,13 @@ async fn resolve_key(
         generation: generation.unwrap_or(held.generation),
         decision: kind.into(),
         edit,
-        destination: String::new(),
+        destination: destination.clone(),
     };
     let answer = admin.resolve_key(request).await?;
     let object = json!({
         "interface": interface,
-        "key": key_text(&key),
+        "key": key_text(key),
+        "destination": destination,
         "decision": word(kind),
         "first_sequence": answer.first_sequence,
         "messages": answer.messages,
@@ -244,12 +251,43 @@ async fn resolve_key(
     output.done(&key_sentence(interface, &held, kind, &answer), &object)
 }
 
-/// Finds the present hold of a key.
-async fn held_key(admin: &Admin, interface: &str, key: &Bytes) -> Result<Held> {
-    let mut held = admin.all_held(interface).await?.into_iter();
-    let found = held.find(|held| held.interface == interface && held.key == *key);
-    let missing = || NotFound(format!("{interface} holds no key {}", key_text(key)));
-    Ok(found.ok_or_else(missing)?)
+/// Finds the present hold of a key. Without a destination that is the hold of a stage failure or, unless a generation
+/// identifies a particular hold, the key's only one.
+async fn held_key(
+    admin: &Admin,
+    interface: &str,
+    key: &Bytes,
+    destination: Option<&str>,
+    has_generation: bool,
+) -> Result<Held> {
+    let mut holds = admin.all_held(interface).await?;
+    holds.retain(|held| held.interface == interface && held.key == *key);
+    let named = holds
+        .iter()
+        .find(|held| held.destination == destination.unwrap_or_default());
+    let key = key_text(key);
+    match (named, &holds[..]) {
+        (Some(held), _) => Ok(held.clone()),
+        (None, [only]) if destination.is_none() && !has_generation => Ok(only.clone()),
+        (None, [_, ..]) if destination.is_none() => {
+            let names: Vec<_> = holds.iter().map(|held| held.destination.as_str()).collect();
+            bail!(UsageError(format!(
+                "key {key} is held for destinations: name one of {} with --destination",
+                names.join(", ")
+            )))
+        }
+        (None, _) => bail!(NotFound(format!(
+            "{interface} holds no key {key}{}",
+            for_destination(destination.unwrap_or_default())
+        ))),
+    }
+}
+
+fn for_destination(destination: &str) -> String {
+    match destination {
+        "" => String::new(),
+        name => format!(" for {name}"),
+    }
 }
 
 /// Says exactly what a decision about a key did.
@@ -273,8 +311,8 @@ pub fn key_sentence(
             first + count - 1
         ),
     };
-    let key = key_text(&held.key);
-    format!("{interface} holds key {key} no longer: {about}; {entered}")
+    let (key, destination) = (key_text(&held.key), for_destination(&held.destination));
+    format!("{interface} holds key {key}{destination} no longer: {about}; {entered}")
 }
 
 /// The contents of a dead letter after an edit.
@@ -294,14 +332,16 @@ pub async fn edited_dead_letter(
     })
 }
 
+/// Reads a new payload. An empty one usually means that the command before it in a pipeline failed.
 fn read(path: &Path) -> Result<Bytes> {
-    if path == Path::new("-") {
-        let mut payload = Vec::new();
-        io::stdin().read_to_end(&mut payload)?;
-        return Ok(payload.into());
+    let payload = input::payload(path)?;
+    if payload.is_empty() && path != Path::new("/dev/null") {
+        bail!(UsageError(format!(
+            "--payload {} is empty; to set an empty payload, use --payload /dev/null",
+            path.display()
+        )));
     }
-    let payload = std::fs::read(path).with_context(|| path.display().to_string())?;
-    Ok(payload.into())
+    Ok(payload)
 }
 
 /// Sets headers by their names; an empty value removes one.

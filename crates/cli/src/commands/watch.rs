@@ -2,8 +2,8 @@
 
 use anyhow::Result;
 
+use super::explain_futile_wait;
 use super::shutdown::Signals;
-use super::tell_if_unreachable;
 use crate::args::Global;
 use crate::output::{self, Output};
 use crate::views::WatchEvent;
@@ -29,7 +29,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let mut signals = Signals::new()?;
     let output = Output::new(global.output);
     let cluster = global.connect()?;
-    tell_if_unreachable(&cluster);
+    explain_futile_wait(&cluster, &args.prefix, &[]);
     let mut watch = cluster.watch(&args.prefix, &args.after);
     let mut left = args.count.unwrap_or(u64::MAX);
     while left > 0 {

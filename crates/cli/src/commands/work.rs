@@ -8,19 +8,19 @@ use bytes::Bytes;
 use ordo_client::{Assignment, Outcome, WorkerBuilder};
 use ordo_gateway::stages::{DEMO_STAGES, StageResult, demo_stage};
 
-use super::exec::{Exec, TIMEOUT_S, Verdict};
+use super::exec::{self, Exec, Verdict};
+use super::explain_futile_wait;
 use super::shutdown::Signals;
-use super::tell_if_unreachable;
-use crate::args::Global;
+use crate::args::{self, Global};
 use crate::exit::UsageError;
-use crate::values;
+use crate::{output, values};
 
 /// First pause of a stage for which a program found something unavailable.
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "A program gets the payload on standard input and answers by its exit status:\n\n  \
+    after_help = format!("A program gets the payload on standard input and answers by its exit status:\n\n  \
                         0   done; what it wrote to standard output is the new payload (nothing: unchanged)\n  \
                         65  never: the message fails\n  \
                         69  something that the stage needs is unavailable: no attempt is counted, and the stage pauses for \
@@ -29,25 +29,24 @@ const PAUSE: Duration = Duration::from_secs(1);
                         `defer 15m`: then the message comes again after that time, with the lines after it as its state\n  \
                         77  not wanted: skipped\n  \
                         126, 127  the shell could not run it: as 69\n\n\
-                        Any other is as 75. The last line on standard error is the reason. A program runs for as \
-                        long as anything that it has started has its output open.\n\n\
+                        Any other is as 75. The last line on standard error is the reason.\n\n\
                         Its environment has ORDO_INTERFACE, ORDO_INTERFACE_ID, ORDO_INCARNATION, ORDO_SEQUENCE, \
                         ORDO_ORIGIN, ORDO_EDITS, ORDO_STAGE, ORDO_ATTEMPTS, ORDO_MESSAGE_ID, ORDO_KEY, ORDO_DEFERRALS, \
                         ORDO_DEFER_STATE (what the last deferral left), and ORDO_IDEMPOTENCY_KEY: a UUID for what it does \
                         at other systems, the same however often the stage runs for the same contents. Bytes that can't \
-                        stand there are written as hex:…"
+                        stand there are written as hex:…\n\n{}", exec::HELP)
 )]
 pub struct Args {
     /// Stages to work on; without --exec: validate, enrich or route, for HL7 orders.
     #[arg(long = "stage", short, required = true, value_name = "NAME", num_args = 1.., value_delimiter = ',')]
     stages: Vec<String>,
     /// Run this command (with sh -c) for each message.
-    #[arg(long, value_name = "COMMAND")]
+    #[arg(long, value_name = "COMMAND", value_parser = args::not_blank)]
     exec: Option<String>,
-    /// Time limit of that command for one message, in seconds; then it is killed with everything it has started, and
+    /// Time limit of that command for one message, in seconds or such as 2m; then it is killed with everything it has started, and
     /// the message is tried again. 0: no limit.
-    #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_S, requires = "exec")]
-    exec_timeout: u64,
+    #[arg(long, value_name = "TIME", default_value = exec::TIMEOUT, value_parser = args::seconds, requires = "exec")]
+    exec_timeout: Duration,
     /// Work only on interfaces with this prefix.
     #[arg(long, value_name = "PREFIX", default_value = "")]
     interface_prefix: String,
@@ -65,16 +64,18 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let concurrency = args
         .concurrency
         .unwrap_or(if args.exec.is_some() { 4 } else { 64 });
-    let time_max = Duration::from_secs(args.exec_timeout);
+    let exec = args
+        .exec
+        .map(|command| Exec::new(command, args.exec_timeout));
     let cluster = global.connect()?;
-    tell_if_unreachable(&cluster);
+    explain_futile_wait(&cluster, &args.interface_prefix, &args.stages);
     let mut worker = cluster
         .worker()
         .name(args.name)
         .interface_prefix(args.interface_prefix)
         .concurrency(concurrency);
-    worker = match args.exec {
-        Some(command) => with_exec(worker, &args.stages, Exec::new(command, time_max)),
+    worker = match &exec {
+        Some(exec) => with_exec(worker, &args.stages, exec.clone()),
         None => with_demo_stages(worker, &args.stages)?,
     };
     let mut worker = worker.start()?;
@@ -86,9 +87,11 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let stats = worker.stats();
     tracing::info!(recorded = stats.recorded, stale = stats.stale, "draining");
     tokio::select! {
-        drained = worker.drain() => Ok(drained?),
+        drained = worker.drain() => drained?,
         () = signals.arrived() => bail!("interrupted while draining: what was held goes to another worker"),
     }
+    exec.inspect(Exec::note_background);
+    Ok(())
 }
 
 fn with_demo_stages(mut worker: WorkerBuilder, stages: &[String]) -> Result<WorkerBuilder> {
@@ -153,7 +156,26 @@ async fn run_program(exec: &Exec, assignment: &Assignment) -> Verdict {
             assignment.idempotency_key().to_string(),
         ),
     ];
-    exec.run(assignment.payload(), &variables).await
+    let verdict = exec
+        .run(assignment.payload(), assignment.headers(), &variables)
+        .await;
+    // These are mistakes in the program or outages, which would otherwise show only in the message's history.
+    let problem = match &verdict {
+        Verdict::InvalidDefer(reason) | Verdict::Unavailable(reason) => reason,
+        Verdict::Done(output)
+            if output.starts_with(b"defer")
+                && matches!(exec::deferral(output, ""), Ok(Some(_))) =>
+        {
+            "the `defer` line has become the payload: deferring needs exit status 75"
+        }
+        _ => return verdict,
+    };
+    output::note(&format!(
+        "{} #{}: {problem}",
+        assignment.interface(),
+        assignment.sequence()
+    ));
+    verdict
 }
 
 /// Formats the state of a deferral for the environment, which takes no zero bytes.
@@ -165,7 +187,9 @@ fn report_of(verdict: Verdict) -> Outcome {
     match verdict {
         Verdict::Done(output) if Bytes::is_empty(&output) => Outcome::complete(),
         Verdict::Done(output) => Outcome::complete_with(output),
-        Verdict::Retry(reason) | Verdict::Killed(reason) => Outcome::retry(reason),
+        Verdict::Retry(reason) | Verdict::InvalidDefer(reason) | Verdict::Killed(reason) => {
+            Outcome::retry(reason)
+        }
         Verdict::Defer { after, state, .. } => Outcome::defer(after, state),
         Verdict::Unavailable(reason) => Outcome::unavailable(PAUSE, reason),
         Verdict::Reject(reason) => Outcome::reject(reason),
@@ -203,12 +227,13 @@ mod tests {
             let line = ["ordo", "work", "-s", "a", "--exec", "cat"];
             let line = line.iter().chain(more);
             match Cli::try_parse_from(line).unwrap().command {
-                Command::Work(args) => args.exec_timeout,
+                Command::Work(args) => args.exec_timeout.as_secs(),
                 _ => panic!("not work"),
             }
         };
         assert_eq!(timeout(&[]), 600);
         assert_eq!(timeout(&["--exec-timeout", "5"]), 5);
+        assert_eq!(timeout(&["--exec-timeout", "1.5H"]), 5_400);
         let without = ["ordo", "work", "-s", "a", "--exec-timeout", "5"];
         assert!(Cli::try_parse_from(without).is_err());
     }

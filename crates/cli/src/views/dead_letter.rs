@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::message::{header_lines, history, origin, times};
 use super::{Event, bytes, headers, time, unless_zero, uuid, word};
+use crate::escape::one_line;
 use crate::output::{Card, Row};
 use crate::values::key_text;
 
@@ -225,7 +226,7 @@ impl Card for DeadLetter {
             ("message id", row.message_id.clone()),
             ("key", row.key.clone()),
             ("failed", row.failed()),
-            ("reason", row.reason.clone()),
+            ("reason", one_line(&row.reason).into_owned()),
             ("failed at", time(row.failed_at_ms)),
             ("turn", unless_zero(row.turn.into())),
             ("attempts", unless_zero(row.attempts.into())),

@@ -15,6 +15,8 @@ pub(super) struct Destination {
     max_attempts: u32,
     max_in_flight: u32,
     on_failure: String,
+    max_losses: u32,
+    halt_after_failures: u32,
     pub(super) checkpoint: u64,
     delivered: u64,
     skipped: u64,
@@ -25,6 +27,9 @@ pub(super) struct Destination {
     pub(super) held: bool,
     attempts: u32,
     repeats: u32,
+    losses: u32,
+    failures_in_a_row: u32,
+    pub(super) held_keys: u64,
     turn: u32,
     reason: String,
     tries: Vec<Try>,
@@ -62,6 +67,8 @@ impl From<proto::DestinationState> for Destination {
             max_attempts: 0,
             max_in_flight: 0,
             on_failure: String::new(),
+            max_losses: 0,
+            halt_after_failures: 0,
             name: state.name,
             checkpoint: state.checkpoint,
             delivered: state.delivered,
@@ -73,6 +80,9 @@ impl From<proto::DestinationState> for Destination {
             held: state.held,
             attempts: state.attempts,
             repeats: state.repeats,
+            losses: state.losses,
+            failures_in_a_row: state.failures_in_a_row,
+            held_keys: state.held_keys,
             turn: state.turn,
             reason: state.reason,
             tries: state.tries.into_iter().map(Try::from).collect(),
@@ -91,6 +101,8 @@ impl Destination {
             max_attempts: config.map_or(0, |config| config.max_attempts),
             max_in_flight: config.map_or(0, |config| config.max_in_flight),
             on_failure: on_failure_text(config.and_then(|config| config.on_failure.as_ref())),
+            max_losses: config.map_or(0, proto::DestinationConfig::max_losses),
+            halt_after_failures: config.map_or(0, proto::DestinationConfig::halt_after_failures),
             ..Self::from(state)
         }
     }
@@ -107,6 +119,18 @@ impl Destination {
         );
         if !matches!(self.on_failure.as_str(), "" | "skip") {
             text.push_str(&format!(", on failure {}", self.on_failure));
+        }
+        if self.halt_after_failures > 0 {
+            text.push_str(&format!(
+                ", halt after {} in a row ({} now)",
+                self.halt_after_failures, self.failures_in_a_row
+            ));
+        }
+        if self.max_losses > 0 {
+            text.push_str(&format!(", at most {} losses", self.max_losses));
+        }
+        if self.held_keys > 0 {
+            text.push_str(&format!(", {} keys held", self.held_keys));
         }
         text.push_str(&self.pause());
         text.push_str(&self.failures());
@@ -135,6 +159,9 @@ impl Destination {
         if self.repeats > 0 {
             text.push_str(&format!(", sent again {} times", self.repeats));
         }
+        if self.losses > 0 {
+            text.push_str(&format!(", {} consumers lost", self.losses));
+        }
         text
     }
 
@@ -157,9 +184,14 @@ impl Destination {
     /// The commands by which a person decides, while it is held.
     fn decision(&self, interface: &str) -> Option<String> {
         let (name, head, turn) = (&self.name, self.checkpoint + 1, self.turn);
-        self.held.then(|| {
+        let held = self.held.then(|| {
             let commands = decisions_about(interface, head, name, turn);
             format!("{name} is held until a person decides about #{head}; {commands}")
+        });
+        held.or_else(|| {
+            (self.held_keys > 0).then(|| {
+                format!("keys are held for {name}; to list them:\n  ordo held {interface}")
+            })
         })
     }
 }

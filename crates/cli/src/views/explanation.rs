@@ -6,6 +6,7 @@ use serde::Serialize;
 use super::destination::{Destination, decisions_about, with_tries};
 use super::interface::{Interface, Suspension, lines};
 use super::{Message, span, unless_zero};
+use crate::escape::one_line;
 use crate::output::Card;
 
 /// Explains what an interface's head is waiting for.
@@ -72,7 +73,15 @@ impl Card for Explanation {
             let commands = decisions_about(name, sequence, "", turn);
             format!("#{sequence} has failed; {commands}")
         });
-        let sentences = self.sentences.iter().cloned().chain(decision);
+        let postponed = self.head.as_ref().and_then(Message::postponed);
+        let wake = postponed.map(|sequence| {
+            format!("to run #{sequence} now:\n  ordo resolve {name} {sequence} retry")
+        });
+        let sentences = self
+            .sentences
+            .iter()
+            .map(|text| one_line(text).into_owned());
+        let sentences = sentences.chain(decision).chain(wake);
         let sentences: Vec<String> = sentences.collect();
         with_tries(
             (!sentences.is_empty()).then(|| sentences.join("\n")),

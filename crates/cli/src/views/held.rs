@@ -5,10 +5,10 @@ use serde::Serialize;
 
 use super::{span, time};
 use crate::output::Row;
-use crate::values::{key_text, shell_word};
+use crate::values::{key_argument, key_text, shell_word};
 
 /// Something that waits for a person, in a list.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct HeldRow {
     interface: String,
     sequence: u64,
@@ -21,7 +21,8 @@ pub struct HeldRow {
     turn: u32,
     generation: u64,
     expired_orders: u64,
-    /// The command that tries it again, or lists the orders.
+    dead_letters: u64,
+    /// The command that tries it again, or lists the orders or dead letters.
     command: String,
 }
 
@@ -39,9 +40,10 @@ impl From<proto::Held> for HeldRow {
             )
         } else {
             format!(
-                "ordo resolve {} retry --key={} --generation {}",
+                "ordo resolve {} retry --key={}{} --generation {}",
                 wire.interface,
-                shell_word(&key_text(&wire.key)),
+                key_argument(&wire.key),
+                destination_option(&wire.destination),
                 wire.generation
             )
         };
@@ -58,21 +60,37 @@ impl From<proto::Held> for HeldRow {
             turn: wire.turn,
             generation: wire.generation,
             expired_orders: wire.expired_orders,
+            dead_letters: 0,
         }
     }
 }
 
 impl HeldRow {
+    /// Creates the row for an interface's dead letters that belong to no hold.
+    pub fn of_dead_letters(interface: String, dead_letters: u64) -> Self {
+        Self {
+            command: format!("ordo dlq list {interface}"),
+            reason: "failed and skipped".to_owned(),
+            interface,
+            dead_letters,
+            ..Self::default()
+        }
+    }
+
     /// Names what is held: `#17`, `#17 for lab`, `key 4711, by #17`, `orders: 2`.
     fn what(&self) -> String {
         if self.expired_orders > 0 {
             return format!("orders: {}", self.expired_orders);
         }
+        if self.dead_letters > 0 {
+            return format!("dead letters: {}", self.dead_letters);
+        }
         let sequence = self.sequence;
         match (self.key.as_str(), self.destination.as_str()) {
             ("", "") => format!("#{sequence}"),
             ("", destination) => format!("#{sequence} for {destination}"),
-            (key, _) => format!("key {key}, by #{sequence}"),
+            (key, "") => format!("key {key}, by #{sequence}"),
+            (key, destination) => format!("key {key} for {destination}, by #{sequence}"),
         }
     }
 }
@@ -113,11 +131,15 @@ pub(super) fn decide_message(
     destination: &str,
     turn: u32,
 ) -> String {
-    let destination = match destination {
+    let destination = destination_option(destination);
+    format!("ordo resolve {interface} {sequence} {decision}{destination} --turn {turn}")
+}
+
+fn destination_option(destination: &str) -> String {
+    match destination {
         "" => String::new(),
         name => format!(" --destination {}", shell_word(name)),
-    };
-    format!("ordo resolve {interface} {sequence} {decision}{destination} --turn {turn}")
+    }
 }
 
 #[cfg(test)]
@@ -142,7 +164,12 @@ mod tests {
         let key = proto::Held {
             key: "4711&A".into(),
             generation: 2,
+            destination: String::new(),
             ..refused.clone()
+        };
+        let key_for_lab = proto::Held {
+            destination: "lab".into(),
+            ..key.clone()
         };
         let orders = proto::Held {
             interface: "rad".into(),
@@ -169,6 +196,12 @@ mod tests {
                 "key 4711&A, by #17",
                 "a person decides",
                 "ordo resolve rad retry --key='4711&A' --generation 2",
+            ),
+            (
+                key_for_lab,
+                "key 4711&A for lab, by #17",
+                "a person decides",
+                "ordo resolve rad retry --key='4711&A' --destination lab --generation 2",
             ),
             (
                 orders,

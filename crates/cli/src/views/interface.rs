@@ -5,6 +5,7 @@ use serde::Serialize;
 
 use super::destination::{Destination, decisions};
 use super::{bytes, span, time, unless_zero, uuid};
+use crate::escape::one_line;
 use crate::output::{Card, Row};
 use crate::values::{on_failure_text, span_text};
 
@@ -211,7 +212,10 @@ impl Stage {
 
 /// Joins a sentence for each, one a line.
 pub(super) fn lines<T>(list: &[T], sentence: impl Fn(&T) -> String) -> String {
-    list.iter().map(sentence).collect::<Vec<_>>().join("\n")
+    let lines = list
+        .iter()
+        .map(|item| one_line(&sentence(item)).into_owned());
+    lines.collect::<Vec<_>>().join("\n")
 }
 
 impl Card for Interface {
@@ -388,6 +392,12 @@ impl Interface {
             states.push(format!("{} keys held", self.held_keys));
         }
         for destination in &self.destinations {
+            if destination.held_keys > 0 {
+                states.push(format!(
+                    "{} keys held for {}",
+                    destination.held_keys, destination.name
+                ));
+            }
             if destination.held {
                 states.push(format!("{} held", destination.name));
             } else if destination.suspended_ms > 0 {

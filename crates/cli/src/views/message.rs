@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use super::destination::{Destination, with_tries};
 use super::{bytes, headers, span, time, unless_zero, uuid, word};
+use crate::escape::one_line;
 use crate::output::{Card, Row, table};
 use crate::values::key_text;
 
@@ -106,7 +107,7 @@ impl Message {
         if !self.worker.is_empty() {
             text.push_str(&format!(
                 ", at worker {} for {}",
-                self.worker,
+                one_line(&self.worker),
                 span(self.worked_on_ms)
             ));
             if self.lease_extensions > 0 {
@@ -142,6 +143,11 @@ impl Message {
             text.push_str(&format!(", {outages} waited through"));
         }
         text
+    }
+
+    /// Its sequence, if it is deferred or backing off.
+    pub fn postponed(&self) -> Option<u64> {
+        (self.status == "pending" && self.retry_in_ms > 0).then_some(self.sequence)
     }
 
     /// Sequence and turn, if it failed and waits for its release: a person may decide about it.
@@ -248,7 +254,7 @@ pub(super) fn origin(origin: u64, sequence: u64) -> String {
 pub(super) fn header_lines(headers: &BTreeMap<String, String>) -> String {
     headers
         .iter()
-        .map(|(name, value)| format!("{name}: {value}"))
+        .map(|(name, value)| one_line(&format!("{name}: {value}")).into_owned())
         .collect::<Vec<_>>()
         .join("\n")
 }

@@ -53,6 +53,8 @@ enum Cause {
     DeliveryRejected,
     /// The attempts at a destination were used up.
     DeliveryAttempts,
+    /// Too many consumers were lost with it.
+    DeliveryLosses,
     /// It did not fail: it waits for the decision about its key.
     HeldKey,
 }
@@ -66,12 +68,25 @@ impl From<Cause> for DeadLetterCause {
             Cause::Deadline => Self::Deadline,
             Cause::DeliveryRejected => Self::DeliveryRejected,
             Cause::DeliveryAttempts => Self::DeliveryAttempts,
+            Cause::DeliveryLosses => Self::DeliveryLosses,
             Cause::HeldKey => Self::HeldKey,
         }
     }
 }
 
 impl Filter {
+    /// Names an option whose value is blank, usually because a shell variable is not set. It would match everything.
+    pub fn blank_option(&self) -> Option<&'static str> {
+        let options = [
+            ("--stage", &self.stage),
+            ("--destination", &self.destination),
+            ("--reason", &self.reason),
+        ];
+        options
+            .into_iter()
+            .find_map(|(option, value)| value.as_ref()?.trim().is_empty().then_some(option))
+    }
+
     /// The filter for a node, by this machine's clock.
     pub fn to_proto(&self) -> DeadLetterFilter {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
@@ -79,18 +94,14 @@ impl Filter {
     }
 
     fn at(&self, now: Duration) -> DeadLetterFilter {
-        let ago = |span: Option<Duration>| {
-            let ms = span.map(|span| now.saturating_sub(span).as_millis());
-            ms.map_or(0, |ms| u64::try_from(ms).unwrap_or(u64::MAX))
-        };
         DeadLetterFilter {
             stage: self.stage.clone().unwrap_or_default(),
             destination: self.destination.clone().unwrap_or_default(),
             cause: self
                 .cause
                 .map_or(0, |cause| DeadLetterCause::from(cause).into()),
-            failed_from_ms: ago(self.newer_than),
-            failed_before_ms: ago(self.older_than),
+            failed_from_ms: values::ago(now, self.newer_than),
+            failed_before_ms: values::ago(now, self.older_than),
             key: self.key.clone().unwrap_or_default(),
             reason: self.reason.clone().unwrap_or_default(),
         }
@@ -138,6 +149,11 @@ pub struct Selection {
 impl Selection {
     /// Asks for a filter, or for --all, where no sequence is given.
     pub fn check(&self) -> Result<(), UsageError> {
+        if let (None, Some(option)) = (self.sequence, self.filter.blank_option()) {
+            return Err(UsageError(format!(
+                "{option} is empty; give it a value, or use --all alone for all dead letters of the interface"
+            )));
+        }
         let none = self.sequence.is_none() && self.filter == Filter::default();
         match none && !self.all {
             true => Err(UsageError(
@@ -273,5 +289,7 @@ mod tests {
         assert_eq!(wire.cause(), DeadLetterCause::DeliveryRejected);
         let any = Filter::default().at(Duration::from_secs(10_000));
         assert_eq!(any, DeadLetterFilter::default());
+        let before_1970 = filter.at(Duration::from_secs(10));
+        assert_eq!(before_1970.failed_before_ms, 1, "0 would match everything");
     }
 }

@@ -1,0 +1,128 @@
+//! Waiting for a delivery, and saying why none can come.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail};
+use ordo_client::proto::ListHeldRequest;
+use ordo_client::{Admin, Delivery, GrantState, Subscription};
+use tokio::time::{Instant, timeout};
+
+use crate::exit::Unavailable;
+use crate::output;
+
+/// Silence after which its cause is looked for.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// Time between two questions to the cluster about holds.
+const ASK_EVERY: Duration = Duration::from_secs(10);
+/// Time between two looks at the state of the grant.
+const CHECK_EVERY: Duration = Duration::from_millis(100);
+
+/// Waits for deliveries of one destination.
+pub struct Waiter {
+    pub admin: Admin,
+    pub interface: String,
+    pub destination: String,
+    /// Silence under a grant after which the command ends.
+    pub idle: Option<Duration>,
+    /// With `idle`: the least time for which a grant is waited for.
+    pub grant_timeout: Duration,
+    /// The last cause that was printed.
+    pub told: Option<String>,
+}
+
+impl Waiter {
+    /// Returns the next delivery, or `None` if the command is to end. Each cause of a wait is printed once.
+    pub async fn next(&mut self, subscription: &mut Subscription) -> Result<Option<Delivery>> {
+        let began = Instant::now();
+        let (mut idle_since, mut ask_at) = (began, began + PATIENCE);
+        loop {
+            if let Ok(next) = timeout(CHECK_EVERY, subscription.next()).await {
+                return Ok(next.transpose()?);
+            }
+            let Some(cause) = without_grant(&subscription.state()) else {
+                let is_idle = self.idle.is_some_and(|idle| idle_since.elapsed() >= idle);
+                if is_idle || Instant::now() >= ask_at {
+                    tokio::select! {
+                        biased;
+                        next = subscription.next() => return Ok(next.transpose()?),
+                        hold = self.hold() => self.tell(hold),
+                    }
+                    ask_at = Instant::now() + ASK_EVERY;
+                }
+                match is_idle {
+                    true => return Ok(None),
+                    false => continue,
+                }
+            };
+            // Silence without the grant does not show that there are no messages.
+            idle_since = Instant::now();
+            let limit = self.idle.map(|idle| idle.max(self.grant_timeout));
+            if limit.is_some_and(|limit| began.elapsed() >= limit) {
+                bail!(Unavailable(format!(
+                    "stopped waiting for {}; it still {cause}",
+                    self.interface
+                )));
+            }
+            if began.elapsed() >= PATIENCE {
+                self.tell(Some(cause));
+            }
+        }
+    }
+
+    fn tell(&mut self, cause: Option<String>) {
+        if let Some(text) = cause.as_ref().filter(|_| cause != self.told) {
+            output::note(text);
+        }
+        self.told = cause;
+    }
+
+    /// Describes a hold that keeps messages from this destination. A failed question is not the command's failure.
+    async fn hold(&self) -> Option<String> {
+        let request = ListHeldRequest {
+            prefix: self.interface.clone(),
+            limit: 20,
+            ..ListHeldRequest::default()
+        };
+        let page = self.admin.list_held(request).await.ok()?;
+        let held = page.held.into_iter().find(|held| {
+            let is_for_this = held.destination.is_empty() || held.destination == self.destination;
+            held.interface == self.interface && held.expired_orders == 0 && is_for_this
+        })?;
+        let what = if held.key.is_empty() {
+            "messages"
+        } else {
+            "messages with its key"
+        };
+        Some(format!(
+            "waits: #{} has failed, and later {what} wait for a decision (`ordo held {}`)",
+            held.sequence, self.interface
+        ))
+    }
+}
+
+fn without_grant(state: &GrantState) -> Option<String> {
+    match state {
+        GrantState::Connecting => Some("waits: no leader has answered yet".to_owned()),
+        GrantState::Waiting { holder } => {
+            Some(format!("waits in line: consumer {holder} receives now"))
+        }
+        GrantState::Granted { .. } | GrantState::Ended => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_consumer_without_the_grant_says_who_has_it() {
+        let holder = "lab-1".to_owned();
+        let text = without_grant(&GrantState::Waiting { holder });
+        assert!(text.is_some_and(|text| text.contains("lab-1")));
+        let granted = GrantState::Granted {
+            epoch: 1,
+            checkpoint: 0,
+        };
+        assert_eq!(without_grant(&granted), None);
+    }
+}

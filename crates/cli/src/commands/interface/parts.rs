@@ -1,0 +1,330 @@
+//! Stages and destinations on the command line, and how an update edits their lists.
+
+use std::marker::PhantomData;
+
+use ordo_client::proto::{DestinationConfig, StageConfig};
+use ordo_wire::units;
+
+use crate::exit::{Conflict, NotFound, UsageError};
+use crate::values;
+
+/// The value that gives a setting its default again.
+const DEFAULT: &str = "default";
+
+/// A stage or a destination.
+pub trait Part: Clone + Default {
+    /// Its noun.
+    const KIND: &'static str;
+    /// Creates one with default settings.
+    fn named(name: String) -> Self;
+    fn name(&self) -> &str;
+    /// Changes one setting.
+    fn set(&mut self, key: &str, value: &str) -> Result<(), String>;
+}
+
+impl Part for StageConfig {
+    const KIND: &'static str = "stage";
+
+    fn named(name: String) -> Self {
+        Self {
+            name,
+            ..Self::default()
+        }
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+        match key {
+            "max_attempts" => self.max_attempts = number(key, value, 1)?,
+            "max_losses" => self.max_losses = number(key, value, 1)?,
+            "lease_ms" => self.lease_ms = milliseconds(key, value, 1)?,
+            "backoff_ms" => self.backoff_ms = milliseconds(key, value, 1)?,
+            "backoff_ms_max" => self.backoff_ms_max = milliseconds(key, value, 1)?,
+            "work_ms_max" => self.work_ms_max = milliseconds(key, value, 0)?,
+            "deadline_ms" => self.deadline_ms = milliseconds(key, value, 1)?,
+            "pause_ms_max" => self.pause_ms_max = milliseconds(key, value, 1)?,
+            _ => {
+                return Err(unknown_key(
+                    key,
+                    "max_attempts, max_losses, lease_ms, backoff_ms, backoff_ms_max, work_ms_max, deadline_ms, \
+                     pause_ms_max",
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Part for DestinationConfig {
+    const KIND: &'static str = "destination";
+
+    fn named(name: String) -> Self {
+        Self {
+            name,
+            ..Self::default()
+        }
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+        match key {
+            "max_attempts" => self.max_attempts = number(key, value, 1)?,
+            "max_in_flight" => self.max_in_flight = number(key, value, 1)?,
+            "on_failure" if value == DEFAULT => self.on_failure = Some(values::on_failure("skip")?),
+            "on_failure" => self.on_failure = Some(values::on_failure(value)?),
+            "max_losses" => self.max_losses = Some(number(key, value, 0)?),
+            "halt_after_failures" => self.halt_after_failures = Some(number(key, value, 0)?),
+            _ => {
+                return Err(unknown_key(
+                    key,
+                    "max_attempts, max_in_flight, on_failure, max_losses, halt_after_failures",
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// `NAME[,KEY=VALUE…]`: a part's name and the valid settings that were given for it.
+#[derive(Clone, Debug)]
+pub struct Spec<T> {
+    name: String,
+    settings: Vec<(String, String)>,
+    kind: PhantomData<T>,
+}
+
+impl<T: Part> Spec<T> {
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let mut parts = text.split(',');
+        let name = parts.next().unwrap_or_default().trim();
+        if name.is_empty() || name.contains('=') {
+            return Err("begins with a name: NAME[,KEY=VALUE…]".to_owned());
+        }
+        let mut settings: Vec<(String, String)> = Vec::new();
+        for part in parts {
+            let (key, value) = part
+                .split_once('=')
+                .ok_or_else(|| format!("{part:?} is not KEY=VALUE"))?;
+            let (key, value) = (key.trim(), value.trim());
+            if settings.iter().any(|(there, _)| there == key) {
+                return Err(format!("{key} is given twice"));
+            }
+            T::default().set(key, value)?;
+            settings.push((key.to_owned(), value.to_owned()));
+        }
+        Ok(Self {
+            name: name.to_owned(),
+            settings,
+            kind: PhantomData,
+        })
+    }
+
+    /// The part of this name in `list`, or a new one, with the given settings.
+    fn applied(&self, list: &[T]) -> T {
+        let there = list.iter().find(|part| part.name() == self.name);
+        let mut part = there
+            .cloned()
+            .unwrap_or_else(|| T::named(self.name.clone()));
+        for (key, value) in &self.settings {
+            part.set(key, value).expect("checked when parsed");
+        }
+        part
+    }
+}
+
+/// Applies `--stage` or `--destination`. If each names an existing part and has settings, only those change; otherwise
+/// the names are the new list. A part that stays keeps the settings that are not given.
+pub fn configure<T: Part>(list: &mut Vec<T>, specs: &[Spec<T>]) -> Result<(), UsageError> {
+    for (index, spec) in specs.iter().enumerate() {
+        if specs[..index]
+            .iter()
+            .any(|earlier| earlier.name == spec.name)
+        {
+            return Err(UsageError(format!(
+                "{} {:?} is given twice",
+                T::KIND,
+                spec.name
+            )));
+        }
+    }
+    let place = |spec: &Spec<T>| position(list, &spec.name).filter(|_| !spec.settings.is_empty());
+    match specs.iter().map(place).collect::<Option<Vec<_>>>() {
+        Some(places) => {
+            for (place, spec) in places.into_iter().zip(specs) {
+                list[place] = spec.applied(list);
+            }
+        }
+        None => *list = specs.iter().map(|spec| spec.applied(list)).collect(),
+    }
+    Ok(())
+}
+
+/// Appends new parts, then removes existing ones.
+pub fn add_and_remove<T: Part>(
+    list: &mut Vec<T>,
+    added: &[Spec<T>],
+    removed: &[String],
+) -> anyhow::Result<()> {
+    let kind = T::KIND;
+    for spec in added {
+        if position(list, &spec.name).is_some() {
+            let text = format!(
+                "{kind} {:?} exists already; --{kind} NAME,KEY=VALUE changes it",
+                spec.name
+            );
+            return Err(Conflict(text).into());
+        }
+        list.push(spec.applied(&[]));
+    }
+    for name in removed {
+        let place = position(list, name)
+            .ok_or_else(|| NotFound(format!("the interface has no {kind} {name:?}")))?;
+        list.remove(place);
+    }
+    Ok(())
+}
+
+/// Names of the parts that `before` has and `after` does not.
+pub fn missing<'a, T: Part>(before: &'a [T], after: &[T]) -> Vec<&'a str> {
+    before
+        .iter()
+        .map(Part::name)
+        .filter(|name| position(after, name).is_none())
+        .collect()
+}
+
+fn position<T: Part>(list: &[T], name: &str) -> Option<usize> {
+    list.iter().position(|part| part.name() == name)
+}
+
+/// A node reads 0 as the default.
+fn number(key: &str, value: &str, least: u32) -> Result<u32, String> {
+    match value.parse() {
+        Ok(number) if number >= least => Ok(number),
+        _ if value == DEFAULT => Ok(0),
+        _ => Err(format!(
+            "{key} is {value:?}; allowed: a number from {least} to {}",
+            u32::MAX
+        )),
+    }
+}
+
+/// Parses a number of milliseconds, or a time span with its unit.
+fn milliseconds<T: TryFrom<u64> + Default>(
+    key: &str,
+    value: &str,
+    least: u64,
+) -> Result<T, String> {
+    if value == DEFAULT {
+        return Ok(T::default());
+    }
+    match units::milliseconds(value).map_err(|error| format!("{key}: {error}"))? {
+        ms if ms < least => Err(format!("{key} is {value:?}; allowed: from {least} ms on")),
+        ms => T::try_from(ms)
+            .map_err(|_| format!("{key} is {value:?}; allowed: at most {} ms", u32::MAX)),
+    }
+}
+
+fn unknown_key(key: &str, allowed: &str) -> String {
+    format!("{key:?} is not known here; allowed: {allowed}")
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    fn configured<T: Part>(mut list: Vec<T>, specs: &[&str]) -> Vec<T> {
+        let specs: Vec<_> = specs
+            .iter()
+            .map(|text| Spec::parse(text).unwrap())
+            .collect();
+        configure(&mut list, &specs).unwrap();
+        list
+    }
+
+    fn stages(specs: &[&str]) -> Vec<StageConfig> {
+        configured(Vec::new(), specs)
+    }
+
+    #[test]
+    fn a_stage_is_a_name_with_settings() {
+        let expected = StageConfig {
+            name: "track".into(),
+            max_attempts: 5,
+            lease_ms: 60_000,
+            deadline_ms: 1_209_600_000,
+            pause_ms_max: 5_400_000,
+            ..StageConfig::default()
+        };
+        assert_eq!(
+            stages(&["track,max_attempts=5, lease_ms=60000,deadline_ms=14d,pause_ms_max=1.5 H"]),
+            [expected]
+        );
+        for (wrong, part) in [
+            ("", "a name"),
+            ("a,lease_ms=50d", "\"50d\""),
+            ("lease_ms=1", "a name"),
+            ("a,lease", "KEY=VALUE"),
+            ("a,lease_ms=0", "from 1"),
+            ("a,lease_ms=x", "\"x\""),
+            ("a,lease_ms=1s,lease_ms=2s", "twice"),
+            ("a,colour=2", "allowed: max_attempts"),
+        ] {
+            let error = Spec::<StageConfig>::parse(wrong).unwrap_err();
+            assert!(error.contains(part), "{wrong}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_destination_keeps_the_settings_that_are_not_named() {
+        let before: Vec<DestinationConfig> = configured(
+            Vec::new(),
+            &["lab,on_failure=hold 2h then halt,max_losses=2,halt_after_failures=9"],
+        );
+        let expected = DestinationConfig {
+            name: "lab".into(),
+            max_attempts: 5,
+            max_in_flight: 0,
+            on_failure: Some(values::on_failure("hold 2h then halt").unwrap()),
+            max_losses: Some(0),
+            halt_after_failures: Some(9),
+        };
+        assert_eq!(
+            configured(before, &["lab,max_attempts=5,max_losses=0"]),
+            [expected]
+        );
+    }
+
+    #[test]
+    fn existing_names_with_settings_change_in_place_and_any_other_list_replaces() {
+        let before = stages(&["a,max_attempts=9", "b,work_ms_max=1s"]);
+        let cases: [(&[&str], &[&str]); 6] = [
+            (&[], &["a,max_attempts=9", "b,work_ms_max=1s"]),
+            (
+                &["a,lease_ms=1m"],
+                &["a,max_attempts=9,lease_ms=1m", "b,work_ms_max=1s"],
+            ),
+            (&["b,work_ms_max=0", "a,max_attempts=default"], &["a", "b"]),
+            (&["b", "a"], &["b,work_ms_max=1s", "a,max_attempts=9"]),
+            (&["a"], &["a,max_attempts=9"]),
+            (&["c,max_losses=1"], &["c,max_losses=1"]),
+        ];
+        for (given, expected) in cases {
+            assert_eq!(
+                configured(before.clone(), given),
+                stages(expected),
+                "{given:?}"
+            );
+        }
+        let twice = ["a,max_losses=1", "a,lease_ms=1s"].map(|text| Spec::parse(text).unwrap());
+        assert!(configure(&mut before.clone(), &twice).is_err());
+    }
+}

@@ -1,0 +1,222 @@
+//! Options that `create` and `update` share.
+
+use anyhow::{Result, bail};
+use ordo_client::proto::{self, FailureAction};
+
+use super::parts::{self, Spec};
+use crate::exit::UsageError;
+use crate::{args, output, values};
+
+/// Settings of an interface. Those that are not given get their defaults, or stay as they are.
+#[derive(Debug, Default, clap::Args)]
+pub struct Settings {
+    /// A stage, in order; settings: max_attempts, max_losses, lease_ms, backoff_ms, backoff_ms_max, work_ms_max,
+    /// deadline_ms (how long a message may be deferred), pause_ms_max (the longest pause while something that the stage
+    /// needs is unavailable). Times are milliseconds, or such as 30s, 1.5h, 14d. The value `default` resets a setting.
+    #[arg(long = "stage", value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<proto::StageConfig>::parse)]
+    stages: Vec<Spec<proto::StageConfig>>,
+    /// A destination; settings: max_attempts, max_in_flight, on_failure (for what its receiver refuses: as
+    /// --on-failure, or `hold key`), max_losses (consumers that may vanish with one message before it counts as rejected;
+    /// 0: any number), halt_after_failures (0: never). An interface created without any has one called `default`.
+    #[arg(long = "destination", value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<proto::DestinationConfig>::parse)]
+    destinations: Vec<Spec<proto::DestinationConfig>>,
+    /// Most unreleased sequences.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    window: Option<u32>,
+    /// Most released messages that the slowest destination has not acknowledged.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    backlog: Option<u64>,
+    /// Number of finished messages kept for deduplication. Producers ask for it once: restart them after lowering it.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    dedup_messages: Option<u32>,
+    /// Largest payload, such as 1M.
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    payload_max: Option<u64>,
+    /// Most dead letters kept.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    dead_letters_max: Option<u32>,
+    /// Most bytes of dead letters kept, such as 1G.
+    #[arg(long, value_name = "SIZE", value_parser = size)]
+    dead_letter_bytes_max: Option<u64>,
+    /// What a message that failed in a stage does to those behind it: `skip`, nothing; `hold 2h`, they wait for a person,
+    /// for two hours at most; `hold 2h then halt`, for a person who is expected within two hours; `halt`, for a person.
+    #[arg(long, value_name = "POLICY", value_parser = stage_policy)]
+    on_failure: Option<proto::FailurePolicy>,
+    /// Halt at the last of so many failures in a row; 0: never.
+    #[arg(long, value_name = "COUNT")]
+    halt_after_failures: Option<u32>,
+    /// Let a failed message with a key hold back the later ones of that key, and no others. On create it also selects
+    /// `on_failure=hold key` for the destinations that name no policy.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    hold_key: Option<bool>,
+    /// Keep the payloads of finished messages for this time, such as 7d, so that they can be sent once more; 0: not at all.
+    /// The time counts from a message's last delivery.
+    #[arg(long, value_name = "TIME", value_parser = args::hours)]
+    keep_payload: Option<u32>,
+    /// Keep the records of finished messages for this time, such as 30d.
+    #[arg(long, value_name = "TIME", value_parser = record_hours)]
+    keep_records: Option<u32>,
+    /// A header by whose values `ordo message find` finds what comes from now on; may be given eight times.
+    #[arg(long = "index-header", value_name = "NAME")]
+    indexed_headers: Vec<String>,
+    /// Let `ordo message find` find what comes from now on by its id, for as long as its record is kept.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    index_ids: Option<bool>,
+}
+
+impl Settings {
+    /// Applies the given settings.
+    pub fn apply(&self, config: &mut proto::InterfaceConfig) -> Result<()> {
+        parts::configure(&mut config.stages, &self.stages)?;
+        parts::configure(&mut config.destinations, &self.destinations)?;
+        set(&mut config.window, self.window);
+        set(&mut config.backlog, self.backlog);
+        set(&mut config.dedup_messages, self.dedup_messages);
+        set(&mut config.dead_letters_max, self.dead_letters_max);
+        set(
+            &mut config.dead_letter_bytes_max,
+            self.dead_letter_bytes_max,
+        );
+        if self.on_failure.is_some() {
+            config.on_failure = self.on_failure;
+        }
+        set(&mut config.halt_after_failures, self.halt_after_failures);
+        set(&mut config.hold_key, self.hold_key);
+        set(&mut config.keep_payload_hours, self.keep_payload);
+        set(&mut config.keep_record_hours, self.keep_records);
+        set(&mut config.index_message_ids, self.index_ids);
+        if !self.indexed_headers.is_empty() {
+            config.indexed_headers.clone_from(&self.indexed_headers);
+        }
+        if let Some(bytes) = self.payload_max {
+            let Ok(bytes) = u32::try_from(bytes) else {
+                bail!(UsageError(format!(
+                    "--payload-max is {bytes}; allowed: at most {}",
+                    u32::MAX
+                )));
+            };
+            config.payload_bytes_max = bytes;
+        }
+        Ok(())
+    }
+
+    /// Says on standard error where a given setting has no effect in the resulting configuration.
+    pub fn note_limits(&self, config: &proto::InterfaceConfig) {
+        let holds = self
+            .on_failure
+            .is_some_and(|policy| policy.action() != FailureAction::Skip);
+        if config.stages.is_empty() && (holds || self.halt_after_failures > Some(0)) {
+            output::note(
+                "note: --on-failure and --halt-after-failures apply to stages, and this interface has none; for what a \
+                 receiver refuses, use --destination NAME,on_failure=…",
+            );
+        }
+    }
+
+    /// Returns true if `--hold-key` is given with either value.
+    pub fn names_hold_key(&self) -> bool {
+        self.hold_key.is_some()
+    }
+}
+
+fn set<T>(field: &mut T, value: Option<T>) {
+    if let Some(value) = value {
+        *field = value;
+    }
+}
+
+/// A node would read 0 as the default.
+fn size(text: &str) -> Result<u64, String> {
+    let size = Some(args::size(text)?).filter(|bytes| *bytes > 0);
+    size.ok_or_else(|| "allowed: more than 0".to_owned())
+}
+
+/// A node would read 0 as the default.
+fn record_hours(text: &str) -> Result<u32, String> {
+    let hours = Some(args::hours(text)?).filter(|hours| *hours > 0);
+    hours.ok_or_else(|| "allowed: 1d to 90d".to_owned())
+}
+
+fn stage_policy(text: &str) -> Result<proto::FailurePolicy, String> {
+    let policy = values::on_failure(text)?;
+    match policy.action() {
+        FailureAction::HoldKey => {
+            Err("use --hold-key, or --destination 'NAME,on_failure=hold key'".to_owned())
+        }
+        _ => Ok(policy),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use clap::Parser;
+
+    use super::*;
+    use crate::cli::Cli;
+    use crate::commands::interface::Command;
+
+    #[test]
+    fn what_is_not_named_stays() {
+        let mut config = proto::InterfaceConfig {
+            window: 5,
+            backlog: 6,
+            stages: vec![proto::StageConfig {
+                name: "a".into(),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let settings = Settings {
+            backlog: Some(9),
+            ..Default::default()
+        };
+        settings.apply(&mut config).unwrap();
+        assert_eq!(
+            (config.window, config.backlog, config.stages.len()),
+            (5, 9, 1)
+        );
+    }
+
+    #[test]
+    fn settings_are_read_from_the_command_line() {
+        let line = "ordo interface update RAD --halt-after-failures 5 --hold-key --keep-payload 7d --keep-records 30d";
+        let words = line.split(' ').chain(["--on-failure", "hold 2h then halt"]);
+        let cli = Cli::try_parse_from(words).unwrap();
+        let crate::cli::Command::Interface(Command::Update(update)) = cli.command else {
+            panic!("not an update")
+        };
+        let mut config = proto::InterfaceConfig::default();
+        update.settings.apply(&mut config).unwrap();
+        let expected = proto::InterfaceConfig {
+            on_failure: Some(values::on_failure("hold 2h then halt").unwrap()),
+            halt_after_failures: 5,
+            hold_key: true,
+            keep_payload_hours: 168,
+            keep_record_hours: 720,
+            ..proto::InterfaceConfig::default()
+        };
+        assert_eq!(config, expected);
+        let off = ["ordo", "interface", "update", "RAD", "--hold-key=false"];
+        let crate::cli::Command::Interface(Command::Update(update)) =
+            Cli::try_parse_from(off).unwrap().command
+        else {
+            panic!("not an update")
+        };
+        update.settings.apply(&mut config).unwrap();
+        assert!(!config.hold_key);
+    }
+
+    #[test]
+    fn a_payload_limit_past_the_protocol_is_refused() {
+        let settings = Settings {
+            payload_max: Some(1 << 40),
+            ..Default::default()
+        };
+        let error = settings
+            .apply(&mut proto::InterfaceConfig::default())
+            .unwrap_err();
+        assert!(error.to_string().contains("--payload-max"));
+    }
+}

@@ -1,0 +1,197 @@
+//! `ordo interface update`.
+
+use anyhow::{Result, bail};
+use ordo_client::proto::{
+    DestinationConfig, FailureAction, InterfaceConfig, StageConfig, UpdateInterfaceRequest,
+};
+use ordo_client::{Admin, CallError, Reason};
+
+use super::parts::{self, Spec};
+use super::settings::Settings;
+use crate::args;
+use crate::exit::UsageError;
+use crate::output::{self, Output};
+use crate::views::Interface;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "--stage and --destination that name only existing ones, each with settings, change just those. With a bare \
+                  or a new name they replace the list, in the given order, and what is removed is printed. Either way, a \
+                  stage or destination that stays keeps the settings that are not given."
+)]
+pub struct Update {
+    /// The interface's name.
+    name: String,
+    #[command(flatten)]
+    pub(super) settings: Settings,
+    /// Add a stage after the existing ones.
+    #[arg(long, value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<StageConfig>::parse)]
+    add_stage: Vec<Spec<StageConfig>>,
+    /// Remove a stage.
+    #[arg(long, value_name = "NAME", value_parser = args::not_blank, conflicts_with = "no_stages")]
+    remove_stage: Vec<String>,
+    /// Add a destination. It gets the messages that are released from now on.
+    #[arg(long, value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<DestinationConfig>::parse)]
+    add_destination: Vec<Spec<DestinationConfig>>,
+    /// Remove a destination.
+    #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
+    remove_destination: Vec<String>,
+    /// Remove destinations even if they have unacknowledged messages or dead letters, which they then never receive.
+    #[arg(long)]
+    discard: bool,
+    /// Refuse ingest and assign nothing; released messages still go out.
+    #[arg(long, conflicts_with = "resume")]
+    pause: bool,
+    /// End a pause or a drain.
+    #[arg(long)]
+    resume: bool,
+    /// Remove all stages: a message is ready as soon as it is accepted.
+    #[arg(long, conflicts_with = "stages")]
+    no_stages: bool,
+    /// Index no headers.
+    #[arg(long, conflicts_with = "indexed_headers")]
+    no_index_headers: bool,
+    /// Allow a change that releases messages which wait for a person.
+    #[arg(long)]
+    release_held: bool,
+    /// Only change the configuration if it has this version; otherwise the current one is changed.
+    #[arg(long, value_name = "VERSION")]
+    config_version: Option<u64>,
+}
+
+impl Update {
+    /// Changes the configuration, and says what that has removed.
+    pub async fn run(self, admin: &Admin, output: Output) -> Result<()> {
+        let current = admin.get_interface(&self.name).await?;
+        let before = current.config.clone().unwrap_or_default();
+        let config = self.changed(before.clone())?;
+        let removed = parts::missing(&before.destinations, &config.destinations);
+        if self.discard && removed.is_empty() {
+            bail!(UsageError(
+                "--discard has no effect: this update removes no destination".to_owned()
+            ));
+        }
+        if config == before && self.config_version.is_none() {
+            output::note("nothing changed: the interface has these settings already");
+            return output.card(&Interface::from(current));
+        }
+        let request = UpdateInterfaceRequest {
+            name: self.name.clone(),
+            config_version: self.config_version.unwrap_or(current.config_version),
+            config: Some(config.clone()),
+            release_held: self.release_held,
+            discard: self.discard,
+        };
+        let updated = admin.update_interface_with(request).await;
+        let updated = updated.map_err(|error| self.explained(error, &before, &config))?;
+        for name in parts::missing(&before.stages, &config.stages) {
+            output.remark(&format!("removed stage {name}"))?;
+        }
+        for state in current
+            .destinations
+            .iter()
+            .filter(|state| removed.contains(&state.name.as_str()))
+        {
+            let lost = match self.discard {
+                true => format!(
+                    " with its dead letters; it gets nothing after #{} of {}",
+                    state.checkpoint, updated.last_sequence
+                ),
+                false => String::new(),
+            };
+            output.remark(&format!("removed destination {}{lost}", state.name))?;
+        }
+        for name in before
+            .indexed_headers
+            .iter()
+            .filter(|name| !config.indexed_headers.contains(name))
+        {
+            output.remark(&format!("removed indexed header {name}"))?;
+        }
+        self.settings.note_limits(&config);
+        self.note_key_holds(&before, &config);
+        output.card(&Interface::from(updated))
+    }
+
+    fn changed(&self, mut config: InterfaceConfig) -> Result<InterfaceConfig> {
+        if self.no_stages {
+            config.stages.clear();
+        }
+        if self.no_index_headers {
+            config.indexed_headers.clear();
+        }
+        if self.pause || self.resume {
+            config.paused = self.pause;
+            config.draining &= !self.resume;
+        }
+        self.settings.apply(&mut config)?;
+        parts::add_and_remove(&mut config.stages, &self.add_stage, &self.remove_stage)?;
+        parts::add_and_remove(
+            &mut config.destinations,
+            &self.add_destination,
+            &self.remove_destination,
+        )?;
+        // A node would create one called `default`.
+        if config.destinations.is_empty() {
+            bail!(UsageError(
+                "an interface needs a destination: add another one with --add-destination"
+                    .to_owned()
+            ));
+        }
+        Ok(config)
+    }
+
+    /// Adds to a refusal what the update would have removed, and the option that allows it.
+    fn explained(
+        &self,
+        error: CallError,
+        before: &InterfaceConfig,
+        after: &InterfaceConfig,
+    ) -> anyhow::Error {
+        let name = &self.name;
+        let stages = parts::missing(&before.stages, &after.stages).join(", ");
+        let destinations = parts::missing(&before.destinations, &after.destinations).join(", ");
+        let hint = match error.refusal().reason {
+            Reason::NotDrained if !destinations.is_empty() && !self.discard => format!(
+                "this would remove destination {destinations}: let it receive its messages first, or add --discard to remove it \
+                 with its backlog and dead letters"
+            ),
+            Reason::NotDrained if !stages.is_empty() => {
+                format!(
+                    "this would remove stage {stages}: run `ordo interface drain {name}` and wait until all is delivered"
+                )
+            }
+            Reason::NotDrained => {
+                format!("run `ordo interface drain {name}` and wait until all is delivered")
+            }
+            Reason::Held => format!("decide first (`ordo held {name}`), or add --release-held"),
+            _ => return error.into(),
+        };
+        anyhow::Error::from(error).context(hint)
+    }
+
+    /// Unlike on create, `--hold-key` leaves the destinations as they are: says which of them differ.
+    fn note_key_holds(&self, before: &InterfaceConfig, after: &InterfaceConfig) {
+        let added = parts::missing(&after.destinations, &before.destinations);
+        for destination in &after.destinations {
+            let name = &destination.name;
+            if !self.settings.names_hold_key() && !added.contains(&name.as_str()) {
+                continue;
+            }
+            match (
+                after.hold_key,
+                destination.on_failure.unwrap_or_default().action(),
+            ) {
+                (true, FailureAction::Unspecified | FailureAction::Skip) => output::note(&format!(
+                    "note: a refusal by {name} does not hold the key; --destination '{name},on_failure=hold key' changes that"
+                )),
+                (false, FailureAction::HoldKey) if self.settings.names_hold_key() => {
+                    output::note(&format!(
+                        "note: a refusal by {name} still holds the key; --destination {name},on_failure=skip changes that"
+                    ))
+                }
+                _ => {}
+            }
+        }
+    }
+}

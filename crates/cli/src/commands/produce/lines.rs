@@ -1,0 +1,176 @@
+//! Input with one message per line.
+
+use std::io::{BufRead, Read};
+
+use anyhow::{Result, bail, ensure};
+
+use super::hl7_file;
+use super::source::Item;
+use crate::input::PAYLOAD_BYTES_MAX;
+use crate::output;
+
+/// Passes each line to `give` until that returns false. With `raw`, a message is exactly the bytes between line feeds.
+pub fn read(
+    input: Box<dyn BufRead + Send>,
+    raw: bool,
+    mut give: impl FnMut(Item) -> bool,
+) -> Result<()> {
+    let mut input = if raw {
+        input
+    } else {
+        ordo_wire::text::reader(input)?
+    };
+    let (mut number, mut blank) = (0_u64, 0_u64);
+    // A header without other segments, which is sent once the next line shows that it is a whole message.
+    let mut header: Option<Item> = None;
+    while let Some((bytes, has_line_feed)) = next_line(&mut input, number + 1)? {
+        // Input without any line feed may end its lines with CR.
+        let ends_with_cr = !raw && number == 0 && !has_line_feed && !hl7_file::is_hl7(&bytes);
+        let body = if ends_with_cr {
+            bytes.strip_suffix(b"\r").unwrap_or(&bytes)
+        } else {
+            &bytes
+        };
+        for line in body.split(|byte| ends_with_cr && *byte == b'\r') {
+            number += 1;
+            let Some(line) = (if raw { Some(line) } else { cleaned(line) }) else {
+                blank += 1;
+                continue;
+            };
+            let is_hl7 = !raw && hl7_file::is_hl7(line);
+            if let Some(header) = header.take() {
+                if hl7_file::segment_name(line).is_some() && !is_hl7 {
+                    bail!(
+                        "line {number} is a segment of the HL7 message before it, not a message; send HL7 files with \
+                         --hl7-dir, or every line as it is with --raw"
+                    );
+                }
+                if !give(header) {
+                    return Ok(());
+                }
+            }
+            let item = Item {
+                label: format!("line {number}"),
+                message: if raw { Ok(()) } else { check(line) }
+                    .map(|()| (None, line.to_vec().into())),
+            };
+            if is_hl7 && !line.contains(&b'\r') {
+                header = Some(item);
+            } else if !give(item) {
+                return Ok(());
+            }
+        }
+    }
+    header.map(give);
+    if blank > 0 {
+        output::note(&format!("blank lines skipped: {blank} (--raw sends them)"));
+    }
+    Ok(())
+}
+
+/// Reads a line without its line feed, and says whether it had one.
+fn next_line(input: &mut impl BufRead, number: u64) -> Result<Option<(Vec<u8>, bool)>> {
+    let mut line = Vec::new();
+    let limit = PAYLOAD_BYTES_MAX as u64 + 1;
+    if input.take(limit).read_until(b'\n', &mut line)? == 0 {
+        return Ok(None);
+    }
+    let has_line_feed = line.pop_if(|byte| *byte == b'\n').is_some();
+    ensure!(
+        line.len() <= PAYLOAD_BYTES_MAX,
+        "line {number} is longer than {PAYLOAD_BYTES_MAX} bytes"
+    );
+    Ok(Some((line, has_line_feed)))
+}
+
+/// Removes what an editor has added to a line; `None` if it is blank.
+fn cleaned(line: &[u8]) -> Option<&[u8]> {
+    // Concatenated files have a byte order mark in the middle.
+    let line = line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line);
+    let end = line.iter().rposition(|byte| *byte != b'\r')? + 1;
+    let text = &line[..end];
+    if text
+        .iter()
+        .all(|byte| byte.is_ascii_whitespace() || *byte == 0x1a)
+    {
+        return None;
+    }
+    // In an HL7 message of several segments, the first CR at the end closes the last segment.
+    let is_segment_end = hl7_file::is_hl7(text) && text.contains(&b'\r');
+    Some(&line[..line.len().min(end + usize::from(is_segment_end))])
+}
+
+fn check(line: &[u8]) -> Result<(), String> {
+    if line.contains(&0) {
+        return Err(
+            "it has a zero byte, as UTF-16 and binary data do; --raw sends it as it is".to_owned(),
+        );
+    }
+    match hl7_file::count(line) {
+        0 | 1 => Ok(()),
+        count => Err(format!(
+            "it holds {count} HL7 messages; --hl7-dir splits such files, --raw sends it as one"
+        )),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    /// The payloads, or the reasons for refusing them.
+    fn messages(bytes: &[u8], raw: bool) -> Result<Vec<String>> {
+        let mut messages = Vec::new();
+        read(
+            Box::new(std::io::Cursor::new(bytes.to_vec())),
+            raw,
+            |item| {
+                let text = item
+                    .message
+                    .map(|(_, payload)| String::from_utf8_lossy(&payload).into_owned());
+                messages.push(text.unwrap_or_else(|reason| format!("{}: {reason}", item.label)));
+                true
+            },
+        )?;
+        Ok(messages)
+    }
+
+    #[test]
+    fn every_way_to_save_lines_gives_the_same_messages() {
+        let files: [&[u8]; 7] = [
+            b"a\nb",
+            b"a\r\nb\r\n",
+            b"a\rb\r",
+            b"\xef\xbb\xbfa\n\xef\xbb\xbfb\n",
+            b"\n \r\na\n\nb\n\n\x1a",
+            b"\xff\xfea\0\r\0\n\0b\0\r\0\n\0",
+            b"\0a\0\n\0b",
+        ];
+        for file in files {
+            assert_eq!(messages(file, false).unwrap(), ["a", "b"], "{file:?}");
+        }
+    }
+
+    #[test]
+    fn raw_lines_keep_every_byte() {
+        let lines = messages(b"\xef\xbb\xbfone\ntwo\r\n\nla\0st", true).unwrap();
+        assert_eq!(lines, ["\u{feff}one", "two\r", "", "la\0st"]);
+    }
+
+    #[test]
+    fn a_line_is_never_part_of_an_hl7_message_or_several_of_them() {
+        let one = "MSH|^~\\&|A\rPID|1\r";
+        let read = |text: String| messages(text.as_bytes(), false);
+        assert_eq!(read(format!("{one}\n{one}\r\n")).unwrap(), [one, one]);
+        assert_eq!(read(one.to_owned()).unwrap(), [one]);
+        assert_eq!(
+            read("MSH|^~\\&|A\nMSH|^~\\&|B\n".to_owned()).unwrap().len(),
+            2
+        );
+        assert!(read(one.repeat(3)).unwrap()[0].starts_with("line 1: it holds 3 HL7 messages"));
+        let error = read(one.replace('\r', "\r\n")).unwrap_err().to_string();
+        assert!(error.starts_with("line 2 is a segment"), "{error}");
+    }
+}

@@ -1,0 +1,247 @@
+//! Where the messages come from.
+
+use std::collections::VecDeque;
+use std::io::{self, BufRead, BufReader, IsTerminal, Read};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use bytes::Bytes;
+use ordo_client::Uuid;
+use ordo_gateway::msh::Msh;
+use tokio::sync::mpsc;
+
+use super::{Args, hl7_file, lines};
+use crate::{input, output};
+
+/// Largest file of HL7 messages, in bytes.
+const HL7_FILE_BYTES_MAX: usize = 256 << 20;
+
+/// Source of the messages.
+pub enum Source {
+    /// A stream and its name.
+    Lines(Box<dyn BufRead + Send>, String),
+    Files(Vec<PathBuf>),
+    Hl7(VecDeque<PathBuf>),
+}
+
+/// One message, or the reason why there is none.
+pub struct Item {
+    /// Number of the line, or name of the file.
+    pub label: String,
+    pub message: Result<(Option<Uuid>, Bytes), String>,
+}
+
+impl Source {
+    pub fn open(args: &Args) -> Result<Self> {
+        if let Some(folder) = &args.hl7_dir {
+            return Ok(Self::Hl7(files_of(folder)?));
+        }
+        if !args.whole.is_empty() {
+            return Ok(Self::Files(args.whole.clone()));
+        }
+        if let Some(path) = &args.file {
+            let name = path.display().to_string();
+            let file = std::fs::File::open(path).context(name.clone())?;
+            return Ok(Self::Lines(Box::new(BufReader::new(file)), name));
+        }
+        if io::stdin().is_terminal() {
+            output::note("reading one message per line from the terminal; Ctrl-D ends the input");
+        }
+        Ok(Self::Lines(
+            Box::new(BufReader::new(io::stdin())),
+            "standard input".to_owned(),
+        ))
+    }
+
+    /// Number of messages, if it is known in advance.
+    pub fn count(&self) -> Option<u64> {
+        match self {
+            Self::Lines(..) | Self::Hl7(_) => None,
+            Self::Files(files) => Some(files.len() as u64),
+        }
+    }
+
+    /// Reads on a separate thread, a little ahead: standard input may never end.
+    pub fn read(self, raw: bool) -> mpsc::Receiver<Result<Item>> {
+        let (found, items) = mpsc::channel(64);
+        std::thread::spawn(move || {
+            if let Err(error) = self.each(raw, |item| found.blocking_send(Ok(item)).is_ok()) {
+                // Fails only if the command has ended for another reason.
+                let _ = found.blocking_send(Err(error));
+            }
+        });
+        items
+    }
+
+    /// Passes each message to `give` until that returns false.
+    fn each(self, raw: bool, mut give: impl FnMut(Item) -> bool) -> Result<()> {
+        match self {
+            Self::Lines(input, name) => lines::read(input, raw, give).context(name)?,
+            Self::Files(files) => {
+                for path in files {
+                    if !give(whole(&path, raw)?) {
+                        break;
+                    }
+                }
+            }
+            Self::Hl7(files) => {
+                for path in files {
+                    if !hl7(&path, raw)?.into_iter().all(&mut give) {
+                        break;
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn label_of(path: &Path) -> String {
+    path.file_name()
+        .unwrap_or(path.as_os_str())
+        .to_string_lossy()
+        .into_owned()
+}
+
+fn decoded(bytes: &[u8]) -> Result<Vec<u8>, String> {
+    let mut text = Vec::new();
+    let read = ordo_wire::text::reader(bytes).and_then(|mut reader| reader.read_to_end(&mut text));
+    read.map(|_| text).map_err(|error| error.to_string())
+}
+
+fn whole(path: &Path, raw: bool) -> Result<Item> {
+    let payload = input::file(path, input::PAYLOAD_BYTES_MAX)?;
+    let message = match decoded(&payload).map_or(0, |text| hl7_file::count(&text)) {
+        count @ 2.. if !raw => Err(format!(
+            "it holds {count} HL7 messages; --hl7-dir splits such files, --raw sends it as one"
+        )),
+        _ => Ok((None, payload)),
+    };
+    Ok(Item {
+        label: label_of(path),
+        message,
+    })
+}
+
+fn hl7(path: &Path, raw: bool) -> Result<Vec<Item>> {
+    let (bytes, label) = (input::file(path, HL7_FILE_BYTES_MAX)?, label_of(path));
+    let messages = match raw {
+        false => decoded(&bytes).and_then(|text| hl7_file::split(&text)),
+        true => match hl7_file::count(&bytes) {
+            0 | 1 => Ok(vec![bytes.to_vec()]),
+            count => Err(format!(
+                "it holds {count} HL7 messages; without --raw it is split"
+            )),
+        },
+    };
+    let messages = match messages {
+        Ok(messages) => messages,
+        Err(reason) => {
+            return Ok(vec![Item {
+                label,
+                message: Err(reason),
+            }]);
+        }
+    };
+    // Text that begins with an ASCII character has a zero among its first bytes only in UTF-16.
+    let was_utf16 = bytes.iter().take(4).any(|byte| *byte == 0);
+    let is_single = messages.len() == 1;
+    let items = (1..).zip(messages).map(|(number, payload): (u64, _)| Item {
+        label: if is_single {
+            label.clone()
+        } else {
+            format!("{label}, message {number}")
+        },
+        message: id_of(&payload, was_utf16).map(|id| (Some(id), payload.into())),
+    });
+    Ok(items.collect())
+}
+
+fn id_of(message: &[u8], was_utf16: bool) -> Result<Uuid, String> {
+    let msh = Msh::scan(message).map_err(|error| error.to_string())?;
+    let fits = match msh.character_set() {
+        b"" | b"UNICODE UTF-8" => true,
+        b"UNICODE" | b"UNICODE UTF-16" => false,
+        _ => message.is_ascii(),
+    };
+    if was_utf16 && !fits {
+        return Err(
+            "the file is UTF-16 and would be sent as UTF-8, but MSH-18 names another character set"
+                .to_owned(),
+        );
+    }
+    msh.check_alignment().map_err(|error| error.to_string())?;
+    msh.message_id().map_err(|error| error.to_string())
+}
+
+/// Lists the files of a folder, ordered by name, without hidden files and folders.
+pub fn files_of(folder: &Path) -> Result<VecDeque<PathBuf>> {
+    let entries = std::fs::read_dir(folder).with_context(|| folder.display().to_string())?;
+    let (mut files, mut others) = (Vec::new(), Vec::new());
+    for entry in entries {
+        let entry = entry.with_context(|| folder.display().to_string())?;
+        let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
+        let is_hl7 = entry
+            .path()
+            .extension()
+            .is_some_and(|extension| extension.eq_ignore_ascii_case("hl7"));
+        if !is_hidden && is_hl7 && entry.path().is_file() {
+            files.push(entry.path());
+        } else if !is_hidden {
+            others.push(entry.file_name());
+        }
+    }
+    ensure!(
+        !files.is_empty(),
+        "{} holds no .hl7 files",
+        folder.display()
+    );
+    if let Some(first) = others.iter().min() {
+        output::note(&format!(
+            "entries skipped because they are not .hl7 files: {}, the first is {}",
+            others.len(),
+            first.display()
+        ));
+    }
+    files.sort();
+    Ok(files.into())
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    #[test]
+    fn hl7_files_are_taken_by_name_and_identified_by_their_header() {
+        let folder = tempfile::tempdir().unwrap();
+        let message = |id: &str| format!("MSH|^~\\&|A|B|C|D|2026||ORM^O01|{id}|P|2.3\r");
+        for (name, text) in [
+            ("b.hl7", message("2")),
+            ("a.hl7", message("")),
+            ("README.md", String::new()),
+        ] {
+            std::fs::write(folder.path().join(name), text).unwrap();
+        }
+        let mut items = Source::Hl7(files_of(folder.path()).unwrap()).read(false);
+        let first = items.blocking_recv().unwrap().unwrap();
+        assert_eq!(first.label, "a.hl7");
+        assert!(first.message.unwrap_err().contains("MSH-10"));
+        let second = items.blocking_recv().unwrap().unwrap();
+        assert_eq!(second.label, "b.hl7");
+        assert!(second.message.unwrap().0.is_some());
+        assert!(items.blocking_recv().is_none());
+    }
+
+    #[test]
+    fn a_folder_without_messages_is_an_error() {
+        let folder = tempfile::tempdir().unwrap();
+        assert!(
+            files_of(folder.path())
+                .unwrap_err()
+                .to_string()
+                .contains("no .hl7 files")
+        );
+    }
+}

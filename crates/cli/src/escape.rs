@@ -1,0 +1,72 @@
+//! Text from users, made safe for a terminal.
+
+use std::borrow::Cow;
+
+/// Returns true for characters that a terminal acts on, or that reorder the text around them.
+pub fn is_special(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Escapes every special character, so that the text stays on one line.
+pub fn one_line(text: &str) -> Cow<'_, str> {
+    escaped(text, &[], readable)
+}
+
+/// Escapes every special character but the line feed.
+pub fn lines(text: &str) -> Cow<'_, str> {
+    escaped(text, &['\n'], readable)
+}
+
+/// Escapes the special characters that JSON allows in strings. The value stays the same.
+pub fn json(text: &str) -> Cow<'_, str> {
+    escaped(text, &['\n'], |c| format!("\\u{:04x}", u32::from(c)))
+}
+
+/// Formats a payload for a terminal. A carriage return, which ends an HL7 segment, starts a new line.
+pub fn payload(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes).replace("\r\n", "\n");
+    escaped(&text.replace('\r', "\n"), &['\n', '\t'], readable).into_owned()
+}
+
+fn readable(character: char) -> String {
+    character.escape_default().to_string()
+}
+
+fn escaped<'a>(text: &'a str, kept: &[char], escape: fn(char) -> String) -> Cow<'a, str> {
+    let is_escaped = |character| is_special(character) && !kept.contains(&character);
+    if !text.contains(is_escaped) {
+        return text.into();
+    }
+    let mut safe = String::with_capacity(text.len());
+    for character in text.chars() {
+        match is_escaped(character) {
+            true => safe.push_str(&escape(character)),
+            false => safe.push(character),
+        }
+    }
+    safe.into()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    const HOSTILE: &str = "Zoë\x1b[2J\r\n\u{9b}\u{202e}\x7f";
+
+    #[test]
+    fn special_characters_become_visible() {
+        assert_eq!(one_line(HOSTILE), r"Zoë\u{1b}[2J\r\n\u{9b}\u{202e}\u{7f}");
+        assert_eq!(lines("a\r\nb"), "a\\r\nb");
+        assert_eq!(payload(b"MSH\rPID\x1b\r\n"), "MSH\nPID\\u{1b}\n");
+    }
+
+    #[test]
+    fn json_keeps_its_value() {
+        let text = serde_json::to_string(HOSTILE).unwrap();
+        let safe = json(&text);
+        assert!(!safe.contains(is_special), "{safe}");
+        assert_eq!(serde_json::from_str::<String>(&safe).unwrap(), HOSTILE);
+    }
+}

@@ -1,0 +1,80 @@
+//! Runs command lines as an operator types them, against one node.
+
+use ordo_tests::{Nodes, PATIENCE, eventually, ordo};
+use serde_json::Value;
+use std::process::Stdio;
+use tokio::process::{Child, Command};
+
+/// A shell in a directory of its own, with `ordo` in its path.
+pub struct Shell {
+    nodes: Nodes,
+}
+
+impl Shell {
+    pub async fn new() -> Self {
+        let nodes = Nodes::running(1, "").await.unwrap();
+        Self { nodes }
+    }
+
+    fn command(&self, line: &str) -> Command {
+        let programs = ordo().parent().unwrap().display().to_string();
+        let mut command = Command::new("sh");
+        command
+            .args(["-c", line])
+            .env(
+                "PATH",
+                format!("{programs}:{}", std::env::var("PATH").unwrap()),
+            )
+            .env("ORDO_CLUSTER", self.nodes.addresses())
+            .current_dir(self.nodes.folder())
+            .stdin(Stdio::null())
+            .kill_on_drop(true);
+        command
+    }
+
+    /// Returns the exit status, standard output and standard error.
+    pub async fn run(&self, line: &str) -> (i32, String, String) {
+        let output = tokio::time::timeout(PATIENCE, self.command(line).output());
+        let output = output.await.expect(line).unwrap();
+        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        (
+            output.status.code().unwrap_or(-1),
+            text(&output.stdout),
+            text(&output.stderr),
+        )
+    }
+
+    /// Returns standard output of a command that must succeed.
+    pub async fn ok(&self, line: &str) -> String {
+        let (status, output, errors) = self.run(line).await;
+        assert_eq!(status, 0, "{line}: {errors}");
+        output
+    }
+
+    /// Checks a command's exit status, and that it prints `part` on either stream.
+    pub async fn says(&self, line: &str, expected: i32, part: &str) {
+        let (status, output, errors) = self.run(line).await;
+        let said = output + &errors;
+        assert!(
+            status == expected && said.contains(part),
+            "{line}: {status}, {said}"
+        );
+    }
+
+    pub async fn json(&self, line: &str) -> Value {
+        serde_json::from_str(&self.ok(&format!("{line} -o json")).await).unwrap()
+    }
+
+    /// Waits until a command succeeds.
+    pub async fn until(&self, line: &str) {
+        eventually(line, async || (self.run(line).await.0 == 0).then_some(())).await;
+    }
+
+    /// Starts one program, which is killed when the result is dropped.
+    pub fn start(&self, line: &str) -> Child {
+        self.command(&format!("exec {line}"))
+            .stdout(Stdio::null())
+            .spawn()
+            .unwrap()
+    }
+}
