@@ -46,6 +46,12 @@ pub enum EventBody {
     /// and before anybody uses it.
     Interface(InterfaceShape),
 
+    /// The cluster is below the latest feature level, or has reached it. Without this event it is at the latest.
+    Level {
+        /// It has reached it.
+        is_latest: bool,
+    },
+
     /// A producer is about to hand over a message. Everything that the client library does to get an answer is part of
     /// this one call.
     Send {
@@ -397,6 +403,12 @@ pub struct DestinationShape {
     pub name: Name,
     /// Number of failed attempts at which the message becomes a dead letter there.
     pub max_attempts: u32,
+    /// Number of vanished consumers at which the message counts as rejected; 0 for never.
+    #[serde(default)]
+    pub max_losses: u32,
+    /// A refusal holds the message's key for this destination.
+    #[serde(default)]
+    pub hold_key: bool,
 }
 
 /// A producer's own number for a message.
@@ -550,7 +562,7 @@ pub struct InterfaceStatus {
     pub failed: u64,
     /// Number of sequences that were filtered.
     pub filtered: u64,
-    /// Number of keys that are held.
+    /// Number of keys that are held, for all destinations or for one.
     #[serde(default)]
     pub held_keys: u64,
 }
@@ -644,6 +656,9 @@ pub enum OperateResult {
         in_place: bool,
         /// Sequence of the message now.
         sequence: u64,
+        /// Messages of its key with later origins that come before it, as the answer counts them.
+        #[serde(default)]
+        overtaken: u64,
     },
     /// These dead letters were redriven.
     RedrivenAll {
@@ -658,6 +673,9 @@ pub enum OperateResult {
         first: u64,
         /// Number of messages.
         messages: u64,
+        /// Messages of their keys with later origins that come before them, as the answer counts them.
+        #[serde(default)]
+        overtaken: u64,
     },
     /// The call was refused, and nothing changed.
     Refused {

@@ -3,6 +3,7 @@
 mod corrections;
 mod decisions;
 mod index;
+mod refusals;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,6 +25,8 @@ pub struct InterfaceHistory<'h> {
     pub shape: &'h InterfaceShape,
     /// The whole history's events.
     events: &'h [Event],
+    /// Event from which on the cluster is certainly at the latest feature level.
+    latest_level_from: usize,
     /// Its events in the order of the history; each refers to an element of one of the lists below.
     pub steps: Vec<Step>,
     /// Messages handed over.
@@ -330,14 +333,20 @@ impl Operate<'_> {
 }
 
 impl InterfaceHistory<'_> {
-    /// Returns true if `sequence` may be for other destinations only, so that `destination` does not get it.
+    /// Returns true if the cluster was certainly at the latest feature level at that event.
+    #[must_use]
+    pub fn is_at_latest_level(&self, at: usize) -> bool {
+        at >= self.latest_level_from
+    }
+
+    /// Returns true if `destination` may not get `sequence`: it may be for others only, or lost with its consumers.
     #[must_use]
     pub fn may_pass(&self, destination: &Name, sequence: u64) -> bool {
         let named_others = self
             .named
             .get(&sequence)
             .is_some_and(|reports| reports.iter().any(|names| !names.contains(destination)));
-        named_others || self.may_be_tail(sequence)
+        named_others || self.may_be_tail(sequence) || self.may_be_lost(destination, sequence)
     }
 
     /// First sequence between `after` and `before`, both excluded, that `destination` must get.
@@ -394,6 +403,7 @@ impl Operate<'_> {
                 OperateResult::Redriven {
                     in_place: false,
                     sequence,
+                    ..
                 },
             )) => Some(*sequence),
             _ => None,
@@ -406,6 +416,7 @@ impl<'h> InterfaceHistory<'h> {
         Self {
             shape,
             events,
+            latest_level_from: 0,
             steps: Vec::new(),
             sends: Vec::new(),
             sends_of: BTreeMap::new(),

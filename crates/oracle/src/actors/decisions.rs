@@ -133,6 +133,7 @@ impl Person<'_> {
             Ok(OperateResult::Reentered {
                 first: block.first_sequence,
                 messages: block.messages,
+                overtaken: 0,
             })
         };
         self.call(&interface, about, action, resolved).await
@@ -171,6 +172,7 @@ impl Person<'_> {
                 result: OperateResult::Redriven {
                     in_place: letter.in_place,
                     sequence: letter.redriven_as,
+                    overtaken: letter.overtaken_by_key,
                 },
             });
             let letters = letters.collect();
@@ -198,6 +200,7 @@ impl Person<'_> {
             Ok(OperateResult::Reentered {
                 first: block.first_sequence,
                 messages: block.messages,
+                overtaken: block.overtaken_by_key,
             })
         };
         let about = (from_sequence, Uuid::nil(), destination);

@@ -110,6 +110,17 @@ fn is_done(status: &InterfaceStatus) -> bool {
     status.held_keys == 0 && destinations.all(|d| d.checkpoint == last)
 }
 
+/// True once the last message is finished: outcomes are reported and counted in entries after the checkpoints moved.
+async fn has_finished(cluster: &Cluster, interface: &Name, status: &InterfaceStatus) -> bool {
+    use proto::MessageStatus::{Failed, Filtered, Ready};
+    if status.last_sequence == 0 {
+        return true;
+    }
+    let last = MessageSelector::Sequence(status.last_sequence);
+    let message = cluster.admin().get_message(interface, last).await;
+    message.is_ok_and(|message| !matches!(message.status(), Ready | Failed | Filtered))
+}
+
 async fn drained(
     cluster: &Cluster,
     interface: &Name,
@@ -119,7 +130,10 @@ async fn drained(
         let status = cluster.admin().get_interface(interface).await;
         let late = Instant::now() >= deadline;
         match status.as_ref().map(InterfaceStatus::of) {
-            Ok(status) if is_done(&status) || late => return Ok(status),
+            Ok(status) if late => return Ok(status),
+            Ok(status) if is_done(&status) && has_finished(cluster, interface, &status).await => {
+                return Ok(status);
+            }
             Err(_) if late => return status.map(|interface| InterfaceStatus::of(&interface)),
             _ => sleep(LOOK).await,
         }

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
-use ordo_client::Cluster;
-use ordo_client::proto::{Held, ListHeldRequest};
+use ordo_client::proto::{DeadLetter, Held, ListHeldRequest};
+use ordo_client::{Cluster, MessageSelector};
 use rand::rngs::StdRng;
+use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
@@ -19,6 +20,9 @@ use crate::recorder::EventLog;
 
 /// Dead letters listed at once.
 const PAGE: u32 = 50;
+
+/// Percentage of looks at which it gives a failed message up, and then changes its mind.
+const REVISE_PERCENT: u8 = 10;
 
 /// Mean time for which an interface is paused.
 const PAUSED: Duration = Duration::from_millis(700);
@@ -95,6 +99,9 @@ pub async fn operate(
                 look if look < decide + cancel + plan.many_percent => {
                     change_many(&person, interface, &mut random).await
                 }
+                look if look >= 100 - REVISE_PERCENT => {
+                    revise_one(&person, &plan, interface, &mut random).await
+                }
                 _ => resolve_one(&person, &plan, interface, &mut random).await,
             }
         };
@@ -123,6 +130,25 @@ async fn resolve_one(
     }
     // A dead letter that is already being redriven is refused, as it should be.
     let dead_letter = &dead_letters[random.random_range(0..dead_letters.len())];
+    resolve(person, plan, interface, dead_letter, random).await;
+    // Order is at stake among those of one key.
+    let related = dead_letters.iter().filter(|other| {
+        *other != dead_letter && other.key == dead_letter.key && !other.key.is_empty()
+    });
+    if let Some(related) = related.choose(random) {
+        resolve(person, plan, interface, related, random).await;
+    }
+    true
+}
+
+/// Redrives or discards a dead letter.
+async fn resolve(
+    person: &Person<'_>,
+    plan: &OperatorPlan,
+    interface: &Name,
+    dead_letter: &DeadLetter,
+    random: &mut StdRng,
+) {
     let action = match random.random_range(0..100) < plan.discard_percent {
         true => OperatorAction::Discard,
         false => OperatorAction::Redrive {
@@ -145,6 +171,7 @@ async fn resolve_one(
         Ok(OperateResult::Redriven {
             in_place: redriven.in_place,
             sequence: redriven.sequence,
+            overtaken: redriven.overtaken_by_key,
         })
     };
     let about = (sequence, uuid_of(&dead_letter.message_id), destination);
@@ -160,6 +187,48 @@ async fn resolve_one(
             text: format!("sequence {sequence} was changed by itself while its key was held"),
         });
     }
+}
+
+/// Gives up a failed message that is not released, acts on an earlier dead letter of its key if there is one, and has
+/// the message tried again after all.
+async fn revise_one(
+    person: &Person<'_>,
+    plan: &OperatorPlan,
+    interface: &Name,
+    random: &mut StdRng,
+) -> bool {
+    let Ok(there) = person.admin.get_interface(interface).await else {
+        return false;
+    };
+    let list = |after| person.admin.list_dead_letters(interface, after, PAGE);
+    let (Ok(oldest), Ok(unreleased)) = (list(0).await, list(there.watermark).await) else {
+        return false;
+    };
+    let of_stages = unreleased.dead_letters.iter();
+    let Some(failed) = of_stages
+        .filter(|it| it.destination.is_empty())
+        .choose(random)
+    else {
+        return false;
+    };
+    let decide = async |wish| {
+        let selector = MessageSelector::Sequence(failed.sequence);
+        if let Ok(message) = person.admin.get_message(interface, selector).await {
+            let held = Held {
+                interface: interface.to_string(),
+                sequence: failed.sequence,
+                turn: message.turn,
+                ..Held::default()
+            };
+            person.decide(&held, &wish).await;
+        }
+    };
+    decide(Wish::Skip).await;
+    let mut oldest = oldest.dead_letters.iter();
+    if let Some(earlier) = oldest.find(|it| it.key == failed.key && it.origin < failed.origin) {
+        resolve(person, plan, interface, earlier, random).await;
+    }
+    decide(Wish::Retry).await;
     true
 }
 

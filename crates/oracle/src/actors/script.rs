@@ -388,6 +388,8 @@ mod tests {
         let destinations = ["ward", "archive"].map(|name| DestinationShape {
             name: name.into(),
             max_attempts: 3,
+            max_losses: 0,
+            hold_key: false,
         });
         InterfaceShape {
             name: "lab".into(),

@@ -1,18 +1,27 @@
-//! When the hold of a key ends its messages come again one behind the other, in the order of their origins, and no others among them.
+//! When the hold of a key ends its messages come again one behind the other, in the order of their origins, and no others among them; so do those of a bulk redrive.
+
+use std::collections::BTreeMap;
 
 use super::{Seen, ensure};
 use crate::history::{OperateResult, OperatorAction};
 use crate::interface_history::InterfaceHistory;
 
-pub(super) const SENTENCE: &str = "When the hold of a key ends its messages come again one behind the other, in the order of their origins, and no others among them.";
+pub(super) const SENTENCE: &str = "When the hold of a key ends its messages come again one behind the other, in the order of their origins, and no others among them; so do those of a bulk redrive.";
 pub(super) const HEALED_ONLY: bool = false;
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+    bulk_redrives_are_in_order(history)?;
     for operate in &history.operates {
         let OperatorAction::DecideKey { key, .. } = operate.action else {
             continue;
         };
-        let Some((at, OperateResult::Reentered { first, messages })) = operate.operated else {
+        let Some((
+            at,
+            OperateResult::Reentered {
+                first, messages, ..
+            },
+        )) = operate.operated
+        else {
             continue;
         };
         let mut before = None;
@@ -35,6 +44,30 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             );
             before = Some(origin);
         }
+    }
+    Ok(())
+}
+
+fn bulk_redrives_are_in_order(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+    let operates = history.operates.iter();
+    for operate in operates.filter(|operate| history.is_at_latest_level(operate.at)) {
+        let Some((at, OperateResult::RedrivenAll { letters })) = operate.operated else {
+            continue;
+        };
+        let at_tail = letters.iter().filter_map(|letter| match letter.result {
+            OperateResult::Redriven {
+                in_place: false,
+                sequence,
+                ..
+            } => Some((sequence, history.origin(letter.sequence)?)),
+            _ => None,
+        });
+        let origins: BTreeMap<u64, u64> = at_tail.collect();
+        ensure!(
+            origins.values().is_sorted(),
+            [operate.at, at],
+            "dead letters came again as these sequences, with these origins: {origins:?}"
+        );
     }
     Ok(())
 }

@@ -1,9 +1,9 @@
 //! How a message ended is what its consumers saw (guarantee 5).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Seen, ensure};
-use crate::history::{AnswerKind, Content, MessageStatus};
+use crate::history::{Content, MessageStatus};
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str = "How a message ended is what its consumers saw (guarantee 5).";
@@ -20,16 +20,14 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         seen.entry(delivered.sequence)
             .or_insert((skip, redrive_of, delivered.at));
     }
-    let refused = |sequence| {
-        let mut answers = history.answers.iter();
-        let mut decisions = history.operates.iter();
-        answers.any(|answer| {
-            let refusal = matches!(answer.kind, AnswerKind::Reject | AnswerKind::Retry);
-            answer.sequence == sequence && refusal && answer.may_count()
-        }) || decisions.any(|decision| {
-            decision.sequence == sequence && decision.destination.is_some() && decision.may_count()
-        })
-    };
+    let destinations = || history.shape.destinations.iter().map(|shape| &shape.name);
+    let refused = |sequence| destinations().any(|it| history.may_be_refused(it, sequence));
+    let parked: BTreeSet<u64> = history
+        .delivered
+        .iter()
+        .filter(|it| matches!(it.content, Content::Skip { .. }) && history.is_decided_apart(it))
+        .map(|delivered| delivered.sequence)
+        .collect();
     for message in &history.messages {
         let Some((skip, redrive_of, at)) = seen.get(&message.sequence).copied() else {
             continue;
@@ -41,14 +39,15 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             [at, message.at],
             "sequence {sequence} ended as a redrive of {of} (0 for none), and was delivered as another"
         );
-        // For one destination it may have been cancelled.
+        // For one destination it may have been cancelled or parked.
         let mut cancels = history.cancels(sequence);
-        let is_apart = cancels.any(|cancel| cancel.destination.is_some());
+        let is_apart =
+            cancels.any(|cancel| cancel.destination.is_some()) || parked.contains(&sequence);
         let agrees = match message.status {
             MessageStatus::Delivered | MessageStatus::Ready => !skip || is_apart,
             MessageStatus::Skipped => skip || is_apart || refused(sequence),
-            MessageStatus::Cancelled => skip || is_apart,
-            MessageStatus::Failed | MessageStatus::Filtered | MessageStatus::Parked => skip,
+            MessageStatus::Cancelled | MessageStatus::Parked => skip || is_apart,
+            MessageStatus::Failed | MessageStatus::Filtered => skip,
             MessageStatus::Pending | MessageStatus::Unknown => false,
         };
         ensure!(

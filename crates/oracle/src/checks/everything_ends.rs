@@ -100,6 +100,8 @@ fn failures_are_kept(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         ensure!(
             !failed
                 || known.contains(&(delivery.sequence, None))
+                || (history.is_decided_apart(delivery)
+                    && known.contains(&(delivery.sequence, Some(delivery.destination))))
                 || history.came_again(delivery.sequence),
             [delivery.at],
             "sequence {} failed, and is neither a dead letter in the end nor was it resolved",

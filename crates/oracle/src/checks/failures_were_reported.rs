@@ -67,7 +67,9 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         }
         for ((kind, place), count) in told {
             let known = reported.get(&(message.sequence, kind, place));
-            let known = known.map_or(0, BTreeSet::len);
+            let is_lost =
+                kind == EventKind::DeliveryRejected && history.may_be_lost(place, message.sequence);
+            let known = known.map_or(0, BTreeSet::len).max(usize::from(is_lost));
             ensure!(
                 count <= known,
                 [message.at],

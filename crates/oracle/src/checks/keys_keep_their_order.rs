@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Seen, ensure};
-use crate::history::{Content, OperatorAction};
+use crate::history::OperatorAction;
 use crate::interface_history::InterfaceHistory;
 
 pub(super) const SENTENCE: &str = "Messages of one key are delivered in the order of their origins, but for one that a person sends again by itself, and one that has its key only since it came again.";
@@ -24,19 +24,18 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             apart.insert(history.origin(operate.sequence));
         }
     }
-    // Each sequence of a destination once, in order.
-    let messages = history.delivered.iter().filter_map(|delivered| {
-        let is_message = matches!(delivered.content, Content::Message { .. });
-        let key = history.key(delivered.sequence).filter(|_| is_message)?;
-        let line = (delivered.destination, key);
-        Some(((line, delivered.sequence), delivered.at))
-    });
-    let messages: BTreeMap<_, usize> = messages.collect();
+    let resent = history.made().filter(|made| history.is_resent(*made));
+    let resent: BTreeSet<_> = resent.map(|made| history.origin(made)).collect();
+    let acknowledged = history.acknowledged();
     let mut latest = BTreeMap::new();
-    for ((line, sequence), at) in messages {
+    for ((line, sequence), at) in history.keyed_deliveries() {
         let origin = history.origin(sequence);
-        let is_apart = apart.contains(&origin) || history.is_resent(sequence);
-        if is_apart || history.may_get_its_key_late(sequence) {
+        let is_resent = history.is_made(sequence) && resent.contains(&origin);
+        if apart.contains(&origin) || is_resent || history.may_get_its_key_late(sequence) {
+            continue;
+        }
+        // What was in flight behind a refused message is void.
+        if history.holds_keys(line.0) && !acknowledged.contains(&(line.0, sequence)) {
             continue;
         }
         let (before, before_at) = *latest.entry(line).or_insert((origin, at));

@@ -30,9 +30,11 @@ mod one_decision_counts;
 mod one_outcome;
 mod orders_are_whole;
 mod outages_cost_no_attempt;
+mod overtaking_is_reported;
 mod producer_order;
 mod reads_are_fresh;
 mod reads_make_sense;
+mod refusals_hold_their_key;
 mod refused_leaves_nothing;
 mod sequence_has_one_message;
 mod skips_have_causes;
@@ -138,6 +140,8 @@ pub const ALL: &[Check] = checks![
     one_decision_counts,
     blocks_have_no_strangers,
     keys_keep_their_order,
+    overtaking_is_reported,
+    refusals_hold_their_key,
     holds_end_by_a_decision,
     strictly_next,
     what_is_done_stays_done,

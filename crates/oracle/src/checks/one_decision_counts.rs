@@ -22,7 +22,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             }
             OperatorAction::DecideKey {
                 key, generation, ..
-            } => holds.insert((key, generation), at),
+            } => holds.insert((operate.destination, key, generation), at),
             _ => None,
         };
         if let Some(first) = first {

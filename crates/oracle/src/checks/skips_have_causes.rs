@@ -95,7 +95,9 @@ fn has_cause(
                 .is_none_or(|there| there == delivered.destination);
             is_its && cancel.at < delivered.at
         }),
-        SkipCause::HeldKey => history.shape.failures.hold_key,
+        SkipCause::HeldKey => {
+            history.shape.failures.hold_key || history.holds_keys(delivered.destination)
+        }
         SkipCause::Refused | SkipCause::Unknown => false,
     }
 }

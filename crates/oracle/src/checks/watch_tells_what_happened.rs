@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 use super::{Seen, ensure};
-use crate::history::{AnswerKind, Content, OperatorAction, SkipCause, WatchEvent, WatchKind};
+use crate::history::{Content, OperatorAction, SkipCause, WatchEvent, WatchKind};
 use crate::interface_history::{Delivered, InterfaceHistory};
 use crate::name::Name;
 
@@ -95,7 +95,7 @@ fn has_happened(
     match (event.kind, destination) {
         (WatchKind::Failed, None) => history.ids.contains_key(&sequence),
         (WatchKind::Held, None) => failed.contains(&sequence),
-        (WatchKind::Held, Some(destination)) => is_refused(history, destination, sequence),
+        (WatchKind::Held, Some(destination)) => history.may_be_refused(destination, sequence),
         (WatchKind::Cancelled, None) => history.cancels(sequence).next().is_some(),
         (WatchKind::Discarded, _) => history.operates.iter().any(|operate| {
             let discards = operate.action == OperatorAction::Discard && operate.may_count();
@@ -121,28 +121,16 @@ fn has_ended_so(
     });
     match skipped {
         None => got_message,
-        Some(SkipCause::Refused) => got_message && is_refused(history, destination, sequence),
+        Some(SkipCause::Refused) if history.may_be_lost(destination, sequence) => true,
+        Some(SkipCause::Refused) => got_message && history.may_be_refused(destination, sequence),
         // A consumer may have stored it before that, and never heard of it.
         Some(SkipCause::Cancelled) if got_message => {
             let mut cancels = history.cancels(sequence);
             cancels.any(|cancel| cancel.destination == Some(destination))
         }
+        Some(SkipCause::HeldKey) if got_message => history.holds_keys(destination),
         Some(_) => got_marker,
     }
-}
-
-/// True if a receiver may have refused a message, or a person given it up for the destination.
-fn is_refused(history: &InterfaceHistory<'_>, destination: &Name, sequence: u64) -> bool {
-    let mut answers = history.answers.iter();
-    let mut decisions = history.operates.iter();
-    answers.any(|answer| {
-        let refuses = matches!(answer.kind, AnswerKind::Reject | AnswerKind::Retry);
-        let is_its = (answer.destination, answer.sequence) == (destination, sequence);
-        refuses && is_its && answer.may_count()
-    }) || decisions.any(|decision| {
-        let is_its = (decision.destination, decision.sequence) == (Some(destination), sequence);
-        is_its && decision.may_count()
-    })
 }
 
 /// True if a message ended as one that had `failed` in a stage before, or had not.

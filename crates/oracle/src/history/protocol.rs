@@ -22,6 +22,9 @@ impl InterfaceShape {
                 .map(|destination| DestinationShape {
                     name: destination.name.as_str().into(),
                     max_attempts: destination.max_attempts,
+                    max_losses: destination.max_losses(),
+                    hold_key: destination.on_failure.unwrap_or_default().action()
+                        == proto::FailureAction::HoldKey,
                 })
                 .collect(),
             dedup_messages: config.dedup_messages,
@@ -81,6 +84,7 @@ impl InterfaceStatus {
             };
             (destination.name.as_str().into(), status)
         });
+        let held_for_one = interface.destinations.iter().map(|it| it.held_keys);
         Self {
             last_sequence: interface.last_sequence,
             watermark: interface.watermark,
@@ -88,7 +92,7 @@ impl InterfaceStatus {
             dead_letters: interface.dead_letters,
             failed: interface.failed,
             filtered: interface.filtered,
-            held_keys: interface.held_keys,
+            held_keys: interface.held_keys + held_for_one.sum::<u64>(),
         }
     }
 }

@@ -75,11 +75,35 @@ impl InterfaceHistory<'_> {
         again.any(|keyed| self.origin(*keyed) == origin)
     }
 
-    /// Number of messages that may have come again in blocks.
+    /// Messages with a key as they were sent: each sequence of a destination and key once, in order, with the event.
+    #[must_use]
+    pub fn keyed_deliveries(&self) -> BTreeMap<((&Name, Digest), u64), usize> {
+        let messages = self.delivered.iter().filter_map(|delivered| {
+            let is_message = matches!(delivered.content, Content::Message { .. });
+            let key = self.key(delivered.sequence).filter(|_| is_message)?;
+            let line = (delivered.destination, key);
+            Some(((line, delivered.sequence), delivered.at))
+        });
+        messages.collect()
+    }
+
+    /// Number of messages that may have come again in blocks, or by themselves behind one.
     #[must_use]
     pub fn block_messages(&self) -> u64 {
-        // One that gets a key comes again behind earlier ones of that key that do.
-        if self.shape.failures.hold_key && !self.keyed.is_empty() && self.made().next().is_some() {
+        // Where keys are held, a message comes again by itself behind an earlier one of its key that did.
+        let mut destinations = self.shape.destinations.iter();
+        let holds_keys = self.shape.failures.hold_key || destinations.any(|it| it.hold_key);
+        let reenters = |operate: &Operate<'_>| {
+            let reenters = matches!(
+                operate.action,
+                OperatorAction::DecideKey { .. }
+                    | OperatorAction::Redrive { .. }
+                    | OperatorAction::RedriveAll
+                    | OperatorAction::Resend
+            );
+            reenters && operate.may_count()
+        };
+        if holds_keys && self.operates.iter().any(reenters) {
             return u64::MAX;
         }
         let blocks = self.operates.iter().filter(|operate| {
@@ -171,7 +195,7 @@ impl InterfaceHistory<'_> {
         })
     }
 
-    /// True if a delivery shows what operators decided for its destination alone.
+    /// True if a delivery may show what operators decided for its destination alone, or a key that is held for it.
     #[must_use]
     pub fn is_decided_apart(&self, delivered: &Delivered<'_>) -> bool {
         let is_its = |destination: Option<&Name>| destination == Some(delivered.destination);
@@ -185,6 +209,10 @@ impl InterfaceHistory<'_> {
             } => self
                 .cancels(delivered.sequence)
                 .any(|cancel| is_its(cancel.destination)),
+            Content::Skip {
+                cause: SkipCause::HeldKey,
+                ..
+            } => self.holds_keys(delivered.destination),
             Content::Skip { .. } => false,
         }
     }

@@ -23,6 +23,7 @@ pub(crate) fn index(history: &History) -> Result<BTreeMap<Name, InterfaceHistory
         interfaces: BTreeMap::new(),
         calls: BTreeMap::new(),
         audit: None,
+        latest_level_from: 0,
     };
     for (at, event) in history.events.iter().enumerate() {
         index
@@ -30,6 +31,7 @@ pub(crate) fn index(history: &History) -> Result<BTreeMap<Name, InterfaceHistory
             .map_err(|text| Unreadable { at, text })?;
     }
     for history in index.interfaces.values_mut() {
+        history.latest_level_from = index.latest_level_from;
         history.derive();
     }
     if let Some((at, trail)) = index.audit {
@@ -45,6 +47,8 @@ struct Index<'h> {
     calls: BTreeMap<u64, (Name, Call)>,
     /// What operators did, and the event.
     audit: Option<(usize, &'h AuditTrail)>,
+    /// See [`InterfaceHistory::is_at_latest_level`].
+    latest_level_from: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -93,6 +97,8 @@ impl<'h> Index<'h> {
                 }
             }
             EventBody::Fault { .. } => {}
+            EventBody::Level { is_latest: true } => self.latest_level_from = at,
+            EventBody::Level { is_latest: false } => self.latest_level_from = usize::MAX,
             EventBody::FinalAudit(trail) => self.audit = Some((at, trail)),
             EventBody::Send { .. }
             | EventBody::Report { .. }

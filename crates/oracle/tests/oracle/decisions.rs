@@ -20,9 +20,9 @@ pub const CHECKS: &[&str] = &[
     "orders_are_whole",
 ];
 
-const KEY: Digest = Digest(0x5);
+pub const KEY: Digest = Digest(0x5);
 
-fn tells(scenario: Scenario, sequence: u64, origin: u64, key: Digest) -> Scenario {
+pub fn tells(scenario: Scenario, sequence: u64, origin: u64, key: Digest) -> Scenario {
     let traits = Traits {
         origin,
         resend_of: 0,
@@ -152,7 +152,11 @@ fn comes_again() -> Scenario {
         decision: Decision::Retry,
     };
     let (first, messages) = (3, 1);
-    let result = OperateResult::Reentered { first, messages };
+    let result = OperateResult::Reentered {
+        first,
+        messages,
+        overtaken: 0,
+    };
     operates(scenario, None, action, result)
 }
 

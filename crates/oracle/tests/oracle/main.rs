@@ -9,6 +9,7 @@
 mod actors;
 mod decisions;
 mod generated;
+mod keys;
 mod mutations;
 mod questions;
 mod scenario;

@@ -30,6 +30,8 @@ impl Scenario {
             destinations: vec![DestinationShape {
                 name: name("ward"),
                 max_attempts: 2,
+                max_losses: 0,
+                hold_key: false,
             }],
             dedup_messages: 10,
             window: 100,
@@ -46,6 +48,14 @@ impl Scenario {
     pub fn with_failures(mut self, failures: FailureShape) -> Self {
         if let EventBody::Interface(shape) = &mut self.events[0].body {
             shape.failures = failures;
+        }
+        self
+    }
+
+    /// The same interface, with other settings of its destination.
+    pub fn with_destination(mut self, change: impl FnOnce(&mut DestinationShape)) -> Self {
+        if let EventBody::Interface(shape) = &mut self.events[0].body {
+            change(&mut shape.destinations[0]);
         }
         self
     }

@@ -92,6 +92,7 @@ fn every_check_finds_a_mutation() {
         &alone[..],
         crate::decisions::CHECKS,
         crate::questions::CHECKS,
+        crate::keys::CHECKS,
     ]
     .concat();
     for check in ALL {

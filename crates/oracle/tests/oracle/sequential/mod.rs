@@ -168,6 +168,8 @@ impl Sequential {
                 .map(|name| DestinationShape {
                     name: (*name).into(),
                     max_attempts: random.random_range(1..=3),
+                    max_losses: 0,
+                    hold_key: false,
                 })
                 .collect(),
             dedup_messages: 1000,

@@ -99,6 +99,10 @@ impl Sequential {
                 ..dead_letter.slot
             })
         };
-        OperateResult::Redriven { in_place, sequence }
+        OperateResult::Redriven {
+            in_place,
+            sequence,
+            overtaken: 0,
+        }
     }
 }

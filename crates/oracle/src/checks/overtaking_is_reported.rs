@@ -1,0 +1,95 @@
+//! A message that an operator sends again comes behind a later one of its key only if the answer said so.
+
+use std::collections::BTreeMap;
+
+use super::{Seen, ensure};
+use crate::history::{OperateResult, OperatorAction};
+use crate::interface_history::{InterfaceHistory, Operate};
+use crate::name::Name;
+
+pub(super) const SENTENCE: &str = "A message that an operator sends again comes behind a later one of its key only if the answer said so.";
+pub(super) const HEALED_ONLY: bool = false;
+
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+    let acknowledged = history.acknowledged();
+    // The latest origin that each destination has taken of each key, and the event.
+    let mut latest = BTreeMap::new();
+    for ((line, sequence), at) in history.keyed_deliveries() {
+        let (destination, Some(origin)) = (line.0, history.origin(sequence)) else {
+            continue;
+        };
+        // A stage may give a message its key after the answer, which then could not count it.
+        if history.may_change_its_key(sequence) {
+            continue;
+        }
+        if let Some((later, later_at)) = latest.get(&line).filter(|(later, _)| *later > origin) {
+            if let Some((call, answer)) = silent_cause(history, destination, sequence) {
+                ensure!(
+                    false,
+                    [call, answer, *later_at, at],
+                    "sequence {sequence} of origin {origin} came to {destination} after origin {later} of its key, \
+                     and the answer counted none before it"
+                );
+            }
+        } else if acknowledged.contains(&(destination, sequence)) {
+            latest.insert(line, (origin, at));
+        }
+    }
+    Ok(())
+}
+
+/// The last call that put this message, or what it was made from, at the tail for the destination, with its answer; but
+/// only if that certainly reported no overtaking.
+fn silent_cause(
+    history: &InterfaceHistory<'_>,
+    destination: &Name,
+    sequence: u64,
+) -> Option<(usize, usize)> {
+    let origin = history.origin(sequence);
+    let mut last: Option<(u64, &Operate<'_>, u64)> = None;
+    for operate in history.operates.iter().filter(|it| it.may_count()) {
+        if operate.destination.is_some_and(|it| it != destination) {
+            continue;
+        }
+        let (made, overtaken) = match (operate.action, operate.operated.map(|(_, result)| result)) {
+            (
+                OperatorAction::Redrive { .. },
+                Some(OperateResult::Redriven {
+                    in_place: false,
+                    sequence,
+                    overtaken,
+                }),
+            ) => (*sequence..sequence + 1, *overtaken),
+            (
+                OperatorAction::Resend,
+                Some(OperateResult::Reentered {
+                    first,
+                    messages,
+                    overtaken,
+                }),
+            ) => (*first..first + messages, *overtaken),
+            _ if operate.counted().is_some() => continue,
+            // Nobody knows what the answer said.
+            (OperatorAction::Redrive { .. }, _) if history.origin(operate.sequence) != origin => {
+                continue;
+            }
+            (
+                OperatorAction::Redrive { .. }
+                | OperatorAction::RedriveAll
+                | OperatorAction::Resend,
+                _,
+            ) => return None,
+            _ => continue,
+        };
+        for made in made.filter(|made| *made <= sequence) {
+            // One whose origin nobody was told may be the cause, too.
+            let is_its = history.origin(made).is_none_or(|it| Some(it) == origin);
+            if is_its && last.is_none_or(|(before, ..)| before < made) {
+                last = Some((made, operate, overtaken));
+            }
+        }
+    }
+    let (made, operate, overtaken) = last?;
+    let is_certain = history.origin(made).is_some() && history.is_at_latest_level(operate.at);
+    (is_certain && overtaken == 0).then_some((operate.at, operate.counted()?))
+}

@@ -1,0 +1,48 @@
+//! Where a refusal holds the key, the destination takes no further message of that key before an operator has decided.
+
+use std::collections::BTreeMap;
+
+use super::{Seen, ensure};
+use crate::history::{OperatorAction, SkipCause};
+use crate::interface_history::InterfaceHistory;
+
+pub(super) const SENTENCE: &str = "Where a refusal holds the key, the destination takes no further message of that key before an operator has decided.";
+pub(super) const HEALED_ONLY: bool = false;
+
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+    // The last refused sequence of each destination and key.
+    let mut refused = BTreeMap::new();
+    for event in history.retold.into_iter().flatten() {
+        let sequence = event.sequence;
+        let (Some((destination, skipped)), Some(key)) = (event.outcome(), history.key(sequence))
+        else {
+            continue;
+        };
+        if skipped == Some(SkipCause::Refused) && history.holds_keys(destination) {
+            refused.insert((destination, key), sequence);
+        }
+        let (None, Some(&failed)) = (skipped, refused.get(&(destination, key))) else {
+            continue;
+        };
+        let mut deliveries = history.delivered.iter().rev();
+        let delivery =
+            deliveries.find(|it| (it.destination, it.sequence) == (destination, sequence));
+        let at = delivery.map_or(usize::MAX, |delivery| delivery.at);
+        let is_decided = history.operates.iter().any(|operate| {
+            let ends_hold = matches!(
+                operate.action,
+                OperatorAction::DecideKey { .. }
+                    | OperatorAction::Decide { .. }
+                    | OperatorAction::Cancel
+            );
+            let is_its = (operate.destination, operate.sequence) == (Some(destination), failed);
+            ends_hold && is_its && operate.may_count() && operate.at < at
+        });
+        ensure!(
+            is_decided,
+            [at],
+            "{destination} refused sequence {failed} and then took {sequence} of the same key"
+        );
+    }
+    Ok(())
+}
