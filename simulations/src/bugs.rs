@@ -22,20 +22,6 @@ pub fn has(bug: Bug) -> bool {
     CHOSEN.get().copied().flatten() == Some(bug)
 }
 
-/// Bugs with a seed that finds each, for a quick test of the checks.
-pub const RECORDED: &[(Bug, u64)] = &[
-    (Bug::AckBeforeSync, 2),
-    (Bug::VoteBeforeSync, 4),
-    (Bug::EntryChanged, 2),
-    (Bug::SnapshotAfterPurge, 2),
-    (Bug::RecordsNotInSnapshot, 3),
-    (Bug::ApplyReadsTheClock, 1),
-    (Bug::ConflictTakenAsDuplicate, 1),
-    (Bug::FinishedForgotten, 1),
-    (Bug::StaleTurnAccepted, 1),
-    (Bug::WindowRefusalReorders, 23),
-];
-
 macro_rules! bugs {
     ($($(#[doc = $doc:literal])+ $name:ident,)*) => {
         /// A bug that can be planted.

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 
 /// Runs the real nodes and clients on a simulated network, clock and disk, and checks every guarantee.
 #[derive(Parser)]
-#[command(group = ArgGroup::new("what").args(["seeds", "seed", "replay", "mutants", "recorded"]).multiple(true).required(true))]
+#[command(group = ArgGroup::new("what").args(["seeds", "seed", "replay", "mutants", "recorded", "record"]).multiple(true).required(true))]
 struct Args {
     /// Run this many seeds; the exit status is 1 if one breaks a guarantee.
     #[arg(long, value_name = "N")]
@@ -42,9 +42,12 @@ struct Args {
     /// Plant every bug, one at a time, and find each within this many seeds.
     #[arg(long, value_name = "SEEDS", num_args = 0..=1, default_missing_value = "200")]
     mutants: Option<u64>,
-    /// Plant ten of the bugs, each at a seed that is known to find it.
+    /// Plant the bugs of recorded.txt, each at its seed, or at another one that finds it now.
     #[arg(long)]
     recorded: bool,
+    /// Do the same, and write the seeds to recorded.txt.
+    #[arg(long, conflicts_with_all = ["seed", "interfaces", "bug"])]
+    record: bool,
     /// Plant this bug (in the seed, or as the only one of --mutants).
     #[arg(long, value_name = "NAME", conflicts_with_all = ["seeds", "replay", "recorded"])]
     bug: Option<String>,
@@ -80,8 +83,8 @@ fn run(args: &Args) -> Result<ExitCode> {
         }
         println!("{count} seeds ran twice, with the same traces");
     }
-    if args.recorded {
-        sweep::recorded()?;
+    if args.recorded || args.record {
+        sweep::recorded(args.record, args.jobs)?;
     }
     if let Some(seeds) = args.mutants {
         let chosen = bug.map(|bug| vec![bug]);

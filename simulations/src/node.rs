@@ -22,18 +22,22 @@ const LOOK: Duration = Duration::from_millis(50);
 /// Part of the log kept in memory: small, so that the log is read back.
 const TAIL_BYTES: usize = 16 << 10;
 
-/// Runs the node of `host` until it stops by itself; then waits for the crash that ends its host's software.
-pub async fn run(host: Arc<SimHost>, watch: Watch) -> turmoil::Result {
+/// A cluster id as version 0.1.0 draws them. A cluster that has it begins at feature level 2.
+const EARLIER_CLUSTER: uuid::Uuid = uuid::uuid!("6f72646f-0000-4000-8000-000000000002");
+
+/// Runs the node of `host` until it stops by itself; then waits for the crash that ends its host's software. With
+/// `founds_earlier` the cluster that it initializes begins at feature level 2.
+pub async fn run(host: Arc<SimHost>, watch: Watch, founds_earlier: bool) -> turmoil::Result {
     let boot = host.boot();
     let seed = boot.seed;
     // All random choices of consensus come from the seed.
-    let why = OrdoRuntime::seeded(seed, live(Arc::clone(&host), watch, boot)).await;
+    let why = OrdoRuntime::seeded(seed, live(Arc::clone(&host), watch, boot, founds_earlier)).await;
     host.stopped(why);
     pending().await
 }
 
 /// Runs the node; returns the reason why it stopped.
-async fn live(host: Arc<SimHost>, watch: Watch, boot: Boot) -> String {
+async fn live(host: Arc<SimHost>, watch: Watch, boot: Boot, founds_earlier: bool) -> String {
     let number = boot.number;
     let node = match start(&host, watch, boot).await {
         Ok(node) => node,
@@ -49,6 +53,10 @@ async fn live(host: Arc<SimHost>, watch: Watch, boot: Boot) -> String {
         }
     };
     let mut node = node;
+    if founds_earlier {
+        let adopted = node.context().identity.adopt(EARLIER_CLUSTER);
+        adopted.expect("a new node belongs to no cluster");
+    }
     host.up(Arc::clone(node.context()));
     let error = tokio::select! {
         error = node.failed() => error,

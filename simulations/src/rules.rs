@@ -12,6 +12,13 @@ thread_local! {
     static CLOCK: Cell<u64> = const { Cell::new(0) };
     /// Number of answers under an epoch that had ended.
     static FENCED: Cell<u64> = const { Cell::new(0) };
+    /// Steps of long work that an entry and a command may take in this run, if not as many as in production.
+    static STEPS: Cell<Option<(u64, u64)>> = const { Cell::new(None) };
+}
+
+/// Lowers the steps of an entry and of a command on all nodes, so that small runs leave work for later entries.
+pub fn limit_steps(steps: Option<(u64, u64)>) {
+    STEPS.set(steps);
 }
 
 /// Sets the time of the node's clock, for a bug that reads it.
@@ -30,6 +37,18 @@ pub fn fenced() -> u64 {
 pub struct FaultyRules;
 
 impl Rules for FaultyRules {
+    fn steps_per_entry(&self) -> u64 {
+        STEPS
+            .get()
+            .map_or(Production.steps_per_entry(), |(entry, _)| entry)
+    }
+
+    fn steps_per_command(&self) -> u64 {
+        STEPS
+            .get()
+            .map_or(Production.steps_per_command(), |(_, command)| command)
+    }
+
     fn time(&self, state: ClusterTime, entry: ClusterTime) -> ClusterTime {
         match has(Bug::ApplyReadsTheClock) {
             true => ClusterTime(CLOCK.get()),

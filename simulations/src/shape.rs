@@ -16,6 +16,10 @@ const OUTAGES_UNTIL: Duration = Duration::from_secs(40);
 pub struct Shape {
     /// Names and configurations of the interfaces.
     pub interfaces: Vec<(String, InterfaceConfig)>,
+    /// The cluster begins at feature level 2, and an operator raises the level from this time on.
+    pub level_raised_after: Option<Duration>,
+    /// Steps of long work that an entry and a command may take, if far fewer than in production.
+    pub steps: Option<(u64, u64)>,
     /// Lease of all stages.
     pub lease: Duration,
     /// Producers send as fast as they can, into small windows.
@@ -53,11 +57,19 @@ impl Shape {
             0 => rng.random_range(20..=60),
             _ => rng.random_range(1..=4),
         };
+        let level_raised_after = rng
+            .random_bool(0.2)
+            .then(|| Duration::from_millis(rng.random_range(2_000..45_000)));
+        let is_latest = level_raised_after.is_none();
         let interfaces = (0..interfaces.unwrap_or(drawn))
-            .map(|at| (format!("lane/{at}"), interface(rng, lease, rush)))
+            .map(|at| (format!("lane/{at}"), interface(rng, lease, rush, is_latest)))
             .collect();
         Self {
             interfaces,
+            level_raised_after,
+            steps: rng
+                .random_bool(0.3)
+                .then(|| (rng.random_range(4..40), rng.random_range(1..4))),
             lease,
             rush,
             messages: match rush {
@@ -90,7 +102,8 @@ impl Shape {
     }
 }
 
-fn interface(rng: &mut StdRng, lease: Duration, rush: bool) -> InterfaceConfig {
+/// Draws an interface; with the settings of the latest feature level only if the cluster begins there.
+fn interface(rng: &mut StdRng, lease: Duration, rush: bool, is_latest: bool) -> InterfaceConfig {
     let lease_ms = u32::try_from(lease.as_millis()).expect("a few seconds");
     let stages = (0..rng.random_range(0..=3)).map(|at| StageConfig {
         name: format!("stage{at}"),
@@ -112,14 +125,7 @@ fn interface(rng: &mut StdRng, lease: Duration, rush: bool) -> InterfaceConfig {
         pause_ms_max: rng.random_range(200..3_000),
     });
     let stages = stages.collect();
-    let destinations = (0..rng.random_range(1..=2)).map(|at| DestinationConfig {
-        name: format!("out{at}"),
-        max_attempts: rng.random_range(1..=4),
-        max_in_flight: rng.random_range(1..200),
-        on_failure: policy(rng, 5),
-        halt_after_failures: None,
-        max_losses: None,
-    });
+    let destinations = (0..rng.random_range(1..=2)).map(|at| destination(rng, at, is_latest));
     let destinations = destinations.collect();
     let hold_key = rng.random_range(0..3) == 0;
     InterfaceConfig {
@@ -151,6 +157,25 @@ fn interface(rng: &mut StdRng, lease: Duration, rush: bool) -> InterfaceConfig {
             _ => 0,
         },
         ..InterfaceConfig::default()
+    }
+}
+
+fn destination(rng: &mut StdRng, at: u32, is_latest: bool) -> DestinationConfig {
+    let mut sometimes = |one_in| is_latest && rng.random_ratio(1, one_in);
+    let (holds_keys, counts_losses, halts) = (sometimes(3), sometimes(4), sometimes(5));
+    DestinationConfig {
+        name: format!("out{at}"),
+        max_attempts: rng.random_range(1..=4),
+        max_in_flight: rng.random_range(1..200),
+        on_failure: match holds_keys {
+            true => Some(FailurePolicy {
+                action: FailureAction::HoldKey.into(),
+                hold_ms: 0,
+            }),
+            false => policy(rng, 5),
+        },
+        max_losses: counts_losses.then(|| rng.random_range(1..=3)),
+        halt_after_failures: halts.then(|| rng.random_range(1..=3)),
     }
 }
 

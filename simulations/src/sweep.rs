@@ -1,6 +1,6 @@
 //! Runs many seeds, each in a process of its own: nothing that a run leaves in its process may reach the next one.
 
-use crate::bugs::{self, Bug};
+use crate::bugs::Bug;
 use crate::faults::Fault;
 use crate::world::RunOutcome;
 use anyhow::{Context, Result, bail, ensure};
@@ -120,7 +120,7 @@ pub fn report(outcome: &RunOutcome, interfaces: Option<u32>, bug: Option<Bug>) {
     let interfaces = interfaces.map_or(String::new(), |count| format!(" --interfaces {count}"));
     let bug = bug.map_or(String::new(), |bug| format!(" --bug {}", bug.name()));
     println!(
-        "\nagain: cargo run --release -p simulations -- --seed {}{interfaces}{bug} --trace",
+        "\nagain: target/debug/simulations --seed {}{interfaces}{bug} --trace",
         outcome.seed
     );
 }
@@ -233,22 +233,53 @@ pub fn replay(seed: u64) -> Result<()> {
     Ok(())
 }
 
-/// Plants the recorded bugs, each at the seed that found it.
+/// Planted bugs for a quick test of the checks, one a line, each with a seed that has found it.
+const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/recorded.txt");
+/// Seeds that are tried for a bug which its recorded seed no longer finds.
+const SEARCHED: u64 = 200;
+
+/// Plants the recorded bugs, each at its seed. Any change of the product may shift the seeds: then another one is
+/// searched, and written to the file if `update` is set.
 ///
 /// # Errors
-/// When one is no longer found: the simulation has changed, and `--mutants` finds its new seed.
-pub fn recorded() -> Result<()> {
-    for (bug, seed) in bugs::RECORDED {
-        let outcome = run_apart(*seed, None, Some(*bug))?;
-        ensure!(
-            !outcome.violations.is_empty(),
-            "seed {seed} no longer finds {}: look for another one with --mutants --bug {}",
-            bug.name(),
-            bug.name()
-        );
+/// When no seed finds one.
+pub fn recorded(update: bool, jobs: usize) -> Result<()> {
+    let text = std::fs::read_to_string(RECORDED).with_context(|| format!("reading {RECORDED}"))?;
+    let mut lines = String::new();
+    for line in text.lines() {
+        let parsed = line.split_once(' ');
+        let parsed = parsed.and_then(|(name, seed)| Some((Bug::named(name)?, seed.parse().ok()?)));
+        let (bug, mut seed) =
+            parsed.with_context(|| format!("{RECORDED}: {line:?} is not a bug and a seed"))?;
+        let name = bug.name();
+        if run_apart(seed, None, Some(bug))?.violations.is_empty() {
+            let found = search(bug, SEARCHED, jobs)?;
+            let found = found.with_context(|| format!("none of {SEARCHED} seeds finds {name}"))?;
+            println!(
+                "{name} is found by seed {}, no longer by {seed}",
+                found.seed
+            );
+            seed = found.seed;
+        }
+        lines += &format!("{name} {seed}\n");
     }
-    println!("{} planted bugs found at their seeds", bugs::RECORDED.len());
+    println!("{} planted bugs found", lines.lines().count());
+    if update {
+        std::fs::write(RECORDED, lines).with_context(|| format!("writing {RECORDED}"))?;
+    } else if lines != text {
+        println!("`tests/run record-seeds` saves later runs the search");
+    }
     Ok(())
+}
+
+/// Looks for a seed that finds a planted bug, among the first `seeds`.
+fn search(bug: Bug, seeds: u64, jobs: usize) -> Result<Option<RunOutcome>> {
+    let mut found = None;
+    run_many(1..=seeds, None, Some(bug), jobs, |outcome| {
+        found = (!outcome.violations.is_empty()).then_some(outcome);
+        Ok(found.is_none())
+    })?;
+    Ok(found)
 }
 
 /// Plants every bug, one at a time, and looks for a seed that finds it.
@@ -259,15 +290,7 @@ pub fn mutants(planted: &[Bug], seeds: u64, jobs: usize) -> Result<()> {
     let mut missed = Vec::new();
     println!("| planted bug | seed | found by | after |\n| --- | --- | --- | --- |");
     for bug in planted {
-        let mut found: Option<RunOutcome> = None;
-        run_many(1..=seeds, None, Some(*bug), jobs, |outcome| {
-            if outcome.violations.is_empty() {
-                return Ok(true);
-            }
-            found = Some(outcome);
-            Ok(false)
-        })?;
-        match found {
+        match search(*bug, seeds, jobs)? {
             Some(outcome) => {
                 let first = &outcome.violations[0];
                 println!(

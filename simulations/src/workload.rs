@@ -38,6 +38,8 @@ const SLOW_READER_BYTES: u32 = 256;
 const ON_ITS_WAY: Duration = Duration::from_secs(2);
 /// Time limit for a watch that was interrupted to tell what another one told.
 const TOLD_WITHIN: Duration = Duration::from_secs(30);
+/// Time limit for raising the feature level once there are no more faults.
+const RAISED_WITHIN: Duration = Duration::from_secs(30);
 /// Interfaces created concurrently.
 const AT_ONCE: usize = 64;
 /// The interface, and its only stage, that is created and deleted again and again.
@@ -137,6 +139,11 @@ impl Workload {
             let (common, ended, made) = (common.clone(), Rc::clone(&ended), Rc::clone(&made));
             async move {
                 let cluster = network::cluster(&common.nodes, sub_seed(common.seed, "clerk"));
+                let raised = tokio::spawn(raise_level(
+                    cluster.clone(),
+                    common.recorder.event_log("upgrader"),
+                    common.shape.level_raised_after,
+                ));
                 let shapes = declare(&common, &cluster).await;
                 made.send_replace(shapes.clone());
                 common.ending.cancelled().await;
@@ -151,7 +158,10 @@ impl Workload {
                 }
                 // By then every message has arrived, or never will.
                 tokio::time::sleep(ON_ITS_WAY).await;
-                let result = finish(&common, &cluster, &shapes).await;
+                let result = match tokio::time::timeout(RAISED_WITHIN, raised).await {
+                    Ok(Ok(())) => finish(&common, &cluster, &shapes).await,
+                    _ => Err("the feature level is not raised".to_owned()),
+                };
                 settled.cancel();
                 *ended.borrow_mut() = Some(result);
                 pending().await
@@ -322,6 +332,19 @@ async fn declare(common: &Common, cluster: &Cluster) -> Vec<InterfaceShape> {
             }
         });
     stream::iter(declared).buffered(AT_ONCE).collect().await
+}
+
+/// If the cluster begins at feature level 2, raises the level after that time, as soon as all members are there.
+async fn raise_level(cluster: Cluster, event_log: ordo_oracle::EventLog, after: Option<Duration>) {
+    let Some(after) = after else {
+        return;
+    };
+    event_log.record(EventBody::Level { is_latest: false });
+    tokio::time::sleep(after).await;
+    while cluster.admin().raise_feature_level().await.is_err() {
+        tokio::time::sleep(AGAIN).await;
+    }
+    event_log.record(EventBody::Level { is_latest: true });
 }
 
 /// Sends fresh messages through every interface, and reads the final state of everything.

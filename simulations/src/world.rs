@@ -17,6 +17,7 @@ use injection::Action;
 use ordo_node::config::{PeerConfig, RaftTiming};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -241,10 +242,14 @@ impl World<'_> {
         let mut sim = network(seed, latency_max);
         let (watch, timing) = (Watch::new(notes.clone()), timing(&mut rng));
         let hosts = machines(&mut rng, members, &timing, root, &notes);
-        for host in &hosts {
+        let shape = Shape::draw(&mut rng, interfaces);
+        rules::limit_steps(shape.steps);
+        for (at, host) in hosts.iter().enumerate() {
             let (on, watched) = (Arc::clone(host), watch.clone());
+            // Only the first start of the first node founds the cluster.
+            let founds_earlier = Cell::new(at == 0 && shape.level_raised_after.is_some());
             sim.host(host.name.as_str(), move || {
-                node::run(Arc::clone(&on), watched.clone())
+                node::run(Arc::clone(&on), watched.clone(), founds_earlier.take())
             });
         }
         let names: Vec<String> = hosts[..members as usize]
@@ -258,7 +263,6 @@ impl World<'_> {
             .iter()
             .map(|name| format!("{name}:{PUBLIC}"))
             .collect();
-        let shape = Shape::draw(&mut rng, interfaces);
         notes.line(format_args!("{members} members, {timing:?}, {shape:?}"));
         let workload = Workload::begin(&mut sim, &addresses, shape, rng.random(), &notes);
         let spare = (members as usize..hosts.len()).collect();
