@@ -1,20 +1,22 @@
-//! A node of this version goes on with the data folder that one of version 0.1.0 left. `tests/data/README.md` says what
-//! is in it, and how it was made.
+//! A node of this version goes on with the data directories that the released versions left, before and after a raise of
+//! the feature level. `tests/data/README.md` says what is in them, and how they were made.
 
-use ordo_tests::Nodes;
+use ordo_client::proto::ListAuditRowsRequest;
 use ordo_tests::load::worker;
+use ordo_tests::{Nodes, PATIENCE, eventually};
 use serde_json::Value;
 use std::process::Command;
 
-const ARCHIVE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/0.1.0.tar.gz");
+const B4ABAAC: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/0.1.0.tar.gz");
+const AA2BA34: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/aa2ba34.tar.gz");
 
-/// Starts a node with the folder.
-async fn node() -> Nodes {
-    let mut nodes = Nodes::configure(1, "").unwrap();
+/// Starts a node with the archive's data. A second one is configured, and not started.
+async fn node(archive: &str) -> Nodes {
+    let mut nodes = Nodes::configure_some(2, 1, "").unwrap();
     let node = &mut nodes.nodes[0];
     std::fs::create_dir(&node.data).unwrap();
     let mut tar = Command::new("tar");
-    tar.args(["-xzf", ARCHIVE, "-C"]).arg(&node.data);
+    tar.args(["-xzf", archive, "-C"]).arg(&node.data);
     assert!(tar.status().unwrap().success());
     node.start().unwrap();
     nodes.wait_up(0).await;
@@ -29,7 +31,8 @@ async fn node() -> Nodes {
 
 /// Runs `ordo` with these arguments, and returns what it printed.
 async fn ordo(nodes: &Nodes, args: &str) -> Vec<Value> {
-    let args: Vec<_> = args.split(' ').chain(["--output", "json"]).collect();
+    let options = ["--output", "json", "--timeout", "45"];
+    let args: Vec<_> = args.split(' ').chain(options).collect();
     let output = nodes.ordo(&args).await.unwrap();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{args:?}: {errors}");
@@ -49,7 +52,18 @@ fn contents(deliveries: &[Value]) -> Vec<(u64, &str)> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_goes_on_where_one_of_0_1_0_was_killed() {
-    let nodes = node().await;
+    let nodes = node(B4ABAAC).await;
+    go_on_after_b4abaac(nodes).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_b4abaac_is_used_after_a_raise() {
+    let nodes = node(B4ABAAC).await;
+    ordo(&nodes, "cluster level raise").await;
+    go_on_after_b4abaac(nodes).await;
+}
+
+async fn go_on_after_b4abaac(nodes: Nodes) {
     let _worker = worker(&nodes.cluster().unwrap(), &["check", "price"]).unwrap();
     let archived = ordo(&nodes, "consume orders --destination archive --count 8").await;
     let expected = [
@@ -88,4 +102,98 @@ async fn a_node_goes_on_where_one_of_0_1_0_was_killed() {
     let booked = ordo(&nodes, "consume till --count 11").await;
     let expected = (111..).zip(receipts[110..].iter().map(String::as_str));
     assert!(contents(&booked).into_iter().eq(expected));
+}
+
+/// The cluster's level, and whether a raise is due.
+async fn level(nodes: &Nodes) -> (Value, Value) {
+    let status = &mut ordo(nodes, "cluster status").await[0];
+    let due = status["feature_level_raise_due"].take();
+    (status["feature_level"].take(), due)
+}
+
+async fn restart(nodes: &mut Nodes) {
+    nodes.nodes[0].kill().unwrap();
+    nodes.nodes[0].start().unwrap();
+    nodes.leader().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_aa2ba34_is_used_at_its_own_level() {
+    let mut nodes = node(AA2BA34).await;
+    go_on_after_aa2ba34(&nodes).await;
+    restart(&mut nodes).await;
+    assert_eq!(level(&nodes).await, (2.into(), true.into()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_level_is_raised_once_all_members_confirm_it_and_the_data_of_aa2ba34_is_used() {
+    let mut nodes = node(AA2BA34).await;
+    nodes.nodes[1].start().unwrap();
+    nodes.wait_up(1).await;
+    let (peer, public) = (nodes.nodes[1].peer, nodes.nodes[1].public);
+    ordo(
+        &nodes,
+        &format!("cluster add 2 --peer {peer} --public {public}"),
+    )
+    .await;
+    nodes.agree().await;
+    nodes.nodes[1].kill().unwrap();
+    let admin = nodes.cluster().unwrap().admin().timeout(PATIENCE);
+    let refused = admin.raise_feature_level().await.unwrap_err();
+    let text = &refused.refusal().text;
+    assert!(text.contains("node 2 has not confirmed"), "{text}");
+    assert_eq!(level(&nodes).await, (2.into(), false.into()));
+
+    nodes.nodes[1].start().unwrap();
+    let raised = eventually("the learner to confirm", async || {
+        admin.raise_feature_level().await.ok()
+    })
+    .await;
+    assert_eq!((raised.previous_level, raised.level), (2, 3));
+    let again = ordo(&nodes, "cluster level raise").await;
+    assert_eq!(again[0]["previous_level"], 3);
+    let rows = admin.audit_rows(ListAuditRowsRequest::default());
+    let rows = rows.await.unwrap().rows;
+    assert_eq!(rows.iter().filter(|row| row.action == "raise").count(), 1);
+
+    restart(&mut nodes).await;
+    go_on_after_aa2ba34(&nodes).await;
+    assert_eq!(nodes.status(0).await.unwrap().feature_level, 3);
+    nodes.agree().await;
+}
+
+async fn go_on_after_aa2ba34(nodes: &Nodes) {
+    let _worker = worker(&nodes.cluster().unwrap(), &["check-a"]).unwrap();
+    let file = nodes.folder().join("payload");
+    std::fs::write(&file, "repaired").unwrap();
+    let payload = format!("--payload {}", file.display());
+
+    ordo(nodes, &format!("resolve a/keys --key ann edit {payload}")).await;
+    let keyed = ordo(nodes, "consume a/keys --count 4").await;
+    let expected = [(9, "cy 1"), (10, "repaired"), (11, "ann 2"), (12, "ann 3")];
+    assert_eq!(contents(&keyed), expected);
+
+    ordo(nodes, &format!("dlq edit a/letters 10 {payload}")).await;
+    let to_lab = ordo(nodes, "consume a/letters --destination lab --count 2").await;
+    assert_eq!(contents(&to_lab), [(12, "cancelled"), (13, "repaired")]);
+
+    let corrected = ordo(nodes, "consume a/corrected --count 1").await;
+    let (sequence, text) = contents(&corrected)[0];
+    assert!(
+        sequence == 2 && text.contains("NTE|1||good"),
+        "{corrected:?}"
+    );
+
+    let open = "00000000-0000-4000-8000-000000000002";
+    let finished = ordo(nodes, &format!("order finish a/orders {open} --items 2")).await;
+    assert_eq!(finished[0]["sequence"], 2);
+
+    ordo(nodes, "resolve a/halted 2 retry --destination lab").await;
+    ordo(nodes, "resolve a/halted 3 skip").await;
+    let resumed = ordo(nodes, "consume a/halted --destination lab --count 2").await;
+    assert_eq!(contents(&resumed), [(2, "two"), (3, "rejected")]);
+
+    let booked = ordo(nodes, "consume a/till --count 1").await;
+    assert_eq!(contents(&booked), [(111, "receipt 111")]);
+    ordo(nodes, "audit verify").await;
 }
