@@ -212,6 +212,15 @@ async fn a_call_about_a_finished_order_succeeds_only_if_it_repeats_it_or_follows
         .await
         .unwrap();
     assert_eq!(hand_over("right", 1).await.unwrap(), 2);
-    assert_eq!(hand_over("wrong", 1).await.unwrap(), 1);
+    // A late repeat of the discarded order's item is answered with that order's sequence.
+    let late = AddItemsRequest {
+        interface: interface.clone(),
+        order_id: order_id.clone(),
+        items: vec![OrderItem {
+            key: "one".to_owned(),
+            payload: "wrong".into(),
+        }],
+    };
+    assert_eq!(orders.add(late).await.unwrap().sequence, 1);
     assert_eq!(hand_over("right", 1).await.unwrap(), 2);
 }

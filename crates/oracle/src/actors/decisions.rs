@@ -121,7 +121,7 @@ impl Person<'_> {
             generation: held.generation,
             decision: decision.into(),
             edit,
-            destination: String::new(),
+            destination: held.destination.clone(),
         };
         let action = OperatorAction::DecideKey {
             key: Digest::of(&held.key),
