@@ -211,7 +211,12 @@ async fn five_voters_replace_a_leader_that_reaches_only_one_of_them() {
     net.set_peers(leader, &[one, other], Way::Hole, Way::Hole);
     another_leads(&nodes, &[middle, one, other], term).await;
     let admin = net.cluster().unwrap().admin().timeout(PATIENCE);
-    admin.create_interface("lab", staged(&[])).await.unwrap();
+    eventually("a write is committed", async || {
+        // A call that goes to the killed node, or to the former leader, has an unknown outcome.
+        let _ = admin.create_interface("lab", staged(&[])).await;
+        admin.get_interface("lab").await.ok()
+    })
+    .await;
 }
 
 /// A consumer's stream to one node.
