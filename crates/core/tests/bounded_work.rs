@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 /// Rows, watch events and effects of one entry, at most: fewer than there are messages in these states.
-const WORK_MAX: u64 = 4 * STEPS_PER_ENTRY;
+const WORK_MAX: u64 = 6 * STEPS_PER_ENTRY;
 /// Messages in a bulk command, at most.
 const BULK: u64 = 10_000;
 const DAY_MS: u64 = 24 * 3_600_000;
