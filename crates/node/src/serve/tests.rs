@@ -6,6 +6,7 @@ use super::{Measure, Seams, ServeHandle, start};
 use crate::config::{Config, PeerConfig, RaftTiming};
 use crate::context::READERS_MAX;
 use crate::error::ServeError;
+use crate::identity::IdentityError;
 use crate::net::{Dial, Io, Listening, TcpDial};
 use crate::raft::PeerNetwork;
 use futures_util::StreamExt;
@@ -33,6 +34,9 @@ use tokio_stream::wrappers::ReceiverStream;
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// Some nodes on loopback, each of which can be stopped, cleared and started again.
+///
+/// Starting a node blocks the calling thread while it syncs files. A test that needs the leader to keep its quorum
+/// meanwhile uses a runtime with worker threads.
 struct Cluster {
     folder: TempDir,
     peers: Vec<PeerConfig>,
@@ -119,13 +123,14 @@ impl Cluster {
     async fn start_node(&mut self, node_id: u64, mut seams: Seams) {
         seams.check_invariants = true;
         let mut started = start(self.config(node_id), seams).await;
-        // In one process, a task of the stopped node may hold its database for a moment longer.
+        // In one process, a task of the stopped node may hold its folder or its database for a moment longer.
         let until = Instant::now() + PATIENCE;
-        while let Err(ServeError::Storage(error)) = &started {
-            assert!(
-                error.contains("by current process") && Instant::now() < until,
-                "{error}"
-            );
+        while let Err(error) = &started {
+            let held = match error {
+                ServeError::Storage(error) => error.contains("by current process"),
+                error => matches!(error, ServeError::Identity(IdentityError::InUse(_))),
+            };
+            assert!(held && Instant::now() < until, "{error}");
             sleep(Duration::from_millis(5)).await;
             started = start(
                 self.config(node_id),
@@ -488,7 +493,7 @@ async fn a_call_whose_answers_nobody_reads_any_more_sends_nothing_more() {
 }
 
 /// Long, since each step needs the cluster as the one before it left it.
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_lost_its_folder_has_no_say_until_it_is_added_anew() {
     let (mut cluster, leader) = Cluster::begin(3).await;
     let wiped = leader % 3 + 1;
@@ -620,7 +625,7 @@ async fn a_node_that_was_moved_is_found_by_the_only_one_that_can_lead() {
 }
 
 /// Long, since each step needs the cluster as the one before it left it.
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replaced_node_is_elected_by_one_that_was_away_meanwhile() {
     let (mut cluster, leader) = Cluster::begin(5).await;
     let mut others = (1..=5).filter(|node_id| *node_id != leader);

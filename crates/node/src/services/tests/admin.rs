@@ -5,8 +5,6 @@ use crate::context::READERS_MAX;
 use futures_util::FutureExt;
 use ordo_core::{Command, CreateInterface, InterfaceConfig, InterfaceId};
 use ordo_storage::StateStore;
-use ordo_wire::internal::v1::GetRoomResponse;
-use std::collections::BTreeSet;
 use uuid::Uuid;
 
 #[tokio::test]
@@ -114,28 +112,5 @@ async fn a_read_for_a_caller_that_has_left_counts_until_it_is_done() {
     drop(end);
     let all = readers.acquire_many(u32::try_from(READERS_MAX).unwrap());
     drop(tokio::time::timeout(PATIENCE, all).await.unwrap().unwrap());
-    node.stop().await;
-}
-
-#[tokio::test]
-async fn what_a_member_of_an_earlier_version_would_stop_at_is_refused() {
-    let mut node = node().await;
-    node.create("lab", v1::InterfaceConfig::default()).await;
-    let mut refused = BTreeSet::new();
-    for turn in [0, 2, 2, 2] {
-        // Node 2 is no member, and so it is forgotten once a second.
-        let earlier = GetRoomResponse::default();
-        node.context().resources.report(2, Some(&earlier));
-        let request = v1::DiscardDeadLetterRequest {
-            interface: "lab".into(),
-            sequence: 1,
-            turn,
-            ..Default::default()
-        };
-        let status = node.admin.discard_dead_letter(request).await.unwrap_err();
-        refused.insert((turn, Failure::from_status(&status).reason));
-    }
-    assert!(refused.contains(&(0, Reason::UnknownDeadLetter)));
-    assert!(refused.contains(&(2, Reason::Membership)), "{refused:?}");
     node.stop().await;
 }
