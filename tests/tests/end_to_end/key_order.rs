@@ -221,6 +221,6 @@ async fn a_call_about_a_finished_order_succeeds_only_if_it_repeats_it_or_follows
             payload: "wrong".into(),
         }],
     };
-    assert_eq!(orders.add(late).await.unwrap().sequence, 1);
+    assert_eq!(orders.add(late).await.unwrap().state.unwrap().sequence, 1);
     assert_eq!(hand_over("right", 1).await.unwrap(), 2);
 }
