@@ -168,6 +168,20 @@ impl Cluster {
         leaders()[0].unwrap()
     }
 
+    /// The node that commits an entry. A leader that was without a quorum may be about to be replaced.
+    async fn leader_with_quorum(&self) -> u64 {
+        let until = Instant::now() + PATIENCE;
+        loop {
+            for (node_id, node) in &self.nodes {
+                if node.is_leader() && node.context().raft.write_blank().await.is_ok() {
+                    return *node_id;
+                }
+            }
+            assert!(Instant::now() < until, "no node commits an entry");
+            sleep(Duration::from_millis(5)).await;
+        }
+    }
+
     fn applied(&self, node_id: u64) -> u64 {
         let metrics = self.nodes[&node_id].context().raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -532,12 +546,10 @@ async fn a_node_that_lost_its_folder_has_no_say_until_it_is_added_anew() {
     })
     .await;
 
-    let leader = cluster
-        .nodes
-        .iter()
-        .find(|(_, node)| node.is_leader())
-        .map(|(node_id, _)| *node_id)
-        .unwrap();
+    // Either of the two may lead now. The handle would keep its node's folder locked.
+    drop(admin);
+    let leader = cluster.leader_with_quorum().await;
+    let third = 6 - leader - wiped;
     let admin = cluster.nodes[&leader].context().cluster.clone();
     admin.remove(wiped).await.unwrap();
     let node = PeerConfig {
@@ -563,7 +575,7 @@ async fn a_node_that_lost_its_folder_has_no_say_until_it_is_added_anew() {
         assert!(!matches!(asked, Ok(Ok(()))));
     }
     cluster.start_node(third, Seams::default()).await;
-    let leader = cluster.leader().await;
+    let leader = cluster.leader_with_quorum().await;
     let admin = cluster.nodes[&leader].context().cluster.clone();
     // One of the two attempts may have been written, and is committed by now.
     match admin.promote(wiped).await {

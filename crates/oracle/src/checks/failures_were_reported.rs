@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Seen, ensure};
-use crate::history::{AnswerKind, EventKind, ReportKind};
+use crate::history::{AnswerKind, Decision, EventKind, OperatorAction, ReportKind};
 use crate::interface_history::InterfaceHistory;
 use crate::name::Name;
 
@@ -69,7 +69,10 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             let known = reported.get(&(message.sequence, kind, place));
             let is_lost =
                 kind == EventKind::DeliveryRejected && history.may_be_lost(place, message.sequence);
-            let known = known.map_or(0, BTreeSet::len).max(usize::from(is_lost));
+            let mut known = known.map_or(0, BTreeSet::len).max(usize::from(is_lost));
+            if kind == EventKind::Retried {
+                known += delays_ended(history, message.sequence);
+            }
             ensure!(
                 count <= known,
                 [message.at],
@@ -79,4 +82,20 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         }
     }
     Ok(())
+}
+
+/// How often an operator may have ended a message's delay in a stage, which its history shows as a retry.
+fn delays_ended(history: &InterfaceHistory<'_>, sequence: u64) -> usize {
+    let operates = history.operates.iter().filter(|operate| {
+        let retries = matches!(
+            operate.action,
+            OperatorAction::Decide {
+                decision: Decision::Retry,
+                ..
+            }
+        );
+        let is_its = operate.sequence == sequence && operate.destination.is_none();
+        retries && is_its && operate.may_count()
+    });
+    operates.count()
 }
