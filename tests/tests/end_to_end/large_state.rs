@@ -191,7 +191,7 @@ async fn a_gibibyte_of_log_behind_the_last_flush() {
 
 /// Every message is rejected and its skip marker acknowledged, so that only its dead letter is left of it.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes and gigabytes; what it prints stands in docs/performance.md"]
+#[ignore = "takes minutes and gigabytes"]
 async fn ten_million_dead_letters_take_less_than_a_gibibyte() {
     let interfaces = size("ORDO_LARGE_INTERFACES", 25_000);
     let messages = size("ORDO_LARGE_MESSAGES", 10_000_000);
