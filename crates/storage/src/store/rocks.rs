@@ -13,8 +13,8 @@ use crate::error::StoreError;
 use crate::lock::lock;
 use rocksdb::statistics::{StatsLevel, Ticker};
 use rocksdb::{
-    BlockBasedOptions, CStrLike, Cache, DB, DBCompressionType, DBRawIterator, ErrorKind,
-    IngestExternalFileOptions, LiveFile, LogLevel, Options, ReadOptions, SstFileWriter,
+    BlockBasedIndexType, BlockBasedOptions, CStrLike, Cache, DB, DBCompressionType, DBRawIterator,
+    ErrorKind, IngestExternalFileOptions, LiveFile, LogLevel, Options, ReadOptions, SstFileWriter,
     WaitForCompactOptions, checkpoint::Checkpoint, properties,
 };
 use std::fs;
@@ -168,6 +168,10 @@ impl RocksShared {
         // Otherwise every open file would keep its own blocks in memory for good.
         tables.set_cache_index_and_filter_blocks(true);
         tables.set_pin_l0_filter_and_index_blocks_in_cache(true);
+        // The whole filter of a file with many small rows is larger than a shard of the cache, and would be read from
+        // the file again for every key.
+        tables.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        tables.set_partition_filters(true);
         tables
     }
 }
@@ -570,6 +574,30 @@ mod tests {
         making.join().unwrap();
         let copy = RocksEngine::open_to_read(&shared, &folder.path().join("copy")).unwrap();
         assert_eq!(copy.get(b"key").unwrap().as_deref(), Some(&b"value"[..]));
+    }
+
+    #[test]
+    fn the_filter_of_a_file_with_many_small_rows_is_not_read_for_every_key() {
+        const ROWS: u32 = 2_000_000;
+        let _alone = lock(&ALONE);
+        let folder = tempfile::tempdir().unwrap();
+        let shared = RocksShared::new(0);
+        let engine = RocksEngine::create(&shared, &folder.path().join("state")).unwrap();
+        let mut fill = |batch: &mut dyn Batch| {
+            (0..ROWS).for_each(|row| batch.put(&row.to_be_bytes(), b"v"));
+        };
+        engine.write(&mut fill).unwrap();
+        let inserted = || {
+            let ticker = Ticker::BlockCacheFilterBytesInsert;
+            shared.counting.get_ticker_count(ticker)
+        };
+        let before = inserted();
+        for row in (0..ROWS).step_by(2_000) {
+            assert!(engine.get(&row.to_be_bytes()).unwrap().is_some());
+        }
+        // The filter has 10 bits for each row.
+        let read = inserted() - before;
+        assert!((1..2 * u64::from(ROWS)).contains(&read), "{read} bytes");
     }
 
     #[test]
