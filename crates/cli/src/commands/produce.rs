@@ -391,8 +391,10 @@ fn wait_of(interface: &proto::Interface) -> String {
         "the interface is draining: it takes nothing new".to_owned()
     } else if backlog >= config.backlog {
         format!("the backlog is full: {backlog} released messages wait for the slowest destination")
+    } else if unreleased >= u64::from(config.window) {
+        format!("the window is full: {unreleased} messages before it are not released yet")
     } else {
-        format!("{unreleased} messages before it are not released yet")
+        "the cluster is busy, or short of memory or disk space".to_owned()
     }
 }
 
