@@ -126,6 +126,32 @@ async fn the_data_of_aa2ba34_is_used_at_its_own_level() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn new_settings_are_refused_until_the_level_is_raised() {
+    let nodes = node(AA2BA34).await;
+    let create = async |name: &str, destination: &str| {
+        let args = ["interface", "create", name, "--destination", destination];
+        nodes.ordo(&args).await.unwrap()
+    };
+    let settings = [
+        ("keys", "lab,on_failure=hold key"),
+        ("losses", "lab,max_losses=3"),
+        ("failures", "lab,halt_after_failures=3"),
+    ];
+    for (name, destination) in settings {
+        let refused = create(name, destination).await;
+        let errors = String::from_utf8_lossy(&refused.stderr);
+        assert_eq!(refused.status.code(), Some(4), "{destination}: {errors}");
+        assert!(errors.contains("ordo cluster level raise"), "{errors}");
+        let shown = nodes.ordo(&["interface", "show", name]).await.unwrap();
+        assert_eq!(shown.status.code(), Some(3), "{name} was created");
+    }
+    ordo(&nodes, "cluster level raise").await;
+    for (name, destination) in settings {
+        assert!(create(name, destination).await.status.success(), "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_level_is_raised_once_all_members_confirm_it_and_the_data_of_aa2ba34_is_used() {
     let mut nodes = node(AA2BA34).await;
     nodes.nodes[1].start().unwrap();

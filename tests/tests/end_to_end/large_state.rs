@@ -193,6 +193,7 @@ async fn a_gibibyte_of_log_behind_the_last_flush() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "takes minutes and gigabytes"]
 async fn ten_million_dead_letters_take_less_than_a_gibibyte() {
+    const ROUND: usize = 100_000;
     let interfaces = size("ORDO_LARGE_INTERFACES", 25_000);
     let messages = size("ORDO_LARGE_MESSAGES", 10_000_000);
     let mut nodes = Nodes::running(1, "").await.unwrap();
@@ -222,6 +223,15 @@ async fn ten_million_dead_letters_take_less_than_a_gibibyte() {
         for (n, name) in names.iter().cycle().take(messages).enumerate() {
             let message = Message::new("order").with_key(format!("patient-{n}"));
             drop(producer.enqueue(name, message).await.unwrap());
+            // Otherwise millions of messages would wait for the worker, and take the memory that is measured.
+            if n % ROUND == ROUND - 1 {
+                producer.flush().await;
+                eventually("a round to be rejected", async || {
+                    let last = admin.get_interface(name).await.ok()?;
+                    (last.watermark == last.last_sequence).then_some(())
+                })
+                .await;
+            }
         }
         producer.flush().await;
         eventually("all to be dead letters", async || {

@@ -176,3 +176,34 @@ async fn space_comes_back_while_a_follower_is_down() {
     nodes.agree().await;
     space_comes_back(&[its_disk]).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_reclaims_the_space_of_delivered_messages_at_once() {
+    const MESSAGES: usize = 800;
+    /// The segment that is being written and a spare one.
+    const LOG_SEGMENTS_BYTES: u64 = 2 * 64 * MIB;
+    let mut nodes = Nodes::running(3, "").await.unwrap();
+    let cluster = nodes.cluster().unwrap();
+    let admin = cluster.admin();
+    admin.create_interface("lab", staged(&[])).await.unwrap();
+    let (producer, payload) = (cluster.producer().start().unwrap(), payload());
+    for _ in 0..MESSAGES {
+        let message = Message::new(payload.clone());
+        producer.send("lab", message).await.unwrap();
+    }
+    deliver(&nodes, MESSAGES).await;
+    nodes.agree().await;
+
+    let reclaim = ["cluster", "reclaim", "--output", "json"];
+    let reclaimed = nodes.ordo(&reclaim).await.unwrap();
+    assert!(reclaimed.status.success(), "{reclaimed:?}");
+    let rows: Vec<serde_json::Value> = serde_json::from_slice(&reclaimed.stdout).unwrap();
+    assert_eq!(rows.len(), 3);
+    for row in rows {
+        let left = row["bytes_after"].as_u64().unwrap();
+        assert!(left < LOG_SEGMENTS_BYTES + EMPTY_BYTES, "{row}");
+    }
+
+    let stranger = ["cluster", "reclaim", "--node", "9"];
+    assert_eq!(nodes.ordo(&stranger).await.unwrap().status.code(), Some(3));
+}
