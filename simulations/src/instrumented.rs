@@ -1,10 +1,10 @@
 //! Components of a simulated node: the product's own, with observers, crash points and planted bugs in between.
 
 use crate::bugs::{self, Bug};
+use crate::checker::{Voters, Watch};
 use crate::points::Point;
 use crate::rules::{self, FaultyRules};
 use crate::sim_host::{ProposalFault, SimHost};
-use crate::watch::{Voters, Watch};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};

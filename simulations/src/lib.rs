@@ -8,6 +8,7 @@ compile_error!(
 );
 
 pub mod bugs;
+pub mod checker;
 mod disk;
 pub mod faults;
 mod instrumented;
@@ -20,7 +21,6 @@ mod run;
 mod shape;
 pub mod sim_host;
 pub mod sweep;
-pub mod watch;
 mod workload;
 pub mod world;
 

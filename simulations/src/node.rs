@@ -1,10 +1,10 @@
 //! A node on its host: started by the product's own code, on the simulated machine.
 
+use crate::checker::Watch;
 use crate::disk::SimDisk;
 use crate::instrumented::Instrumented;
 use crate::network::{self, HTTP, PEER, PUBLIC, SimDial};
 use crate::sim_host::{Boot, SimHost};
-use crate::watch::Watch;
 use ordo_node::{Seams, ServeError, SimulatedStorage, start_with};
 use ordo_storage::OrdoRuntime;
 use ordo_storage::log::LogOptions;

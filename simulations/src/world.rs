@@ -3,6 +3,7 @@
 mod convergence;
 mod injection;
 
+use crate::checker::{RaftStatus, Watch};
 use crate::faults::Mix;
 use crate::network::{PEER, PUBLIC};
 use crate::node;
@@ -11,7 +12,6 @@ use crate::rules;
 use crate::run::{Notes, Violation};
 use crate::shape::Shape;
 use crate::sim_host::SimHost;
-use crate::watch::{RaftStatus, Watch};
 use crate::workload::Workload;
 use injection::Action;
 use ordo_node::config::{PeerConfig, RaftTiming};

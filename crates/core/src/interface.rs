@@ -5,14 +5,14 @@ mod dead_letters;
 mod destination;
 mod details;
 mod dirty;
+mod extras;
 mod held_keys;
 mod kept_bodies;
 mod known;
 mod orders;
-mod past;
-mod rare;
 mod reentered;
 mod slot;
+mod slot_history;
 mod slot_row;
 mod stage;
 mod wait;
@@ -24,19 +24,19 @@ pub use destination::{
     TryKind,
 };
 pub use details::{Details, GivenUp};
+pub use extras::InterfaceExtras;
 pub use held_keys::HeldKey;
 pub use kept_bodies::KeptBody;
 pub use orders::{Order, OrderItem, OrderRow};
-pub use past::Setbacks;
-pub use rare::Rare;
 pub use slot::{FailCause, Slot, Status};
+pub use slot_history::Setbacks;
 pub use stage::{Outage, StageState, Stopwatch};
 pub use wait::Wait;
 
 pub(crate) use destination::destination_number;
 pub(crate) use known::Sent;
-pub(crate) use past::Past;
 pub(crate) use slot::header_bytes;
+pub(crate) use slot_history::SlotHistory;
 
 use crate::block_queue::BlockQueue;
 use crate::command::Command;
@@ -52,7 +52,7 @@ use crate::level::FeatureLevel;
 use crate::remembered::Remembered;
 use crate::session::Session;
 pub(crate) use dirty::{Dirty, Saved};
-use rare::RareParts;
+use extras::ExtrasParts;
 use serde::{Deserialize, Serialize};
 use std::mem::offset_of;
 use std::sync::Arc;
@@ -86,7 +86,7 @@ pub struct Interface {
     /// The configuration.
     pub config: Arc<InterfaceConfig>,
     /// What most interfaces have not. It is read without naming this field, and changed by naming it.
-    pub(crate) rare: RareParts,
+    pub(crate) rare: ExtrasParts,
     /// The last sequence assigned.
     pub last_sequence: Sequence,
     /// The release watermark.
@@ -213,7 +213,7 @@ impl Interface {
             hours: Hours::default(),
             term_hours: Hours::default(),
             bodies_forgotten_through: Sequence::ZERO,
-            rare: RareParts::default(),
+            rare: ExtrasParts::default(),
             dirty: Dirty::default(),
         }
     }

@@ -59,9 +59,9 @@ pub use ids::{
 };
 pub use interface::{
     Contents, DeadLetter, DeadLetters, Destination, DestinationDetails, DestinationExtension,
-    Details, FailCause, GivenUp, HeldKey, Holder, Interface, KeptBody, LetterSummary, Order,
-    OrderItem, OrderRow, Outage, Producer, Quarantine, Rare, Refused, Renumbered, Setbacks, Slot,
-    StageState, Status, Stopwatch, Try, TryKind, Wait,
+    Details, FailCause, GivenUp, HeldKey, Holder, Interface, InterfaceExtras, KeptBody,
+    LetterSummary, Order, OrderItem, OrderRow, Outage, Producer, Quarantine, Refused, Renumbered,
+    Setbacks, Slot, StageState, Status, Stopwatch, Try, TryKind, Wait,
 };
 pub use letter_store::{DeadLetterStore, NoStore};
 pub use level::FeatureLevel;
@@ -74,6 +74,6 @@ pub use reply::{Refusal, Reply};
 pub use rules::{Production, Rules};
 pub use session::Unheard;
 pub use state::State;
-pub use terms::Term;
+pub use terms::IndexKey;
 pub use variants::Variant;
 pub use watch::{WatchEvent, WatchGroup, WatchKind, WatchRow};

@@ -14,7 +14,7 @@ use crate::interface::{
 };
 use crate::level::FeatureLevel;
 use crate::session::Unheard;
-use crate::terms::Term;
+use crate::terms::IndexKey;
 use crate::variants::Variant;
 use crate::watch::WatchRow;
 use bytes::Bytes;
@@ -62,7 +62,7 @@ pub enum Key {
     Event(InterfaceId, Sequence, u64, u32),
     Fingerprint(InterfaceId, Sequence),
     /// Ordered by the first hour of cluster time of those that go together, then by term.
-    Term(InterfaceId, u32, Term, Sequence),
+    Term(InterfaceId, u32, IndexKey, Sequence),
     /// Ordered by log index, then by the number of the row's first event in that entry.
     Watch(u64, u32),
     /// Ordered by the rows' numbers.
@@ -253,7 +253,7 @@ pub struct CountersRow {
     pub key_holds: u64,
     /// The last finished message whose payload is gone.
     pub bodies_forgotten_through: Sequence,
-    /// The last finished sequence while the interface [has work left](crate::Rare::has_work_left), when the checkpoints
+    /// The last finished sequence while the interface [has work left](crate::InterfaceExtras::has_work_left), when the checkpoints
     /// may be ahead of it. Since feature level 3.
     #[serde(skip)]
     pub work_left_after: Option<Sequence>,

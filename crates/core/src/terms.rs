@@ -6,9 +6,9 @@ use sha2::{Digest as _, Sha256};
 
 /// Hash of something that a message can be found by. Nobody can read from it what that was.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Term(pub [u8; 16]);
+pub struct IndexKey(pub [u8; 16]);
 
-impl Term {
+impl IndexKey {
     /// The id of a message.
     #[must_use]
     pub fn id(id: MessageId) -> Self {

@@ -30,9 +30,9 @@ mod worker_sessions;
 mod workers;
 
 pub use events::{
-    Assignment, Content, DeliverPush, Delivery, DestinationKey, Event, Freed, Hold, LastSeen,
-    MessageRef, Question, SessionId, SubscribeEvent, SubscriptionKey, Tag, WorkPush, WorkerHello,
-    WorkerId,
+    Assignment, Content, DeliverPush, Delivery, DestinationKey, Event, Freed, HeldAssignment,
+    LastSeen, MessageRef, Question, SessionId, SubscribeEvent, SubscriptionKey, Tag, WorkPush,
+    WorkerHello, WorkerId,
 };
 pub use leader_view::{Assignee, LeaderView};
 pub use loops::{Loops, Timers};

@@ -4,8 +4,8 @@ mod compact;
 mod consensus;
 mod descriptors;
 mod health;
+mod http;
 mod machine;
-mod pages;
 mod reclaim;
 mod seams;
 mod servers;
@@ -16,7 +16,7 @@ mod tasks;
 mod tests;
 mod watch_raft;
 
-pub use pages::METRICS_CACHED_FOR;
+pub use http::METRICS_CACHED_FOR;
 pub use seams::{Measure, Seams};
 pub use stop::leave;
 pub use storage::SimulatedStorage;

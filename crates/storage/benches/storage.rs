@@ -11,7 +11,7 @@ use bytes::Bytes;
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use futures_util::stream;
 use openraft::storage::RaftStateMachine;
-use ordo_core::{BodyId, InterfaceId, Key, Sequence, Term};
+use ordo_core::{BodyId, IndexKey, InterfaceId, Key, Sequence};
 use ordo_storage::log::{self, Head, Log, LogOptions, LogWriter, PurgePoint, Record};
 use ordo_storage::{
     Entry, EntryPayload, FileDisk, LeaderId, LogId, Machine, MachineOptions, StateStore, Step,
@@ -35,7 +35,7 @@ fn keys(criterion: &mut Criterion) {
         Key::Headers(id, BodyId::of(at), 0),
         Key::Record(id, at),
         Key::Event(id, at, 1 << 30, 5),
-        Key::Term(id, 9, Term([3; 16]), at),
+        Key::Term(id, 9, IndexKey([3; 16]), at),
         Key::Watch(1 << 30, 5),
     ];
     let encoded = keys.each_ref().map(|key| {

@@ -33,8 +33,8 @@ use load::StateRows;
 use memory::MemoryState;
 use meta::Applied;
 use ordo_core::{
-    AuditRow, BodyId, EventRow, Header, InterfaceId, Key, MessageId, Mutation, PayloadRow, Record,
-    Row, Sequence, State, Term, WatchRow, merge_headers,
+    AuditRow, BodyId, EventRow, Header, IndexKey, InterfaceId, Key, MessageId, Mutation,
+    PayloadRow, Record, Row, Sequence, State, WatchRow, merge_headers,
 };
 use std::collections::BTreeSet;
 use std::fmt;
@@ -403,7 +403,7 @@ impl StateStore {
     pub fn messages_with(
         &self,
         interface: InterfaceId,
-        term: Term,
+        term: IndexKey,
         after: Sequence,
         limit: usize,
     ) -> Result<Vec<Sequence>, StoreError> {

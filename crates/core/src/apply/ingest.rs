@@ -3,13 +3,13 @@
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Ingest, RefuseIngest};
 use crate::ids::{BodyId, DestinationSet, MessageId, Sequence, StageNumber, Turn};
-use crate::interface::{Details, Past, Producer, Saved, Sent, Slot, Status, header_bytes};
+use crate::interface::{Details, Producer, Saved, Sent, Slot, SlotHistory, Status, header_bytes};
 use crate::invariants::KNOWN;
 use crate::level::FeatureLevel;
 use crate::limits::PRODUCERS_MAX;
 use crate::mutation::{Key, PayloadRow, Row};
 use crate::reply::{Refusal, Reply};
-use crate::terms::Term;
+use crate::terms::IndexKey;
 
 /// Meaning of a producer's own number for a message.
 enum Numbered {
@@ -216,7 +216,7 @@ impl InterfaceContext<'_> {
             digest: command.digest,
             accepted_at: self.clock.wall_time,
             body: BodyId::of(sequence),
-            past: Past::default(),
+            past: SlotHistory::default(),
             turn: Turn(1),
             payload_bytes: u32::try_from(payload_bytes)
                 .expect("a payload is within its limit when proposed"),
@@ -278,10 +278,10 @@ impl InterfaceContext<'_> {
             if let Some(number) = starts_screening {
                 interface.screen_from_watermark(number);
             }
-            terms.push(Term::origin(origin));
-            terms.extend(slot.key().map(Term::key));
+            terms.push(IndexKey::origin(origin));
+            terms.extend(slot.key().map(IndexKey::key));
             let indexes_ids = interface.config.index_message_ids;
-            terms.extend(indexes_ids.then(|| Term::id(slot.message_id)));
+            terms.extend(indexes_ids.then(|| IndexKey::id(slot.message_id)));
         }
         interface.slots.push_back(slot);
         interface.last_sequence = sequence;

@@ -6,7 +6,7 @@ use crate::config::InterfaceConfig;
 use crate::ids::{MessageId, MessageKey, Sequence};
 use crate::level::FeatureLevel;
 use crate::mutation::{Key, Mutation, Row};
-use crate::terms::Term;
+use crate::terms::IndexKey;
 
 /// Terms go by many hours at once, a sixteenth of the time that records are kept: a question looks into each part.
 fn hours_together(config: &InterfaceConfig) -> u32 {
@@ -15,33 +15,33 @@ fn hours_together(config: &InterfaceConfig) -> u32 {
 
 impl InterfaceContext<'_> {
     /// The terms of a message that is being accepted.
-    pub(super) fn terms_of(&self, command: &Ingest) -> Vec<Term> {
+    pub(super) fn terms_of(&self, command: &Ingest) -> Vec<IndexKey> {
         let mut terms = self.terms_set(command.key.as_ref(), &command.headers);
         terms.extend(self.term_of_id(command.message_id));
         terms
     }
 
     /// The terms that a message gets with a key or with headers.
-    pub(super) fn terms_set(&self, key: Option<&MessageKey>, headers: &[Header]) -> Vec<Term> {
+    pub(super) fn terms_set(&self, key: Option<&MessageKey>, headers: &[Header]) -> Vec<IndexKey> {
         let indexed = &self.interface.config.indexed_headers;
-        let mut terms: Vec<Term> = key.into_iter().map(Term::key).collect();
+        let mut terms: Vec<IndexKey> = key.into_iter().map(IndexKey::key).collect();
         if !indexed.is_empty() {
             let headers = headers
                 .iter()
                 .filter(|header| indexed.contains(&header.name));
-            terms.extend(headers.map(|header| Term::header(&header.name, &header.value)));
+            terms.extend(headers.map(|header| IndexKey::header(&header.name, &header.value)));
         }
         terms
     }
 
     /// The term of an id, if ids are terms on this interface.
-    pub(super) fn term_of_id(&self, id: MessageId) -> Option<Term> {
+    pub(super) fn term_of_id(&self, id: MessageId) -> Option<IndexKey> {
         let config = &self.interface.config;
-        config.index_message_ids.then(|| Term::id(id))
+        config.index_message_ids.then(|| IndexKey::id(id))
     }
 
     /// Makes a message one that is found by these terms.
-    pub(super) fn index(&mut self, sequence: Sequence, terms: Vec<Term>) {
+    pub(super) fn index(&mut self, sequence: Sequence, terms: Vec<IndexKey>) {
         // Version 0.1.0 stored none.
         if terms.is_empty() || self.level == FeatureLevel::V1 {
             return;
@@ -81,7 +81,7 @@ impl InterfaceContext<'_> {
         self.put(Key::TermHours(id), row);
         // Mostly only a part of the first hour is forgotten.
         if let Some(first) = first.filter(|first| *first < kept) {
-            let of_hour = |hour| Key::Term(id, hour, Term::default(), Sequence::ZERO);
+            let of_hour = |hour| Key::Term(id, hour, IndexKey::default(), Sequence::ZERO);
             let old = Mutation::DeleteRange(of_hour(first), of_hour(kept));
             self.mutations.push(old);
         }

@@ -42,7 +42,7 @@ impl<C: Copy> Reentered<C> {
 }
 
 impl Interface {
-    /// The entry among [`Rare::made`](super::Rare::made) of an unreleased message, if it has one.
+    /// The entry among [`InterfaceExtras::made`](super::InterfaceExtras::made) of an unreleased message, if it has one.
     pub(crate) fn made_as(&self, sequence: Sequence, slot: &Slot) -> Option<Reentered<bool>> {
         if slot.origin() == sequence || sequence <= self.watermark {
             return None;
@@ -50,7 +50,7 @@ impl Interface {
         Reentered::of(slot.is_second_delivery(), sequence, slot)
     }
 
-    /// The entry among [`Rare::redelivered`](super::Rare::redelivered) of a message, if it has one.
+    /// The entry among [`InterfaceExtras::redelivered`](super::InterfaceExtras::redelivered) of a message, if it has one.
     pub(crate) fn redelivered_as(
         &self,
         sequence: Sequence,
@@ -71,7 +71,7 @@ impl Interface {
         }
     }
 
-    /// Changes an unreleased message in a way that may move it within [`Rare::made`](super::Rare::made).
+    /// Changes an unreleased message in a way that may move it within [`InterfaceExtras::made`](super::InterfaceExtras::made).
     pub(crate) fn change_made(&mut self, sequence: Sequence, change: impl FnOnce(&mut Slot)) {
         let entry = |of: &Self| of.made_as(sequence, of.slot(sequence)?);
         if let Some(before) = entry(self) {

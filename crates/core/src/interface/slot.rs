@@ -1,7 +1,7 @@
 //! An unfinished message.
 
 use super::slot_row::SlotRow;
-use super::{DeadLetter, Details, GivenUp, Past, Saved, Setbacks};
+use super::{DeadLetter, Details, GivenUp, Saved, Setbacks, SlotHistory};
 use crate::command::Header;
 use crate::ids::{
     BodyId, DeadLetterKey, DestinationNumber, DestinationSet, Digest, MessageId, MessageKey,
@@ -23,7 +23,7 @@ pub struct Slot {
     /// Its payload and headers: its own, or those of the message that it was made from.
     pub body: BodyId,
     /// What happened to it so far.
-    pub(crate) past: Past,
+    pub(crate) past: SlotHistory,
     /// The current turn.
     pub turn: Turn,
     /// Length of its payload in bytes.
@@ -110,7 +110,7 @@ impl Slot {
         letter: DeadLetter,
         message_id: MessageId,
     ) -> Self {
-        let mut past = Past::default();
+        let mut past = SlotHistory::default();
         past.change(|past| {
             past.redrive_of = Some(key);
             past.stage_times.extend_from_slice(&letter.stage_times);

@@ -1,6 +1,6 @@
 //! The stored form of an unfinished message.
 
-use super::past::Long;
+use super::slot_history::Long;
 use super::{Details, Saved, Setbacks, Slot, Status};
 use crate::ids::{
     BodyId, ClusterTime, DeadLetterKey, DestinationSet, Digest, MessageId, ProducerSession,

@@ -3,7 +3,9 @@
 use super::compare::{corrects, key, same_status};
 use super::model::{Body, InterfaceModel, Model};
 use super::store::Store;
-use ordo_core::{BodyId, Contents, Header, Key, Production, Rules, Sequence, State, Status, Term};
+use ordo_core::{
+    BodyId, Contents, Header, IndexKey, Key, Production, Rules, Sequence, State, Status,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Compares the store with the model: every body that is needed exists, no other is left behind, and records and events
@@ -78,8 +80,8 @@ fn terms(store: &Store, modelled: &InterfaceModel) {
     }
     for sequence in modelled.forgotten + 1..=modelled.last() {
         let message = modelled.message(sequence).expect("in range");
-        let key = message.key.as_ref().map(Term::key);
-        let origin = Term::origin(Sequence(message.root));
+        let key = message.key.as_ref().map(IndexKey::key);
+        let origin = IndexKey::origin(Sequence(message.root));
         let origin = (message.root != sequence).then_some(origin);
         for term in key.into_iter().chain(origin) {
             let is_found = there.contains(&(term, Sequence(sequence)));

@@ -4,7 +4,7 @@
 use super::scenario::id_of;
 use super::scenario::{Scenario, Words};
 use ordo_core::{
-    Command, Interface, MessageId, MessageKey, Operate, RecordAction, Sequence, Status, Term,
+    Command, IndexKey, Interface, MessageId, MessageKey, Operate, RecordAction, Sequence, Status,
     WatchEvent, WatchKind,
 };
 
@@ -60,14 +60,14 @@ impl Scenario {
         let (kind, value) = words.at(1).split_once('=').expect("find KIND=VALUE");
         let sequence = || Sequence(value.parse().expect("a sequence"));
         let term = match kind {
-            "id" => Term::id(MessageId(id_of(value))),
-            "id_of" => Term::id(own_id(interface, sequence())),
-            "key" => Term::key(&MessageKey::new(value.as_bytes()).expect("a key is short")),
+            "id" => IndexKey::id(MessageId(id_of(value))),
+            "id_of" => IndexKey::id(own_id(interface, sequence())),
+            "key" => IndexKey::key(&MessageKey::new(value.as_bytes()).expect("a key is short")),
             "header" => {
                 let (name, value) = value.split_once(':').expect("a header is name:value");
-                Term::header(name, value)
+                IndexKey::header(name, value)
             }
-            "origin" => Term::origin(sequence()),
+            "origin" => IndexKey::origin(sequence()),
             other => panic!("{other}: nothing is found by it"),
         };
         let terms = self.bench.store.terms(interface.id);

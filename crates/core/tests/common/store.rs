@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use ordo_core::{
-    AuditRow, BodyId, DeadLetter, DeadLetterKey, DeadLetterStore, EventKind, Header, InterfaceId,
-    Key, Mutation, PayloadRow, Record, Row, Sequence, State, Term, WatchEvent, WatchRow,
+    AuditRow, BodyId, DeadLetter, DeadLetterKey, DeadLetterStore, EventKind, Header, IndexKey,
+    InterfaceId, Key, Mutation, PayloadRow, Record, Row, Sequence, State, WatchEvent, WatchRow,
     merge_headers,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -157,9 +157,9 @@ impl Store {
     }
 
     /// The terms of an interface, with the messages that have them.
-    pub fn terms(&self, id: InterfaceId) -> BTreeSet<(Term, Sequence)> {
-        let from = Key::Term(id, 0, Term::default(), Sequence::ZERO);
-        let to = Key::Term(id, u32::MAX, Term::default(), Sequence::ZERO);
+    pub fn terms(&self, id: InterfaceId) -> BTreeSet<(IndexKey, Sequence)> {
+        let from = Key::Term(id, 0, IndexKey::default(), Sequence::ZERO);
+        let to = Key::Term(id, u32::MAX, IndexKey::default(), Sequence::ZERO);
         let keys = self.rows.range(from..to).map(|(key, _)| key);
         keys.map(|key| match key {
             Key::Term(_, _, term, sequence) => (*term, *sequence),

@@ -62,7 +62,7 @@ pub struct SubscriptionKey {
 
 /// An assignment, in the words of the worker that holds it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Hold {
+pub struct HeldAssignment {
     /// The message.
     pub message: MessageRef,
     /// The stage's name.
@@ -94,7 +94,7 @@ pub struct WorkerHello {
     /// Prefix of the interface names that it serves.
     pub interface_prefix: String,
     /// The assignments that it still holds.
-    pub holds: Vec<Hold>,
+    pub holds: Vec<HeldAssignment>,
     /// Assignments that it wants to hold at once.
     pub credits: u32,
     /// Assignments that it is given at once though other workers are idle.
@@ -343,7 +343,7 @@ pub enum Event {
         /// Its stream.
         session: SessionId,
         /// The assignments.
-        holds: Vec<Hold>,
+        holds: Vec<HeldAssignment>,
     },
     /// A worker that had lost a lease has sent a frame again.
     WorkerSpoke {

@@ -11,8 +11,8 @@ mod step_costs;
 
 use super::dispatcher::{Dispatcher, Now};
 use super::events::{
-    Assignment, DeliverPush, DestinationKey, Freed, Hold, LastSeen, MessageRef, SessionId,
-    SubscribeEvent, SubscriptionKey, Tag, WorkPush, WorkerHello, WorkerId,
+    Assignment, DeliverPush, DestinationKey, Freed, HeldAssignment, LastSeen, MessageRef,
+    SessionId, SubscribeEvent, SubscriptionKey, Tag, WorkPush, WorkerHello, WorkerId,
 };
 use super::releaser::Releaser;
 use bytes::Bytes;
@@ -54,8 +54,8 @@ struct TestConsumer {
     pushes: UnboundedReceiver<DeliverPush>,
 }
 
-fn hold(held: &Assignment) -> Hold {
-    Hold {
+fn hold(held: &Assignment) -> HeldAssignment {
+    HeldAssignment {
         message: held.message,
         stage: held.stage.to_string(),
         turn: held.turn,

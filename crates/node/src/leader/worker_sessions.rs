@@ -1,7 +1,7 @@
 //! Workers that connect, come back and leave, and what happens to the messages they hold.
 
 use super::dispatcher::{Dispatcher, Now, current_turn, staged};
-use super::events::{Freed, Hold, MessageRef, SessionId, WorkPush, WorkerHello};
+use super::events::{Freed, HeldAssignment, MessageRef, SessionId, WorkPush, WorkerHello};
 use super::leases::Leases;
 use super::workers::{Held, Worker};
 use ordo_core::{Slot, StageConfig, State, Status};
@@ -81,7 +81,7 @@ impl Dispatcher {
         &mut self,
         state: &State,
         session: SessionId,
-        hold: &Hold,
+        hold: &HeldAssignment,
         before: Option<&Held>,
         now: Now,
     ) {
@@ -161,7 +161,13 @@ impl Dispatcher {
     }
 
     /// Restarts leases.
-    pub(crate) fn extend(&mut self, state: &State, session: SessionId, holds: &[Hold], now: Now) {
+    pub(crate) fn extend(
+        &mut self,
+        state: &State,
+        session: SessionId,
+        holds: &[HeldAssignment],
+        now: Now,
+    ) {
         for hold in holds {
             let Some((_, stage)) = assigned(state, hold) else {
                 continue;
@@ -231,7 +237,7 @@ impl Dispatcher {
 }
 
 /// The slot and the stage of an assignment, while the state agrees with it.
-fn assigned<'a>(state: &'a State, hold: &Hold) -> Option<(&'a Slot, &'a StageConfig)> {
+fn assigned<'a>(state: &'a State, hold: &HeldAssignment) -> Option<(&'a Slot, &'a StageConfig)> {
     let (_, slot, stage) = staged(state, hold.message)?;
     let is_its = slot.status == Status::Pending && slot.turn == hold.turn;
     (is_its && stage.name == hold.stage).then_some((slot, stage))

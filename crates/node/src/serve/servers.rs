@@ -1,7 +1,7 @@
 //! The three servers of a node.
 
 use super::health::Readiness;
-use super::{Seams, descriptors, pages};
+use super::{Seams, descriptors, http};
 use crate::config::Config;
 use crate::context::Context;
 use crate::error::ServeError;
@@ -239,11 +239,11 @@ fn serve_pages(
     closing: &CancellationToken,
     tasks: &mut JoinSet<Result<(), ServeError>>,
 ) -> ConnectionTracker {
-    let router = pages::router(readiness, log.clone());
+    let router = http::router(readiness, log.clone());
     let (incoming, open) = listening.bounded(HTTP_CONNECTIONS, HTTP1_HELLO_BYTES);
     let closed = closing.clone().cancelled_owned();
     tasks.spawn(async move {
-        pages::serve(incoming, router, closed).await;
+        http::serve(incoming, router, closed).await;
         Ok(())
     });
     open

@@ -7,7 +7,9 @@ use super::response_size::{ResponseSize, Written};
 use super::stream::{ResponseStream, Responses, Stream, end, others_turn, received, spawn};
 use super::{FRAME_ITEMS, HOLDS_PER_EVENT, ITEM_BYTES, RESULTS, body_bytes, failed, with_body};
 use crate::context::Context;
-use crate::leader::{Assignment, Event, Freed, Hold, MessageRef, WorkPush, WorkerHello, WorkerId};
+use crate::leader::{
+    Assignment, Event, Freed, HeldAssignment, MessageRef, WorkPush, WorkerHello, WorkerId,
+};
 use crate::proposer::Proposed;
 use ordo_core::{Header, InterfaceId, PayloadRow, Sequence, Turn};
 use ordo_storage::BodyLocation;
@@ -383,13 +385,13 @@ fn assign(
     });
 }
 
-fn hold_of(extend: v1::WorkExtend) -> Result<Hold, Failure> {
+fn hold_of(extend: v1::WorkExtend) -> Result<HeldAssignment, Failure> {
     let interface = InterfaceId(uuid_of("interface_id", &extend.interface_id)?);
     let message = MessageRef {
         interface,
         sequence: Sequence(extend.sequence),
     };
-    Ok(Hold {
+    Ok(HeldAssignment {
         message,
         stage: extend.stage,
         turn: Turn(extend.turn),

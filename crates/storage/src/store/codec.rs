@@ -81,8 +81,8 @@ pub(crate) fn put_mutations(mutations: &[Mutation], batch: &mut dyn Batch) {
 mod tests {
     use super::*;
     use ordo_core::{
-        BodyId, DeadLetterKey, DestinationNumber, InterfaceId, MessageId, MessageKey, Sequence,
-        StageNumber, Term,
+        BodyId, DeadLetterKey, DestinationNumber, IndexKey, InterfaceId, MessageId, MessageKey,
+        Sequence, StageNumber,
     };
     use std::collections::BTreeSet;
     use uuid::Uuid;
@@ -147,8 +147,8 @@ mod tests {
             Key::Counters(id),
             Key::Hours(id),
             Key::TermHours(id),
-            Key::Term(id, 0, Term([0; 16]), Sequence(0)),
-            Key::Term(id, u32::MAX, Term([0xff; 16]), Sequence(u64::MAX)),
+            Key::Term(id, 0, IndexKey([0; 16]), Sequence(0)),
+            Key::Term(id, u32::MAX, IndexKey([0xff; 16]), Sequence(u64::MAX)),
             Key::Producer(id, String::new()),
             Key::Producer(id, "\u{10ffff}".repeat(60)),
             Key::HeldKey(id, MessageKey::new(&[0]).unwrap()),

@@ -42,8 +42,8 @@
 //! | `88` | audit | number 8 |
 
 use ordo_core::{
-    BodyId, DeadLetterKey, DestinationNumber, InterfaceId, Key, MessageId, MessageKey, Sequence,
-    StageNumber, Term,
+    BodyId, DeadLetterKey, DestinationNumber, IndexKey, InterfaceId, Key, MessageId, MessageKey,
+    Sequence, StageNumber,
 };
 use uuid::Uuid;
 
@@ -345,7 +345,12 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
             let at = rest.sequence()?;
             Key::Event(id, at, rest.long()?, rest.number()?)
         }
-        TERM => Key::Term(id, rest.number()?, Term(rest.array()?), rest.sequence()?),
+        TERM => Key::Term(
+            id,
+            rest.number()?,
+            IndexKey(rest.array()?),
+            rest.sequence()?,
+        ),
         _ => return None,
     })
 }
@@ -473,7 +478,7 @@ pub(crate) mod tests {
             numbers().prop_map(Key::Audit),
             ids().prop_map(Key::TermHours),
             (ids(), 0u32..3, any::<bool>(), sequences()).prop_map(|(id, hour, term, at)| {
-                Key::Term(id, hour, Term([u8::from(term); 16]), at)
+                Key::Term(id, hour, IndexKey([u8::from(term); 16]), at)
             }),
             ids().prop_map(Key::Config),
             ids().prop_map(Key::Quarantine),
@@ -648,7 +653,7 @@ pub(crate) mod tests {
         assert_eq!(hex(&Key::TermHours(id)), format!("2d{i}"));
         let term = "ab".repeat(16);
         assert_eq!(
-            hex(&Key::Term(id, 9, Term([0xab; 16]), Sequence(7))),
+            hex(&Key::Term(id, 9, IndexKey([0xab; 16]), Sequence(7))),
             format!("7a{i}00000009{term}{at}")
         );
         assert_eq!(hex(&Key::WatchHours), "12");

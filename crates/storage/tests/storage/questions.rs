@@ -5,8 +5,8 @@ use futures_util::stream;
 use openraft::storage::RaftStateMachine;
 use ordo_core::{
     Answer, AnswerKind, ClusterTime, Command, ConsumerId, CreateInterface, DestinationNumber,
-    Digest, Entry, Epoch, Grant, Header, Ingest, InterfaceConfig, MessageId, MessageKey, Operate,
-    RunPosition, Sequence, Term, WallTime,
+    Digest, Entry, Epoch, Grant, Header, IndexKey, Ingest, InterfaceConfig, MessageId, MessageKey,
+    Operate, RunPosition, Sequence, WallTime,
 };
 use ordo_storage::{EntryPayload, Machine, MachineLoop, MachineOptions, StateStore, StoreOptions};
 use std::time::{Duration, Instant};
@@ -132,19 +132,22 @@ async fn ask(messages: u64) -> [(&'static str, Duration); 6] {
         (
             "by id",
             median(messages, |n| {
-                assert_eq!(found(Term::id(message_id(n))), [Sequence(n)]);
+                assert_eq!(found(IndexKey::id(message_id(n))), [Sequence(n)]);
             }),
         ),
         (
             "by header",
             median(messages, |n| {
-                assert_eq!(found(Term::header("MSH-10", &n.to_string())), [Sequence(n)]);
+                assert_eq!(
+                    found(IndexKey::header("MSH-10", &n.to_string())),
+                    [Sequence(n)]
+                );
             }),
         ),
         (
             "by key",
             median(messages, |n| {
-                let of_key = found(Term::key(&key(n, messages)));
+                let of_key = found(IndexKey::key(&key(n, messages)));
                 assert_eq!(of_key.len() as u64, OF_A_KEY);
                 assert!(of_key.contains(&Sequence(n)) && of_key.is_sorted());
             }),

@@ -250,7 +250,7 @@ fn costs(size: Size) -> Vec<Cost> {
     // The others' leases are longer.
     costs.push(world.cost("leases that were extended", |world| {
         world.now.cluster = world.now.cluster.after_ms(200);
-        let holds: Vec<Hold> = given.iter().map(hold).collect();
+        let holds: Vec<HeldAssignment> = given.iter().map(hold).collect();
         let session = world.dispatcher.sessions[&id_of];
         let (state, now) = (&world.state, world.now);
         world.dispatcher.extend(state, session, &holds, now);

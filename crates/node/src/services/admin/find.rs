@@ -6,7 +6,8 @@ use super::messages::{Stored, describe, known_at, store_failed};
 use super::{Admin, sequence_of, unknown_interface};
 use crate::leader::LeaderView;
 use ordo_core::{
-    Interface, InterfaceConfig, InterfaceId, MessageId, MessageKey, Record, Sequence, Slot, Term,
+    IndexKey, Interface, InterfaceConfig, InterfaceId, MessageId, MessageKey, Record, Sequence,
+    Slot,
 };
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::convert::key_to_proto;
@@ -198,11 +199,11 @@ impl Searched {
         };
         let known = self.known.iter().copied().filter(|at| *at > after);
         let term = match by {
-            By::Id(id) if self.config.index_message_ids => Term::id(*id),
+            By::Id(id) if self.config.index_message_ids => IndexKey::id(*id),
             By::Id(_) => return Ok(known.collect()),
-            By::Key(key) => Term::key(key),
-            By::Header(header) => Term::header(&header.name, &header.value),
-            By::Origin(origin) => Term::origin(*origin),
+            By::Key(key) => IndexKey::key(key),
+            By::Header(header) => IndexKey::header(&header.name, &header.value),
+            By::Origin(origin) => IndexKey::origin(*origin),
             By::Time => {
                 let accepted_at = |at: Sequence| {
                     let record = record(at)?.filter(|record: &Record| !record.derived);

@@ -7,8 +7,8 @@ use super::{Admin, unknown_interface};
 use crate::leader::LeaderView;
 use ordo_core::limits::DESTINATIONS_MAX;
 use ordo_core::{
-    DeadLetter, DestinationNumber, DestinationSet, Interface, InterfaceId, MessageKey, Record,
-    Sequence, Slot, Status, Term,
+    DeadLetter, DestinationNumber, DestinationSet, IndexKey, Interface, InterfaceId, MessageKey,
+    Record, Sequence, Slot, Status,
 };
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::status::Failure;
@@ -81,7 +81,7 @@ impl Admin {
             for (key, origin) in earliest {
                 let mut found = store.messages_with(
                     interface,
-                    Term::key(&key),
+                    IndexKey::key(&key),
                     origin.max(forgotten),
                     limit + 1,
                 )?;

@@ -5,10 +5,10 @@ use ordo_core::{
     AuditChain, AuditRow, BodyId, ClockRow, ClusterTime, ConsumerId, Contents, CountersRow,
     DeadLetter, DeadLetterKey, Destination, DestinationConfig, DestinationDetails,
     DestinationNumber, DestinationSet, Details, Digest, Epoch, EventKind, EventRow, FailCause,
-    FinishedHour, GivenUp, Header, HeldKey, Holder, Incarnation, InterfaceConfig, InterfaceId,
-    MessageId, MessageKey, OnFailure, OrderItem, OrderRow, Outage, Producer, ProducerSession,
-    Quarantine, Record, Refused, RunPosition, Sequence, SessionRow, StageConfig, StageNumber,
-    StageState, Status, Stopwatch, Term, Try, TryKind, Turn, Unheard, Variant, WallTime,
+    FinishedHour, GivenUp, Header, HeldKey, Holder, Incarnation, IndexKey, InterfaceConfig,
+    InterfaceId, MessageId, MessageKey, OnFailure, OrderItem, OrderRow, Outage, Producer,
+    ProducerSession, Quarantine, Record, Refused, RunPosition, Sequence, SessionRow, StageConfig,
+    StageNumber, StageState, Status, Stopwatch, Try, TryKind, Turn, Unheard, Variant, WallTime,
     WatchEvent, WatchGroup, WatchKind, WatchRow,
 };
 use proptest::option::of;
@@ -543,7 +543,7 @@ fn for_people() -> impl Strategy<Value = (Key, Row)> {
         };
         (Key::Audit(at), Row::Audit(row))
     });
-    let term = Key::Term(ID, 1, Term([7; 16]), Sequence(1));
+    let term = Key::Term(ID, 1, IndexKey([7; 16]), Sequence(1));
     let chain = (Key::AuditChain, Row::AuditChain(AuditChain::default()));
     prop_oneof![watch, audit, Just((term, Row::Term)), Just(chain)]
 }

@@ -7,11 +7,14 @@ use std::fmt;
 /// Stages whose times fit into the short form.
 const SHORT: usize = 3;
 
-const _: () = assert!(size_of::<Past>() == 16, "millions of messages have one");
+const _: () = assert!(
+    size_of::<SlotHistory>() == 16,
+    "millions of messages have one"
+);
 
 /// What happened to a message so far. Most pass few stages, each at the first try, and need no memory beside this.
 #[derive(Clone)]
-pub(crate) enum Past {
+pub(crate) enum SlotHistory {
     /// It redrives nothing, has no setbacks, and each of its stages took one turn.
     Short {
         stages: u8,
@@ -21,7 +24,7 @@ pub(crate) enum Past {
     Long(Box<Long>),
 }
 
-/// The form that holds any [`Past`].
+/// The form that holds any [`SlotHistory`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Long {
     pub(crate) redrive_of: Option<DeadLetterKey>,
@@ -64,10 +67,10 @@ impl Long {
     }
 
     /// The same in the short form, if that can hold it.
-    fn short(&self) -> Option<Past> {
+    fn short(&self) -> Option<SlotHistory> {
         let (mut times, stages) = ([0; SHORT], self.stage_times.len());
         times.get_mut(..stages)?.copy_from_slice(&self.stage_times);
-        let short = Past::Short {
+        let short = SlotHistory::Short {
             stages: stages as u8,
             outages_before: self.outages_before.try_into().ok()?,
             times,
@@ -77,7 +80,7 @@ impl Long {
     }
 }
 
-impl Past {
+impl SlotHistory {
     pub(crate) fn redrive_of(&self) -> Option<&DeadLetterKey> {
         match self {
             Self::Short { .. } => None,
@@ -155,7 +158,7 @@ impl Past {
     }
 }
 
-impl Default for Past {
+impl Default for SlotHistory {
     fn default() -> Self {
         Self::Short {
             stages: 0,
@@ -165,13 +168,13 @@ impl Default for Past {
     }
 }
 
-impl From<Long> for Past {
+impl From<Long> for SlotHistory {
     fn from(long: Long) -> Self {
         long.short().unwrap_or_else(|| Self::Long(Box::new(long)))
     }
 }
 
-impl fmt::Debug for Past {
+impl fmt::Debug for SlotHistory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.to_long().fmt(f)
     }
@@ -194,7 +197,7 @@ mod tests {
             |past| past.setbacks.losses = 1,
             |past| past.setbacks.rejected = DestinationSet::ALL,
         ];
-        let mut past = Past::default();
+        let mut past = SlotHistory::default();
         for stages in 0..12 {
             assert_eq!(past.stage_times(), Vec::from_iter(0..stages));
             assert_eq!(past.turn_entered(), Turn(stages + 1));
@@ -210,17 +213,17 @@ mod tests {
 
     #[test]
     fn outages_of_earlier_times_take_no_room() {
-        let mut past = Past::default();
+        let mut past = SlotHistory::default();
         for turn in 2..=4 {
             past.set_outages_before(1_000 * turn);
             past.complete_stage(5, Turn(turn));
-            assert!(matches!(past, Past::Short { .. }));
+            assert!(matches!(past, SlotHistory::Short { .. }));
         }
     }
 
     #[test]
     fn a_stage_may_take_several_turns_without_a_setback() {
-        let mut past = Past::default();
+        let mut past = SlotHistory::default();
         past.complete_stage(5, Turn(3));
         assert_eq!(past.turn_entered(), Turn(3));
     }

@@ -4,7 +4,7 @@ use super::dead_letter::made_text;
 use super::{CommandContext, InterfaceContext};
 use crate::command::{RedriveDeadLetters, Resend, ResendMessage};
 use crate::ids::{DeadLetterKey, DestinationNumber, MessageId, StageNumber, Turn};
-use crate::interface::{Details, Past, Saved, Slot, Status};
+use crate::interface::{Details, Saved, Slot, SlotHistory, Status};
 use crate::level::FeatureLevel;
 use crate::mutation::EventKind;
 use crate::reply::{Refusal, Reply};
@@ -111,7 +111,7 @@ impl InterfaceContext<'_> {
             digest: message.digest,
             accepted_at: message.accepted_at,
             body: message.body,
-            past: Past::default(),
+            past: SlotHistory::default(),
             turn: Turn(1),
             payload_bytes: message.payload_bytes,
             header_rows: message.header_rows,

@@ -13,7 +13,7 @@ use std::ops::{Deref, DerefMut};
 /// Parts of an interface that most have not, kept apart so that the others need no room for them, and commands need not
 /// look at one after the other. They are read as if they were the interface's own fields.
 #[derive(Clone, Debug)]
-pub struct Rare {
+pub struct InterfaceExtras {
     /// Stages that had an outage.
     pub stages: BTreeMap<StageNumber, StageState>,
     /// Summaries of the dead letters.
@@ -62,7 +62,7 @@ pub struct Rare {
 }
 
 /// Those of an interface that has none.
-static NONE: Rare = Rare {
+static NONE: InterfaceExtras = InterfaceExtras {
     stages: BTreeMap::new(),
     dead_letters: DeadLetters::new(),
     dead_letter_bytes: 0,
@@ -87,37 +87,37 @@ static NONE: Rare = Rare {
     suspect: None,
 };
 
-/// An interface's [`Rare`] parts. Whoever changes one makes room for all of them, so nothing that happens to every message
+/// An interface's [`InterfaceExtras`] parts. Whoever changes one makes room for all of them, so nothing that happens to every message
 /// may do so.
 #[derive(Clone, Default)]
-pub(crate) struct RareParts(Option<Box<Rare>>);
+pub(crate) struct ExtrasParts(Option<Box<InterfaceExtras>>);
 
-impl Deref for RareParts {
-    type Target = Rare;
+impl Deref for ExtrasParts {
+    type Target = InterfaceExtras;
 
-    fn deref(&self) -> &Rare {
+    fn deref(&self) -> &InterfaceExtras {
         self.0.as_deref().unwrap_or(&NONE)
     }
 }
 
-impl DerefMut for RareParts {
-    fn deref_mut(&mut self) -> &mut Rare {
+impl DerefMut for ExtrasParts {
+    fn deref_mut(&mut self) -> &mut InterfaceExtras {
         self.0.get_or_insert_with(|| Box::new(NONE.clone()))
     }
 }
 
-impl fmt::Debug for RareParts {
+impl fmt::Debug for ExtrasParts {
     // Equal replicas may have room for them or not.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let rare: &Rare = self;
+        let rare: &InterfaceExtras = self;
         rare.fmt(f)
     }
 }
 
 impl Deref for Interface {
-    type Target = Rare;
+    type Target = InterfaceExtras;
 
-    fn deref(&self) -> &Rare {
+    fn deref(&self) -> &InterfaceExtras {
         &self.rare
     }
 }

@@ -12,8 +12,8 @@ use ordo_core::{
 use ordo_node::config::RaftTiming;
 use ordo_storage::{Entry, EntryData, EntryPayload, LeaderId, LogId, Vote};
 use simulations::Notes;
+use simulations::checker::{RaftStatus, Voters, Watch};
 use simulations::sim_host::SimHost;
-use simulations::watch::{RaftStatus, Voters, Watch};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use tempfile::TempDir;
