@@ -12,21 +12,31 @@ const KIND: &str = "cli ";
 /// Lists everything that the help pages show. Global flags are listed once.
 pub fn list(ordo: &Path) -> Result<Items> {
     let (mut items, mut global) = (Items::new(), Vec::new());
-    let mut commands = vec![String::new()];
-    while let Some(command) = commands.pop() {
-        let output = help(ordo, &command)?;
-        ensure!(output.status.success(), "`ordo {command}--help` failed");
-        let mut page = Page::parse(&String::from_utf8(output.stdout)?);
+    for (command, text) in pages(ordo)? {
+        let mut page = Page::parse(&text);
         page.flags.retain(|flag| !global.contains(flag));
         if command.is_empty() {
             global.clone_from(&page.flags);
         }
         let words = page.flags.iter().chain(&page.commands);
         items.extend(words.map(|words| format!("{KIND}{command}{words}")));
-        let below = page.commands.iter();
-        commands.extend(below.map(|name| format!("{command}{name} ")));
     }
     Ok(items)
+}
+
+/// Every command with its help page, each followed by its subcommands. The first is the program itself, without a name.
+pub fn pages(ordo: &Path) -> Result<Vec<(String, String)>> {
+    let mut pages = Vec::new();
+    let mut commands = vec![String::new()];
+    while let Some(command) = commands.pop() {
+        let output = help(ordo, &command)?;
+        ensure!(output.status.success(), "`ordo {command}--help` failed");
+        let text = String::from_utf8(output.stdout)?;
+        let below = Page::parse(&text).commands.into_iter().rev();
+        commands.extend(below.map(|name| format!("{command}{name} ")));
+        pages.push((command, text));
+    }
+    Ok(pages)
 }
 
 /// Returns true if the item is a command line that the program accepts, as it does hidden flags and aliases.
@@ -43,6 +53,8 @@ pub fn accepts_hidden(ordo: &Path, item: &str) -> Result<bool> {
 fn help(ordo: &Path, words: &str) -> Result<Output> {
     let mut command = Command::new(ordo);
     command.args(words.split_whitespace()).args(["--help"; 2]);
+    // Help pages show the values of environment variables, and are wrapped at the terminal's width.
+    command.env_clear().env("COLUMNS", "100");
     let output = command.output();
     output.with_context(|| format!("running {}", ordo.display()))
 }

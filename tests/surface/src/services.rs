@@ -1,50 +1,94 @@
 //! What running programs offer: metrics (`metric ordo_ingested_total`), HTTP routes (`route node get /readyz`) and the
 //! environment variables that they read or give to commands (`env ORDO_CLUSTER`).
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use syn::visit::{self, Visit};
 use syn::{Expr, ExprMethodCall};
 
 use crate::Items;
-use crate::source::{Crate, last_name, string, text};
+use crate::source::{Crate, File, last_name, string, text};
+
+/// A metric, as a program exposes it.
+pub struct Metric {
+    pub name: String,
+    /// `counter`, `histogram` or `gauge`.
+    pub kind: &'static str,
+    pub help: String,
+}
 
 pub fn list(program: &Crate) -> Items {
-    let mut items = Items::new();
-    let mut prefix = String::new();
-    let mut metrics = Vec::new();
-    for file in &program.files {
-        let mut found = Found::default();
-        found.visit_file(&file.syntax);
-        for (name, field) in found.metrics {
-            let is_counter = found.counters.contains(&field);
-            metrics.push(format!("{name}{}", if is_counter { "_total" } else { "" }));
-        }
-        prefix = found.prefix.unwrap_or(prefix);
+    let metrics = metrics(program).into_iter();
+    let mut items: Items = metrics.map(|it| format!("metric {}", it.name)).collect();
+    for found in program.files.iter().map(Found::of) {
         let routes = found.routes.iter();
         items.extend(routes.map(|route| format!("route {} {route}", program.name)));
         items.extend(found.variables.iter().map(|name| format!("env {name}")));
     }
-    items.extend(metrics.iter().map(|name| format!("metric {prefix}_{name}")));
     items
+}
+
+/// The metrics that a program registers, sorted by name.
+pub fn metrics(program: &Crate) -> Vec<Metric> {
+    let files: Vec<Found> = program.files.iter().map(Found::of).collect();
+    let prefix = files.iter().find_map(|found| found.prefix.as_deref());
+    let prefix = prefix.unwrap_or_default();
+    let mut metrics = Vec::new();
+    for found in &files {
+        for registered in &found.metrics {
+            let kind = *found.kinds.get(&registered.field).unwrap_or(&"gauge");
+            let suffix = if kind == "counter" { "_total" } else { "" };
+            metrics.push(Metric {
+                name: format!("{prefix}_{}{suffix}", registered.name),
+                kind,
+                help: registered.help.clone(),
+            });
+        }
+    }
+    metrics.sort_by(|a, b| a.name.cmp(&b.name));
+    metrics
 }
 
 /// What one file has.
 #[derive(Default)]
 struct Found {
     prefix: Option<String>,
-    /// Names with their units, and the fields that are registered under them.
-    metrics: Vec<(String, String)>,
-    /// Fields that are counters.
-    counters: BTreeSet<String>,
+    metrics: Vec<Registered>,
+    /// Fields that are counters or histograms.
+    kinds: BTreeMap<String, &'static str>,
     routes: Vec<String>,
     variables: Vec<String>,
 }
 
+struct Registered {
+    /// With its unit.
+    name: String,
+    help: String,
+    field: String,
+}
+
+impl Found {
+    fn of(file: &File) -> Self {
+        let mut found = Self::default();
+        found.visit_file(&file.syntax);
+        found
+    }
+
+    fn register(&mut self, name: String, help: &Expr, metric: &Expr) {
+        self.metrics.push(Registered {
+            name,
+            help: string(help).unwrap_or_default(),
+            field: field(metric),
+        });
+    }
+}
+
 impl Visit<'_> for Found {
     fn visit_field(&mut self, field: &syn::Field) {
-        if text(&field.ty).contains("Counter") {
-            self.counters.insert(text(&field.ident));
+        for kind in ["counter", "histogram"] {
+            if text(&field.ty).to_lowercase().contains(kind) {
+                self.kinds.insert(text(&field.ident), kind);
+            }
         }
         visit::visit_field(self, field);
     }
@@ -60,10 +104,10 @@ impl Visit<'_> for Found {
         let arguments: Vec<&Expr> = call.args.iter().collect();
         let name = call.args.first().and_then(string);
         match (call.method.to_string().as_str(), name, &arguments[..]) {
-            ("register", Some(name), [_, _, metric]) => self.metrics.push((name, field(metric))),
-            ("register_with_unit", Some(name), [_, _, Expr::Path(unit), metric]) => {
+            ("register", Some(name), [_, help, metric]) => self.register(name, help, metric),
+            ("register_with_unit", Some(name), [_, help, Expr::Path(unit), metric]) => {
                 let unit = last_name(&unit.path).to_lowercase();
-                self.metrics.push((format!("{name}_{unit}"), field(metric)));
+                self.register(format!("{name}_{unit}"), help, metric);
             }
             ("route", Some(path), [_, handlers]) => {
                 let methods = methods(handlers).into_iter();

@@ -26,6 +26,7 @@ mod hl7_peers;
 mod key_order;
 mod kill;
 mod large_state;
+mod manual;
 mod membership;
 mod network;
 mod older_copy;

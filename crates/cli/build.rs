@@ -1,0 +1,13 @@
+//! Records the directory of a shared RocksDB library in the program, so that it runs without `LD_LIBRARY_PATH`.
+
+use std::env;
+
+fn main() {
+    println!("cargo::rerun-if-env-changed=ROCKSDB_LIB_DIR");
+    println!("cargo::rerun-if-env-changed=ROCKSDB_STATIC");
+    if let Ok(directory) = env::var("ROCKSDB_LIB_DIR")
+        && env::var_os("ROCKSDB_STATIC").is_none()
+    {
+        println!("cargo::rustc-link-arg=-Wl,-rpath,{directory}");
+    }
+}

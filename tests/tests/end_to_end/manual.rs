@@ -1,0 +1,138 @@
+//! The manual's shell examples run, and its links lead somewhere.
+
+use ordo_tests::{Nodes, PATIENCE, ordo};
+use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
+use rustix::process::{Pid, Signal, kill_process_group};
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use tokio::process::Command;
+
+const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+
+#[derive(Default)]
+struct Page {
+    links: Vec<String>,
+    anchors: Vec<String>,
+    /// The blocks that are fenced as `sh`.
+    script: String,
+}
+
+fn read(path: &Path) -> Page {
+    let text = fs::read_to_string(path).unwrap();
+    let (mut page, mut heading, mut is_script) = (Page::default(), None::<String>, false);
+    for event in Parser::new_ext(&text, Options::ENABLE_TABLES) {
+        match event {
+            Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
+                page.links.push(dest_url.into_string());
+            }
+            Event::Start(Tag::Heading { .. }) => heading = Some(String::new()),
+            Event::End(TagEnd::Heading(_)) => page.anchors.push(anchor(&heading.take().unwrap())),
+            Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(kind))) => is_script = &*kind == "sh",
+            Event::End(TagEnd::CodeBlock) => is_script = false,
+            Event::Text(text) if is_script => page.script.push_str(&text),
+            Event::Text(text) | Event::Code(text) => {
+                if let Some(heading) = &mut heading {
+                    heading.push_str(&text);
+                }
+            }
+            _ => {}
+        }
+    }
+    page
+}
+
+/// The anchor that GitHub gives a heading.
+fn anchor(heading: &str) -> String {
+    let mut anchor = heading.to_lowercase().replace(' ', "-");
+    anchor.retain(|c| c.is_alphanumeric() || c == '-' || c == '_');
+    anchor
+}
+
+fn pages_in(directory: &Path, recursive: bool, pages: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(directory).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() && recursive {
+            pages_in(&path, true, pages);
+        } else if path.extension().is_some_and(|extension| extension == "md") {
+            pages.push(path.canonicalize().unwrap());
+        }
+    }
+}
+
+#[test]
+fn every_link_leads_to_a_file_and_heading_and_the_readme_lists_every_page() {
+    let (root, mut pages) = (Path::new(ROOT), Vec::new());
+    pages_in(root, false, &mut pages);
+    pages_in(&root.join("docs"), true, &mut pages);
+    let readme = root.join("README.md").canonicalize().unwrap();
+    let (mut problems, mut listed) = (Vec::new(), vec![readme.clone()]);
+    for path in &pages {
+        for link in read(path).links.iter().filter(|link| !link.contains("://")) {
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = match file {
+                "" => Ok(path.clone()),
+                _ => path.with_file_name(file).canonicalize(),
+            };
+            match target {
+                Ok(to) if anchor.is_empty() || read(&to).anchors.iter().any(|it| it == anchor) => {
+                    listed.extend((*path == readme).then_some(to));
+                }
+                _ => problems.push(format!("{}: {link} is broken", path.display())),
+            }
+        }
+    }
+    let unlisted = pages.iter().filter(|path| !listed.contains(path));
+    problems.extend(unlisted.map(|path| format!("the README has no link to {}", path.display())));
+    assert!(pages.len() > 1 && problems.is_empty(), "{problems:#?}");
+}
+
+/// Runs a page's `sh` blocks as one script, in an empty directory and on a new cluster.
+async fn run_examples(page: &str) {
+    let script = read(&Path::new(ROOT).join(page)).script;
+    assert!(script.contains("ordo "), "{page} has no examples");
+    let nodes = Nodes::three().await.unwrap();
+    let (directory, log) = (tempfile::tempdir().unwrap(), nodes.folder().join("log"));
+    let output = File::create(&log).unwrap();
+    let programs = ordo().parent().unwrap().display().to_string();
+    let path = format!("{programs}:{}", std::env::var("PATH").unwrap());
+    let mut bash = Command::new("bash")
+        .args(["-e", "-x", "-o", "pipefail", "-c", &script])
+        .env("PATH", path)
+        .env("ORDO_CLUSTER", nodes.addresses())
+        .current_dir(directory.path())
+        .stdin(Stdio::null())
+        .stdout(output.try_clone().unwrap())
+        .stderr(output)
+        .process_group(0)
+        .spawn()
+        .unwrap();
+    let group = Pid::from_raw(bash.id().unwrap() as i32).unwrap();
+    let status = tokio::time::timeout(5 * PATIENCE, bash.wait()).await;
+    // The group is gone unless the script left jobs in the background.
+    let _ = kill_process_group(group, Signal::KILL);
+    let printed = fs::read_to_string(log).unwrap();
+    assert!(status.is_ok_and(|it| it.unwrap().success()), "{printed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_examples_of_the_readme_run() {
+    run_examples("README.md").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_examples_of_the_quick_start_run() {
+    run_examples("docs/quickstart.md").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_examples_of_the_recipes_run() {
+    run_examples("docs/guides/recipes.md").await;
+}
+
+#[tokio::test]
+async fn the_program_runs_without_the_build_environment() {
+    let output = Command::new(ordo()).arg("--version").env_clear().output();
+    let output = output.await.unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
