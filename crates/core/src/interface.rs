@@ -8,6 +8,7 @@ mod dirty;
 mod held_keys;
 mod kept_bodies;
 mod known;
+mod letter_ids;
 mod orders;
 mod past;
 mod rare;

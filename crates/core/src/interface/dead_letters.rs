@@ -1,5 +1,6 @@
 //! Dead letters: the stored row, and the summary of it that stays in memory.
 
+use super::letter_ids::LetterIds;
 use super::{Details, FailCause, Interface};
 use crate::ids::{
     BodyId, DeadLetterKey, DestinationNumber, DestinationSet, Digest, MessageId, MessageKey,
@@ -134,20 +135,12 @@ impl Keyed for LetterSummary {
     }
 }
 
-impl Keyed for (MessageId, Sequence) {
-    type Key = Self;
-
-    fn key(&self) -> Self {
-        *self
-    }
-}
-
 /// The summaries of an interface's dead letters, by sequence; a message's own comes before those of its destinations.
 #[derive(Clone, Debug)]
 pub struct DeadLetters {
     summaries: SortedBlocks<LetterSummary>,
     /// Their ids, which ingest recognises.
-    ids: SortedBlocks<(MessageId, Sequence)>,
+    ids: LetterIds,
     /// The sequences that redrive some of them now.
     redriven: BTreeMap<DeadLetterKey, Sequence>,
     /// Their number for each destination.
@@ -158,7 +151,7 @@ impl DeadLetters {
     pub(crate) const fn new() -> Self {
         Self {
             summaries: SortedBlocks::new(),
-            ids: SortedBlocks::new(),
+            ids: LetterIds::new(),
             redriven: BTreeMap::new(),
             of_destinations: [0; DESTINATIONS_MAX],
         }
@@ -205,8 +198,8 @@ impl DeadLetters {
 
     /// The sequence of the one with an id.
     pub(crate) fn sequence_of(&self, message_id: MessageId) -> Option<Sequence> {
-        let (id, sequence) = self.ids.iter_from((message_id, Sequence::ZERO)).next()?;
-        (*id == message_id).then_some(*sequence)
+        let id_at = |sequence| Some(self.iter_from(sequence).next()?.message_id);
+        self.ids.find(message_id, id_at)
     }
 
     /// Adds the summary of a dead letter, and returns the one that it replaces.
@@ -217,7 +210,7 @@ impl DeadLetters {
     ) -> Option<LetterSummary> {
         let replaced = self.remove(at);
         self.summaries.insert(LetterSummary::of(at, letter));
-        self.ids.insert((letter.message_id, at.sequence));
+        self.ids.insert(letter.message_id, at.sequence);
         self.redriven
             .extend(letter.redriven_as.map(|sequence| (at, sequence)));
         if let Some(number) = at.destination {
@@ -234,7 +227,7 @@ impl DeadLetters {
         }
         let next = self.iter_from(at.sequence).next();
         if next.is_none_or(|next| next.sequence != at.sequence) {
-            self.ids.remove((removed.message_id, at.sequence));
+            self.ids.remove(removed.message_id, at.sequence);
         }
         Some(removed)
     }
