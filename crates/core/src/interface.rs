@@ -9,6 +9,7 @@ mod extras;
 mod held_keys;
 mod kept_bodies;
 mod known;
+mod letter_ids;
 mod orders;
 mod reentered;
 mod slot;
