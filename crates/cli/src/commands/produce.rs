@@ -441,6 +441,6 @@ mod tests {
         assert_eq!(wait(true, false, 2), "the interface is paused");
         assert!(wait(false, true, 2).starts_with("the interface is draining"));
         assert!(wait(false, false, 2).starts_with("the backlog is full: 2 released"));
-        assert!(wait(false, false, 3).starts_with("2 messages before it"));
+        assert!(wait(false, false, 3).starts_with("the window is full: 2 messages"));
     }
 }
