@@ -13,7 +13,8 @@ use openraft::{AsyncRuntime, OptionalSend, RaftLogReader};
 use ordo_core::{Command, Effect, Rules, State};
 use ordo_node::Components;
 use ordo_node::leader::{DeliverPush, Event, Loops, SubscribeEvent};
-use ordo_node::proposer::{LeaderId, QuorumAge, RaftConsensus, Replicate, SubmitError, Submitted};
+use ordo_node::proposer::{LeaderId, QuorumAge, Replicate, SubmitError, Submitted};
+use ordo_node::raft::RaftConsensus;
 use ordo_storage::{
     ApplyBatch, Entry, EntryData, EntryPayload, LogEntries, LogId, Observer, OrdoRuntime, RaftLog,
     TypeConfig, View, Vote,

@@ -4,7 +4,7 @@ use crate::sim_host::SimHost;
 use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use ordo_client::{BootClock, Cluster, Connect, ConnectError, endpoint};
-use ordo_node::net::{Accepted, Dial, Io, Listening};
+use ordo_node::transport::net::{Accepted, Dial, Io, Listening};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;

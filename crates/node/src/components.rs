@@ -1,7 +1,8 @@
 //! The components that a node is built from. Simulations wrap them with instruments, crash points and planted bugs.
 
 use crate::leader::{Event, Loops};
-use crate::proposer::{RaftConsensus, Replicate};
+use crate::proposer::Replicate;
+use crate::raft::RaftConsensus;
 use openraft::storage::RaftLogStorage;
 use ordo_core::{Production, Rules};
 use ordo_storage::{Observer, RaftLog, TypeConfig};

@@ -1,14 +1,15 @@
 //! State shared by the services of a node.
 
-use crate::admission::Admission;
-use crate::cluster_resources::ClusterResources;
 use crate::config::Config;
 use crate::identity::Identity;
+use crate::ids::draw_uuid;
 use crate::leader::{self, LeaderView};
 use crate::membership::Membership;
 use crate::metrics::Metrics;
 use crate::proposer::{Proposer, WallClock};
 use crate::raft::{Peers, Raft};
+use crate::resources::admission::Admission;
+use crate::resources::cluster::ClusterResources;
 use ordo_core::Rules;
 use ordo_storage::{Driver, MachineHandle, StateStore};
 use ordo_wire::lease::BEGIN_WITHIN;
@@ -122,14 +123,4 @@ impl Context {
     pub fn draw_uuid(&self) -> Uuid {
         draw_uuid(&self.rng)
     }
-}
-
-/// A random id from `rng`.
-pub(crate) fn draw_uuid(rng: &Mutex<StdRng>) -> Uuid {
-    use rand::Rng;
-    let random = rng
-        .lock()
-        .expect("no code panics while it holds this lock")
-        .random();
-    uuid::Builder::from_random_bytes(random).into_uuid()
 }

@@ -82,17 +82,3 @@ impl ServeError {
         }
     }
 }
-
-/// Malformed message from another node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum PeerError {
-    /// A field is missing or malformed.
-    #[error("the message lacks {0}")]
-    Malformed(&'static str),
-}
-
-impl From<PeerError> for tonic::Status {
-    fn from(error: PeerError) -> Self {
-        Self::invalid_argument(error.to_string())
-    }
-}

@@ -29,23 +29,21 @@ mod worker_pools;
 mod worker_sessions;
 mod workers;
 
+pub use crate::ids::{DestinationKey, MessageRef, SessionId, SubscriptionKey};
 pub use events::{
-    Assignment, Content, DeliverPush, Delivery, DestinationKey, Event, Freed, HeldAssignment,
-    LastSeen, MessageRef, Question, SessionId, SubscribeEvent, SubscriptionKey, Tag, WorkPush,
-    WorkerHello, WorkerId,
+    Assignment, Content, DeliverPush, Delivery, Event, Freed, HeldAssignment, LastSeen, Question,
+    SubscribeEvent, WorkPush, WorkerHello, WorkerId,
 };
 pub use leader_view::{Assignee, LeaderView};
 pub use loops::{Loops, Timers};
 pub use retention::forget_old_records;
 
+use crate::fixed_map::FixedMap;
 use crate::limits::QUORUM_RECHECK;
 use std::hash::Hash;
 
 /// Entries for which a map keeps room while it is empty.
 const KEPT: usize = 1_024;
-
-/// A map whose iteration order is the same in every run: the hasher has fixed keys.
-pub(crate) type FixedMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::FixedState>;
 
 /// Releases the memory that a map took when it had many entries, once it has none.
 fn release_memory<K: Eq + Hash, V>(map: &mut FixedMap<K, V>) {

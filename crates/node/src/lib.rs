@@ -4,31 +4,32 @@
 //! clock, randomness) given, for tests and simulations. By default everything but the log's writer and the state
 //! machine, which have threads of their own, runs on the runtime it is called from: a `current_thread` one is best on
 //! up to two cores.
+//!
+//! Imports between the top-level modules run one way; `layers.rs` has the order.
 
-pub mod admission;
-mod cluster_resources;
 pub mod components;
 pub mod config;
 pub mod context;
-mod disk_space;
 pub mod error;
+mod fixed_map;
 pub mod identity;
+mod ids;
+#[cfg(test)]
+mod layers;
 pub mod leader;
 pub mod level;
 mod limits;
+mod log_throttle;
 pub mod membership;
-mod memory;
 pub mod metrics;
-pub mod net;
 pub mod proposer;
 pub mod raft;
-mod request_limiter;
-mod resource_monitor;
+pub mod resources;
 pub mod serve;
 pub mod services;
 #[cfg(test)]
 mod test_state;
-mod write_backpressure;
+pub mod transport;
 
 pub use components::Components;
 pub use config::{Config, ConfigErrors, Overrides};

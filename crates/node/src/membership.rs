@@ -5,11 +5,11 @@ mod initialize;
 mod raise;
 mod transfer;
 
-use crate::cluster_resources::ClusterResources;
 use crate::config::{Config, PeerConfig};
 use crate::identity::Identity;
 use crate::leader::Event;
 use crate::raft::{Identified, Peers, Raft, Unsupported, check_level};
+use crate::resources::cluster::ClusterResources;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, RaftMetrics, ReadPolicy, ServerState};

@@ -6,7 +6,6 @@ mod interfaces;
 pub use interfaces::InterfaceMetrics;
 pub(crate) use interfaces::Survey;
 
-use crate::disk_space::Space;
 use ordo_storage::{Step, StepWatch};
 use ordo_wire::v1::Reason;
 use prometheus_client::encoding::text::encode;
@@ -387,15 +386,6 @@ impl RaftMetrics {
 }
 
 impl StorageMetrics {
-    pub(crate) fn show_space(&self, space: &Space) {
-        let live = space.store.live_bytes.unwrap_or(space.store.table_bytes);
-        self.disk_live_bytes.set(gauge_of(live));
-        self.disk_reclaimable_bytes
-            .set(gauge_of(space.store.reclaimable_bytes()));
-        self.disk_free_bytes.set(gauge_of(space.free));
-        self.disk_free_bytes_min.set(gauge_of(space.free_min()));
-    }
-
     fn register(&self, r: &mut Registry) {
         r.register(
             "disk_live_bytes",

@@ -7,22 +7,21 @@
 
 mod alarm;
 mod clock;
-mod consensus;
 mod leadership;
 mod pace;
+mod tag;
 mod task;
 #[cfg(test)]
 mod tests;
 
 pub use clock::ClusterClock;
-pub use consensus::RaftConsensus;
 pub use leadership::{LeadershipStatus, QuorumAge, QuorumLease, RunId};
+pub use tag::{Period, Tag};
 pub use task::{LeaderId, LoopsLink, ProposerTask, Replicate, SubmitError, Submitted};
 
-use crate::admission::AdmissionPermit;
-use crate::leader::Tag;
 use crate::level::ClusterLevel;
 use crate::metrics::Metrics;
+use crate::resources::admission::AdmissionPermit;
 use ordo_core::{
     Command, Decision, FeatureLevel, Outcome, RedriveDeadLetter, Reply, Resolve, ResolveKey,
 };

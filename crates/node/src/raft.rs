@@ -3,6 +3,7 @@
 mod ask_resources;
 mod calls;
 mod confirmations;
+mod consensus;
 mod convert;
 mod fence;
 mod handshake;
@@ -15,6 +16,7 @@ mod succession;
 
 pub(crate) use ask_resources::ask_resources;
 pub(crate) use calls::{Identified, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, Peers, WINDOW_BYTES};
+pub use consensus::RaftConsensus;
 pub(crate) use convert::bytes_of;
 pub use fence::LogPosition;
 pub(crate) use handshake::NodeName;

@@ -11,11 +11,11 @@ mod tests;
 mod watch;
 mod work;
 
-use crate::admission::InterfaceView;
 use crate::context::Context;
 use crate::leader::{Event, LeaderView};
 use crate::limits::FRAME_BYTES;
 use crate::proposer::{LeadershipStatus, ProposeError, RunId, headers_bytes};
+use crate::resources::admission::InterfaceView;
 use openraft::async_runtime::WatchReceiver;
 use ordo_core::{Header, Interface, InterfaceId, PayloadRow, Sequence, State, Status};
 use ordo_storage::BodyLocation;

@@ -1,7 +1,7 @@
 //! Proposes `Continue` for the interfaces in which an entry has left work, one proposal at a time.
 
 use super::deadlines::Deadlines;
-use super::events::Tag;
+use crate::proposer::Tag;
 use ordo_core::{ClusterTime, Command, Continue, Interface, InterfaceId, State};
 
 /// Interfaces in one proposal. The first one gets most of the entry's steps.

@@ -1,8 +1,7 @@
 //! The delivery queue of one (interface, destination): the holder of its grant, waiting consumers, and deliveries sent.
 
-use super::events::{
-    Content, DeliverPush, Delivery, DestinationKey, LastSeen, SubscribeEvent, SubscriptionKey,
-};
+use super::events::{Content, DeliverPush, Delivery, LastSeen, SubscribeEvent};
+use crate::ids::{DestinationKey, SubscriptionKey};
 use ordo_core::limits::PASSED_AT_ONCE;
 use ordo_core::{
     ConsumerId, Destination, DestinationNumber, Epoch, Incarnation, Interface, Sequence, Slot,

@@ -5,12 +5,13 @@
 //! second at most: the reports that piled up meanwhile are heard before any lease ends.
 
 use super::deadlines::Deadlines;
-use super::events::{Assignment, MessageRef, SessionId, WorkPush, WorkerId};
+use super::events::{Assignment, WorkPush, WorkerId};
 use super::outages::StageTimers;
 use super::ready_queues::{Check, Cursor, ReadyQueues};
 use super::round_robin::RoundRobin;
 use super::workers::{Held, NEVER, Worker};
 use super::{FixedMap, release_memory};
+use crate::ids::{MessageRef, SessionId};
 use ordo_core::{
     ClusterTime, Interface, InterfaceConfig, InterfaceId, Sequence, Slot, StageConfig, StageNumber,
     State, Status, Turn,

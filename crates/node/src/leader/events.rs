@@ -1,8 +1,8 @@
 //! Events that streams send to the leader's loops, and frames that the loops push into streams.
 
-use super::holds::Period;
 use super::leader_view::LeaderView;
-use crate::proposer::Proposed;
+use crate::ids::{MessageRef, SessionId, SubscriptionKey};
+use crate::proposer::{Proposed, Tag};
 use ordo_core::{
     BodyId, ConsumerId, DestinationNumber, Details, Epoch, Incarnation, InterfaceId, MessageId,
     MessageKey, Sequence, StageNumber, Turn, WallTime,
@@ -16,49 +16,9 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-/// Identifies a client stream; never reused within a process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SessionId(pub u64);
-
-impl SessionId {
-    /// Returns an unused id.
-    #[must_use]
-    pub fn next() -> Self {
-        static LAST: AtomicU64 = AtomicU64::new(0);
-        Self(LAST.fetch_add(1, Ordering::Relaxed) + 1)
-    }
-}
-
 /// A worker's identity, stable over its reconnects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WorkerId(pub Uuid);
-
-/// Identifies a message by interface and sequence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct MessageRef {
-    /// Its interface.
-    pub interface: InterfaceId,
-    /// Its sequence.
-    pub sequence: Sequence,
-}
-
-/// Identifies a delivery queue: one destination of one interface.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct DestinationKey {
-    /// The interface.
-    pub interface: InterfaceId,
-    /// The destination.
-    pub destination: DestinationNumber,
-}
-
-/// One subscription of one stream.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct SubscriptionKey {
-    /// The stream.
-    pub session: SessionId,
-    /// The client's number for it.
-    pub number: u32,
-}
 
 /// An assignment, in the words of the worker that holds it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -292,23 +252,6 @@ pub enum Content {
         /// True if it is kept as a dead letter.
         dead_letter: bool,
     },
-}
-
-/// Identifies a proposal made by the loops.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Tag {
-    /// Losses, in the order of the commands.
-    Losses(Vec<(MessageRef, StageNumber, Turn)>),
-    /// Probes of suspended stages, and messages whose stages' deadlines have passed.
-    Stages,
-    /// A grant.
-    Grant(DestinationKey, SubscriptionKey),
-    /// The end of one.
-    GrantEnd(DestinationKey),
-    /// The end of the time for which an interface, or one of its destinations, was held.
-    TimeUp(InterfaceId, Period),
-    /// Work that earlier entries have left.
-    Continue,
 }
 
 /// An event for the leader's loops.

@@ -5,11 +5,10 @@
 //! interfaces are held, only those are looked at whose time has come.
 
 use super::deadlines::Deadlines;
-use super::events::Tag;
-use crate::proposer::Proposed;
+use crate::proposer::{Period, Proposed, Tag};
 use ordo_core::{
-    ClusterTime, Command, Decision, DestinationNumber, ExpireOrder, Interface, InterfaceId,
-    MessageId, Reply, Resolve, Sequence, State, Turn, Wait,
+    ClusterTime, Command, Decision, ExpireOrder, Interface, InterfaceId, Reply, Resolve, Sequence,
+    State, Turn, Wait,
 };
 use std::collections::BTreeSet;
 
@@ -21,17 +20,6 @@ const AT_ONCE: usize = 512;
 const LOOKED_AT: u64 = 4_096;
 /// Pause before the next look at a hold that could not be ended, in milliseconds.
 const AGAIN_MS: u64 = 1_000;
-
-/// What ends by itself, in an interface.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Period {
-    /// The hold of its first unreleased message.
-    Message,
-    /// The hold of a destination's head.
-    Delivery(DestinationNumber),
-    /// The time in which a producer may finish an order.
-    Order(MessageId),
-}
 
 type Place = (InterfaceId, Period);
 

@@ -3,9 +3,10 @@
 //! and each worker takes turns. Where every worker holds something, one of them gets no more until it has finished.
 
 use super::dispatcher::{Dispatcher, Now, staged};
-use super::events::{SessionId, WorkerId};
+use super::events::WorkerId;
 use super::ready_queues::{Check, Cursor, Isolated};
 use super::workers::Worker;
+use crate::ids::SessionId;
 use ordo_core::{ClusterTime, Sequence, State};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

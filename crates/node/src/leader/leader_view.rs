@@ -1,8 +1,8 @@
 //! A read-only view of the state and of the leader's work in flight, at one applied index.
 
 use super::dispatcher::{Dispatcher, Now};
-use super::events::{DestinationKey, MessageRef};
 use super::releaser::Releaser;
+use crate::ids::{DestinationKey, MessageRef};
 use ordo_core::{
     ClusterTime, DeadLetter, DeadLetterKey, DeadLetterStore, InterfaceId, Sequence, State,
 };

@@ -1,7 +1,7 @@
 //! The messages that a worker holds.
 
-use super::events::MessageRef;
 use super::workers::NEVER;
+use crate::ids::MessageRef;
 use ordo_core::ClusterTime;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

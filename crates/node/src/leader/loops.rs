@@ -2,13 +2,14 @@
 
 use super::QUORUM_RECHECK;
 use super::dispatcher::{Dispatcher, Lost, Now};
-use super::events::{DestinationKey, Event, MessageRef, Tag};
+use super::events::Event;
 use super::leader_view::LeaderView;
 use super::quarantine_log::QuarantineLog;
 use super::releaser::Releaser;
-use crate::admission::Admission;
+use crate::ids::{DestinationKey, MessageRef};
 use crate::metrics::Metrics;
-use crate::proposer::{LoopsLink, Proposed, Proposer};
+use crate::proposer::{LoopsLink, Proposed, Proposer, Tag};
+use crate::resources::admission::Admission;
 use ordo_core::{
     ClusterTime, Command, DestinationNumber, Effect, InterfaceId, Loss, QuarantineInterface, State,
 };

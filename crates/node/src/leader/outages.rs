@@ -6,8 +6,8 @@
 
 use super::deadlines::Deadlines;
 use super::dispatcher::{Dispatcher, Now};
-use super::events::MessageRef;
 use super::ready_queues::{Assignable, Check, assignable};
+use crate::ids::MessageRef;
 use ordo_core::{
     ClusterTime, Command, ExpireDeadline, Interface, InterfaceId, ProbeStage, Sequence, Slot,
     StageNumber, State, Status,

@@ -8,11 +8,12 @@ use super::continuations::Continuations;
 use super::deadlines::Deadlines;
 use super::delivery_queue::{DeliveryQueue, GrantPhase, Subscriber};
 use super::dispatcher::Now;
-use super::events::{DeliverPush, DestinationKey, SessionId, SubscribeEvent, SubscriptionKey, Tag};
-use super::holds::{Holds, Period};
+use super::events::{DeliverPush, SubscribeEvent};
+use super::holds::Holds;
 use super::loops::READ_AHEAD;
 use super::{FixedMap, QUORUM_RECHECK};
-use crate::proposer::{ProposeError, Proposed};
+use crate::ids::{DestinationKey, SessionId, SubscriptionKey};
+use crate::proposer::{Period, ProposeError, Proposed, Tag};
 use ordo_core::limits::DESTINATIONS_MAX;
 use ordo_core::{
     ClusterTime, Command, Destination, DestinationNumber, Epoch, Grant, GrantEnd, Interface,

@@ -11,10 +11,12 @@ mod step_costs;
 
 use super::dispatcher::{Dispatcher, Now};
 use super::events::{
-    Assignment, DeliverPush, DestinationKey, Freed, HeldAssignment, LastSeen, MessageRef,
-    SessionId, SubscribeEvent, SubscriptionKey, Tag, WorkPush, WorkerHello, WorkerId,
+    Assignment, DeliverPush, Freed, HeldAssignment, LastSeen, SubscribeEvent, WorkPush,
+    WorkerHello, WorkerId,
 };
 use super::releaser::Releaser;
+use crate::ids::{DestinationKey, MessageRef, SessionId, SubscriptionKey};
+use crate::proposer::Tag;
 use bytes::Bytes;
 use ordo_core::{
     ClusterTime, Command, ConsumerId, CreateInterface, DestinationConfig, DestinationNumber,

@@ -1,8 +1,8 @@
 //! The workers of one stage, grouped by the interfaces that they serve.
 
-use super::events::SessionId;
 use super::round_robin::RoundRobin;
 use super::service_order::ServiceOrder;
+use crate::ids::SessionId;
 use ordo_core::InterfaceId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

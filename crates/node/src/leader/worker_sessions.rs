@@ -1,9 +1,10 @@
 //! Workers that connect, come back and leave, and what happens to the messages they hold.
 
 use super::dispatcher::{Dispatcher, Now, current_turn, staged};
-use super::events::{Freed, HeldAssignment, MessageRef, SessionId, WorkPush, WorkerHello};
+use super::events::{Freed, HeldAssignment, WorkPush, WorkerHello};
 use super::leases::Leases;
 use super::workers::{Held, Worker};
+use crate::ids::{MessageRef, SessionId};
 use ordo_core::{Slot, StageConfig, State, Status};
 use ordo_wire::limits::{BATCH_MAX, CREDITS_MAX, RECONNECT_GRACE_MS};
 use std::collections::BTreeMap;

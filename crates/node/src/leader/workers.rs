@@ -1,8 +1,9 @@
 //! Workers and the messages that they hold.
 
 use super::dispatcher::Now;
-use super::events::{Assignment, SessionId, WorkPush, WorkerId};
+use super::events::{Assignment, WorkPush, WorkerId};
 use super::leases::Leases;
+use crate::ids::SessionId;
 use ordo_core::{ClusterTime, Slot, StageConfig, StageNumber, Turn};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,9 +1,9 @@
 //! The cluster's status as one node knows it.
 
 use super::{Membership, matched};
-use crate::cluster_resources::NodeResources;
 use crate::level::SUPPORTED;
 use crate::raft::bytes_of;
+use crate::resources::cluster::NodeResources;
 use openraft::{RaftMetrics, ServerState};
 use ordo_storage::TypeConfig;
 use ordo_wire::v1;

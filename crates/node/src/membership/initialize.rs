@@ -1,7 +1,7 @@
 //! Initialization of a cluster: finds its first members and the id that they are given.
 
 use super::{Membership, refused, unreachable, unsupported};
-use crate::context::draw_uuid;
+use crate::ids::draw_uuid;
 use crate::level::{self, SUPPORTED};
 use crate::raft::{NodeName, ask_resources, check_level};
 use ordo_storage::Member;

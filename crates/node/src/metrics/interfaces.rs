@@ -4,9 +4,7 @@
 //! at all interfaces for that, some at a time, since its machine thread does nothing else meanwhile.
 
 use super::gauge_of;
-use crate::context::Context;
-use crate::leader::LeaderView;
-use ordo_core::{ClusterTime, Interface, InterfaceId, Wait};
+use ordo_core::{ClusterTime, Interface, InterfaceId, State, Wait};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -121,30 +119,29 @@ impl Blocked {
 }
 
 impl Survey {
-    /// Asks the machine thread about all interfaces. `None` on a node that does not lead.
-    pub(crate) async fn make(context: &Context) -> Option<Self> {
-        let mut survey = Self {
-            dead_letters_allowed: Some(context.admission.dead_letter_cap.allowed()),
+    /// Begins a survey. The cluster's cap halts interfaces with more than `dead_letters_allowed` dead letters.
+    pub(crate) fn new(dead_letters_allowed: u64) -> Self {
+        Self {
+            dead_letters_allowed: Some(dead_letters_allowed),
             ..Self::default()
-        };
-        let mut next = Some(Arc::from(""));
-        while let Some(after) = next {
-            let look = move |view: LeaderView<'_>| {
-                let next = survey.look_at_some(&view, &after);
-                view.leads().then_some((survey, next))
-            };
-            (survey, next) = context.ask(look).await??;
         }
-        let in_work = |view: LeaderView<'_>| view.in_work();
-        survey.in_work = context.ask(in_work).await?;
-        Some(survey)
+    }
+
+    /// Completes the survey with the interface of each message that is assigned to a worker.
+    pub(crate) fn finish(self, in_work: Vec<InterfaceId>) -> Self {
+        Self { in_work, ..self }
     }
 
     /// Looks at some interfaces, behind this name. Returns the name to go on behind, if there are more.
-    fn look_at_some(&mut self, view: &LeaderView<'_>, after: &str) -> Option<Arc<str>> {
+    pub(crate) fn look_at_some(
+        &mut self,
+        state: &State,
+        now: ClusterTime,
+        after: &str,
+    ) -> Option<Arc<str>> {
         let mut looked_at = 0;
-        for interface in view.state.interfaces_by_name(after) {
-            self.look_at(interface, view.cluster_time());
+        for interface in state.interfaces_by_name(after) {
+            self.look_at(interface, now);
             looked_at += 1;
             if looked_at == LOOKED_AT_ONCE {
                 return Some(Arc::clone(&interface.name));

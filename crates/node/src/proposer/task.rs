@@ -3,8 +3,9 @@
 use super::alarm::Alarm;
 use super::leadership::{Lead, Leadership, LeadershipStatus, QuorumAge, RunId};
 use super::pace::Pace;
-use super::{Class, Listener, Proposal, ProposeError, Proposed, SharedProposer, notify_caller};
-use crate::leader::Tag;
+use super::{
+    Class, Listener, Proposal, ProposeError, Proposed, SharedProposer, Tag, notify_caller,
+};
 use crate::metrics::gauge_of;
 use bytes::Bytes;
 use futures_util::StreamExt;

@@ -1,8 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
 use super::*;
-use crate::admission::{Admission, tests::permit};
-use crate::leader::Tag;
+use crate::resources::admission::{Admission, tests::permit};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use ordo_core::{ClusterTime, Entry, GrantEnd, InterfaceId, RunPosition};

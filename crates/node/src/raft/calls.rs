@@ -8,8 +8,8 @@ use crate::config::PeerConfig;
 use crate::identity::Identity;
 use crate::level::{BASE, ClusterLevel};
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
-use crate::net::Dial;
 use crate::raft::convert;
+use crate::transport::net::Dial;
 use hyper_util::rt::TokioIo;
 use openraft::raft::AppendEntriesRequest;
 use ordo_storage::{Member, TypeConfig};
@@ -293,7 +293,7 @@ mod tests {
     use super::{Peers, Purpose};
     use crate::config::{Config, PeerConfig};
     use crate::identity::Identity;
-    use crate::net::{Dial, Io};
+    use crate::transport::net::{Dial, Io};
     use futures_util::future::BoxFuture;
     use ordo_wire::internal::v1 as proto;
     use std::future::ready;

@@ -1,6 +1,5 @@
 //! openraft's messages to and from the peer protocol. Entries' bytes are shared, never copied.
 
-use crate::error::PeerError;
 use openraft::alias::{CommittedLeaderIdOf, LeaderIdOf};
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
@@ -14,6 +13,20 @@ use ordo_storage::{
 use ordo_wire::internal::v1 as proto;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
+
+/// Malformed message from another node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum PeerError {
+    /// A field is missing or malformed.
+    #[error("the message lacks {0}")]
+    Malformed(&'static str),
+}
+
+impl From<PeerError> for tonic::Status {
+    fn from(error: PeerError) -> Self {
+        Self::invalid_argument(error.to_string())
+    }
+}
 
 type Result<T> = std::result::Result<T, PeerError>;
 

@@ -5,11 +5,11 @@ use super::handshake::{self, NodeName, check, check_caller_level, check_candidat
 use super::levels::Levels;
 use super::succession::Succession;
 use super::{Peers, Raft, convert, snapshot};
-use crate::cluster_resources::ClusterResources;
 use crate::identity::{Identity, IdentityError};
 use crate::level::SUPPORTED;
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
-use crate::net::LogThrottle;
+use crate::log_throttle::LogThrottle;
+use crate::resources::cluster::ClusterResources;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use ordo_storage::{Snapshot, StateStore};
 use ordo_wire::internal::v1 as proto;

@@ -3,7 +3,7 @@
 use super::health::Readiness;
 use crate::context::Context;
 use crate::metrics::{Metrics, StorageMetrics, Survey, gauge_of};
-use crate::net::Connection;
+use crate::transport::net::Connection;
 use axum::Router;
 use axum::extract::State;
 use axum::http::StatusCode;

@@ -5,7 +5,7 @@
 //! and one that drains is rewritten a bounded number of times. `compact.rs` truncates the log.
 
 use crate::context::Context;
-use crate::disk_space::{Reclaimed, Space};
+use crate::resources::disk_space::{Reclaimed, Space};
 use openraft::async_runtime::WatchReceiver;
 use ordo_storage::log::Log;
 use ordo_storage::{Driver, RangeEstimate, StoreError};
@@ -369,7 +369,7 @@ fn failed(error: impl std::fmt::Display) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::{KeyRange, worth_compacting};
-    use crate::disk_space::{DiskLimits, Space};
+    use crate::resources::disk_space::{DiskLimits, Space};
     use ordo_storage::{RangeEstimate, StoreUsage};
 
     const MIB: u64 = 1 << 20;

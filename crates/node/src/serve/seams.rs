@@ -1,8 +1,8 @@
 //! The connections, clocks, randomness and storage that a node is given.
 
 use super::storage::SimulatedStorage;
-use crate::net::{Dial, Listening, TcpDial};
 use crate::proposer::WallClock;
+use crate::transport::net::{Dial, Listening, TcpDial};
 use ordo_wire::lease::BootClock;
 use rand::SeedableRng;
 use rand::rngs::StdRng;

@@ -2,9 +2,9 @@
 
 use super::storage_failed;
 use crate::config::Config;
-use crate::disk_space::DiskLimits;
 use crate::error::ServeError;
 use crate::identity::Identity;
+use crate::resources::disk_space::DiskLimits;
 use openraft::storage::RaftLogStorage;
 use ordo_storage::log::{Log, LogOptions, LogThread};
 use ordo_storage::{

@@ -2,12 +2,13 @@
 
 use super::servers::Servers;
 use super::watch_raft::watch_raft;
-use super::{Measure, compact, reclaim};
+use super::{Measure, compact, reclaim, resource_exchange};
 use crate::context::Context;
 use crate::error::ServeError;
 use crate::leader::{Timers, forget_old_records};
 use crate::proposer::{ProposerTask, Replicate};
-use crate::{cluster_resources, resource_monitor, write_backpressure};
+use crate::resources::monitor::{self, Monitor};
+use crate::resources::write_backpressure;
 use futures_util::FutureExt;
 use ordo_storage::Driver;
 use ordo_storage::log::Log;
@@ -67,21 +68,28 @@ fn watch_resources(
     match (measure, context.store.driver()) {
         (Some(measure), _) => {
             tasks.spawn(
-                cluster_resources::measure_by(measure, resources, raft, closing.clone()).map(Ok),
+                resource_exchange::measure_by(measure, resources, raft, closing.clone()).map(Ok),
             );
         }
         (None, Driver::Threads) => {
-            let watch = resource_monitor::watch(Arc::clone(context), log.clone(), closing.clone());
-            tasks.spawn(watch.map(Ok));
+            let monitor = Monitor {
+                config: Arc::clone(&context.config),
+                store: context.store.clone(),
+                log: log.clone(),
+                admission: Arc::clone(&context.admission),
+                resources,
+                metrics: Arc::clone(&context.metrics),
+            };
+            tasks.spawn(monitor::watch(monitor, raft, closing.clone()).map(Ok));
         }
         (None, _) => return,
     }
     let (resources, raft) = (Arc::clone(&context.resources), context.raft.clone());
     let (config, peers) = (Arc::clone(&context.config), context.peers.clone());
     tasks.spawn(
-        cluster_resources::ask_others(config, resources, raft, peers, closing.clone()).map(Ok),
+        resource_exchange::ask_others(config, resources, raft, peers, closing.clone()).map(Ok),
     );
     let (resources, raft) = (Arc::clone(&context.resources), context.raft.clone());
     let cluster = Arc::clone(&context.cluster);
-    tasks.spawn(cluster_resources::hand_over(resources, raft, cluster, closing.clone()).map(Ok));
+    tasks.spawn(resource_exchange::hand_over(resources, raft, cluster, closing.clone()).map(Ok));
 }

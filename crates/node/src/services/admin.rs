@@ -19,10 +19,10 @@ mod repairs;
 mod update;
 
 use super::{failed, lead, not_leader, stopped};
-use crate::admission::AdmissionPermit;
 use crate::config::PeerConfig;
 use crate::context::Context;
 use crate::leader::LeaderView;
+use crate::resources::admission::AdmissionPermit;
 use audit::Operator;
 use openraft::ReadPolicy;
 use openraft::errors::{LinearizableReadError, RaftError};

@@ -9,13 +9,13 @@ use super::stream::{ResponseStream, Responses, Stream, end, others_turn, receive
 use super::{
     EVENTS_AHEAD, FRAME_ITEMS, ITEM_BYTES, RESULTS, body_bytes, bytes_of, failed, with_body,
 };
-use crate::admission::SubscriptionPermits;
 use crate::context::Context;
 use crate::leader::{
     Content, DeliverPush, Delivery, Event, LastSeen, SubscribeEvent, SubscriptionKey,
 };
 use crate::limits::STREAM_QUORUM_RECHECK;
 use crate::proposer::Proposed;
+use crate::resources::admission::SubscriptionPermits;
 use answer::{Answers, Granted};
 use heartbeats::Heartbeats;
 use ordo_core::{Epoch, Header, InterfaceId, PayloadRow};

@@ -19,9 +19,9 @@ mod work;
 
 use crate::config::{Config, PeerConfig};
 use crate::context::Context;
-use crate::net::Listening;
 use crate::proposer::LeadershipStatus;
 use crate::serve::{Seams, ServeHandle, SimulatedStorage, start};
+use crate::transport::net::Listening;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::admin_service_client::AdminServiceClient;
 use ordo_wire::v1::delivery_service_client::DeliveryServiceClient;

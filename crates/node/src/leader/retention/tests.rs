@@ -9,10 +9,10 @@
 use super::sweep;
 use crate::config::{Config, PeerConfig};
 use crate::context::Context;
-use crate::memory::Memory;
-use crate::net::Listening;
 use crate::proposer::Pending;
+use crate::resources::memory::Memory;
 use crate::serve::{Seams, ServeHandle, start};
+use crate::transport::net::Listening;
 use ordo_core::{
     Answer, AnswerKind, Command, ConsumerId, CreateInterface, DestinationNumber, Digest, Epoch,
     Grant, Ingest, InterfaceConfig, InterfaceId, MessageId, Sequence,

@@ -9,7 +9,8 @@ fn survey(state: &TestState) -> Survey {
     let mut survey = Survey::default();
     let mut next = Some(Arc::from(""));
     while let Some(after) = next {
-        next = survey.look_at_some(&state.view(), &after);
+        let view = state.view();
+        next = survey.look_at_some(view.state, view.cluster_time(), &after);
     }
     survey
 }

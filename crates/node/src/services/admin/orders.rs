@@ -6,8 +6,8 @@ use super::decisions::unexpected;
 use super::fingerprint::{self, Call};
 use super::messages::store_failed;
 use super::{Admin, Answer, limit_of, respond, unknown_interface};
-use crate::admission::InterfaceView;
 use crate::leader::LeaderView;
+use crate::resources::admission::InterfaceView;
 use bytes::Bytes;
 use ordo_core::limits::{ORDER_TTL_MS_DEFAULT, ORDER_TTL_MS_MAX};
 use ordo_core::{

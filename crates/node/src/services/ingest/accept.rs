@@ -1,9 +1,9 @@
 //! Turns a frame into a proposal: refuses messages for good or for now, and proposes the others.
 
 use super::super::{failed, run_ended, stopped, view_named};
-use crate::admission::{AdmissionPermit, InterfaceView, Transient};
 use crate::context::Context;
 use crate::proposer::{Pending, RunId, headers_bytes};
+use crate::resources::admission::{AdmissionPermit, InterfaceView, Transient};
 use ordo_core::{
     Command, Digest, Ingest, InterfaceConfig, InterfaceId, MessageId, Refusal, RefuseIngest, Reply,
 };

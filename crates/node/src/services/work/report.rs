@@ -1,9 +1,9 @@
 //! Converts a worker's reports to commands, and the replies to results.
 
 use super::super::view_of;
-use crate::admission::InterfaceView;
 use crate::context::Context;
 use crate::leader::{Freed, MessageRef};
+use crate::resources::admission::InterfaceView;
 use ordo_core::{
     Command, InterfaceConfig, InterfaceId, Outcome, Refusal, Reply, Report, Sequence, Turn,
 };

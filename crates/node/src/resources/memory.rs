@@ -90,7 +90,7 @@ mod tests {
     /// Runs in a process of its own: tests beside it need memory of their own.
     #[test]
     fn what_was_freed_is_given_back_before_it_counts() {
-        let test = "memory::tests::memory_is_given_back";
+        let test = "resources::memory::tests::memory_is_given_back";
         let alone = std::process::Command::new(std::env::current_exe().unwrap())
             .args(["--exact", test, "--ignored"])
             .output()

@@ -1,7 +1,7 @@
 //! Watches whether the state's disk keeps up, so that ingest is refused before changes that wait for it take too much
 //! memory: a refused message comes again, and reports and acknowledgements need little.
 
-use crate::admission::Admission;
+use crate::resources::admission::Admission;
 use ordo_storage::StateStore;
 use std::sync::Arc;
 use std::time::Duration;

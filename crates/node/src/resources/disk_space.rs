@@ -16,7 +16,7 @@
 mod tests;
 
 use crate::config::Config;
-use crate::net::LogThrottle;
+use crate::log_throttle::LogThrottle;
 use ordo_storage::log::{Log, LogOptions};
 use ordo_storage::{StateStore, StoreUsage, disk_bytes, disk_free_bytes};
 use ordo_wire::status::Failure;

@@ -1,26 +1,26 @@
 //! Tracks the memory and disk of all nodes, and decides if ingest is refused (guarantee 13) and who should lead.
 //!
 //! A full disk ends a node. One of three is a failure that the cluster survives; two end the quorum, and nobody is left
-//! to work the queues empty. So nodes report their capacity to each other (see `exchange.rs`), and once a voter lacks
-//! capacity, the leader refuses ingest unless the voters that answer and have some form a quorum. A node counts as
-//! having capacity while nothing recent is known about it. A leader that lacks capacity itself refuses ingest, too, and
-//! hands leadership to a voter that has some.
+//! to work the queues empty. So nodes report their capacity to each other (see `serve/resource_exchange.rs`), and once
+//! a voter lacks capacity, the leader refuses ingest unless the voters that answer and have some form a quorum. A node
+//! counts as having capacity while nothing recent is known about it. A leader that lacks capacity itself refuses
+//! ingest, too, and hands leadership to a voter that has some.
 
-mod exchange;
+mod reports;
 #[cfg(test)]
 mod tests;
 
-use exchange::UNCALLED;
-pub(crate) use exchange::{ask_others, hand_over, measure_by};
+use reports::UNCALLED;
 
-use crate::admission::Admission;
 use crate::config::Limits;
-use crate::disk_space::DiskSpace;
 use crate::limits::RESOURCES_OLD;
-use crate::net::LogThrottle;
-use crate::raft::Raft;
+use crate::log_throttle::LogThrottle;
+use crate::resources::admission::Admission;
+use crate::resources::disk_space::DiskSpace;
 use openraft::async_runtime::WatchReceiver;
-use openraft::{Instant as _, ServerState};
+use openraft::storage::RaftStateMachine;
+use openraft::{Instant as _, Raft, ServerState};
+use ordo_storage::TypeConfig;
 use ordo_wire::v1;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -125,7 +125,7 @@ struct Voters {
 }
 
 impl Voters {
-    fn now(raft: &Raft) -> Self {
+    fn now(raft: &Raft<TypeConfig, impl RaftStateMachine<TypeConfig>>) -> Self {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         Self {
@@ -259,7 +259,12 @@ impl ClusterResources {
     }
 
     /// Takes a measurement of this node, and decides anew if ingest is refused.
-    pub(crate) fn measured(&self, raft: &Raft, memory: Option<u64>, disk_free: Option<u64>) {
+    pub(crate) fn measured(
+        &self,
+        raft: &Raft<TypeConfig, impl RaftStateMachine<TypeConfig>>,
+        memory: Option<u64>,
+        disk_free: Option<u64>,
+    ) {
         let voters = Voters::now(raft);
         let mut resources = NodeResources::new(&self.limits, memory, disk_free);
         if let Some((space, _)) = self.disk.latest() {
@@ -293,6 +298,11 @@ impl ClusterResources {
             }
             None => tracing::info!("there is room again on every node"),
         }
+    }
+
+    /// This node's id.
+    pub(crate) const fn node_id(&self) -> u64 {
+        self.own
     }
 
     /// This node's own capacity.
@@ -362,7 +372,10 @@ impl ClusterResources {
     /// True if this node can't know what the cluster does: there are no members yet, or it has heard of no leader, or as the
     /// leader of no quorum, for as long as it takes to notice. Calls of other nodes say nothing: those that were removed one
     /// after the other may not know it, and still call each other.
-    pub(crate) fn is_apart(&self, raft: &Raft) -> bool {
+    pub(crate) fn is_apart(
+        &self,
+        raft: &Raft<TypeConfig, impl RaftStateMachine<TypeConfig>>,
+    ) -> bool {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         let silent_for = if metrics.current_leader == Some(metrics.id) {

@@ -1,8 +1,7 @@
 //! openraft, as the proposer sees it.
 
-use super::leadership::QuorumAge;
-use super::task::{LeaderId, Replicate, SubmitError, Submitted};
-use crate::raft::Raft;
+use super::Raft;
+use crate::proposer::{LeaderId, QuorumAge, Replicate, SubmitError, Submitted};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use openraft::alias::WatchReceiverOf;

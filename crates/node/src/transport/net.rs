@@ -1,5 +1,6 @@
 //! Connections: dials, accepts and limits them. Simulations bring their own.
 
+use crate::log_throttle::LogThrottle;
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use std::fmt;
@@ -142,23 +143,6 @@ impl Listening {
             Some((Ok(connection), acceptor))
         });
         (Box::pin(accepted), open)
-    }
-}
-
-/// Throttles a log message, so that a flood of events does not flood the log.
-#[derive(Debug, Default)]
-pub(crate) struct LogThrottle(Option<Instant>);
-
-impl LogThrottle {
-    /// Returns true at most once a minute.
-    pub(crate) fn may_log(&mut self) -> bool {
-        let may = self
-            .0
-            .is_none_or(|at| at.elapsed() >= Duration::from_secs(60));
-        if may {
-            self.0 = Some(Instant::now());
-        }
-        may
     }
 }
 

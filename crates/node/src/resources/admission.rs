@@ -6,8 +6,8 @@
 
 mod dead_letter_cap;
 
-use crate::disk_space::Allowance;
-use crate::leader::FixedMap;
+use crate::fixed_map::FixedMap;
+use crate::resources::disk_space::Allowance;
 use dead_letter_cap::DeadLetterCap;
 use ordo_core::{Interface, InterfaceConfig, InterfaceId, State};
 use ordo_wire::status::Failure;

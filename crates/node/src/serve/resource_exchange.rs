@@ -1,16 +1,15 @@
 //! Keeps [`ClusterResources`] up to date, and leadership on a node with capacity.
 
-use super::{ClusterResources, Misplaced, NodeResources, PeerReport};
+use super::Measure;
 use crate::config::Config;
 use crate::limits::RESOURCES_ASKED_EVERY;
 use crate::membership::Membership;
 use crate::raft::{Peers, Raft, ask_resources};
-use crate::serve::Measure;
+use crate::resources::cluster::{ClusterResources, Misplaced};
 use futures_util::future::join_all;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use ordo_storage::Member;
-use ordo_wire::internal::v1::GetRoomResponse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,15 +18,13 @@ use tokio_util::sync::CancellationToken;
 
 /// Interval between two checks that clients find this node at its address in the membership.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// Time without a call from another node after which a node that reaches others counts as misplaced.
-pub(super) const UNCALLED: Duration = Duration::from_secs(10);
 /// Interval at which a leader that lacks capacity looks for another one.
 const LEAD_EVERY: Duration = Duration::from_millis(500);
 /// Pause after a transfer of leadership, or a failed one: leadership doesn't go round in circles faster than that.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(10);
 
 /// Updates this node's own capacity from `measure`, until `stop` is cancelled.
-pub(crate) async fn measure_by(
+pub(super) async fn measure_by(
     measure: Measure,
     resources: Arc<ClusterResources>,
     raft: Raft,
@@ -41,7 +38,7 @@ pub(crate) async fn measure_by(
 }
 
 /// Asks the other members about their capacity, until `stop` is cancelled, and checks if they still find this node.
-pub(crate) async fn ask_others(
+pub(super) async fn ask_others(
     config: Arc<Config>,
     resources: Arc<ClusterResources>,
     raft: Raft,
@@ -52,7 +49,7 @@ pub(crate) async fn ask_others(
     let mut looked = Instant::now();
     while next(&mut ticks, &stop).await {
         let members = members(&raft);
-        let own = resources.own;
+        let own = resources.node_id();
         let others = members.iter().filter(|(node_id, _)| **node_id != own);
         let answers = others.map(|(node_id, member)| {
             let asked = ask_resources(&peers, *node_id, member);
@@ -80,7 +77,7 @@ pub(crate) async fn ask_others(
 }
 
 /// Hands leadership to a voter with capacity, whenever this node leads and lacks some, until `stop` is cancelled.
-pub(crate) async fn hand_over(
+pub(super) async fn hand_over(
     resources: Arc<ClusterResources>,
     raft: Raft,
     cluster: Arc<Membership>,
@@ -99,7 +96,7 @@ pub(crate) async fn hand_over(
             metrics.membership_config.voter_ids().collect()
         };
         let has_capacity =
-            |node_id: &u64| *node_id != resources.own && resources.is_ample(*node_id);
+            |node_id: &u64| *node_id != resources.node_id() && resources.is_ample(*node_id);
         let waits = tried.is_some_and(|at| at.elapsed() < HAND_OVER_EVERY);
         if waits || !voters.iter().any(has_capacity) {
             continue;
@@ -167,56 +164,4 @@ async fn hidden(config: &Config, peers: &Peers, member: &Member) -> Option<Mispl
         text,
         cut_off: false,
     })
-}
-
-impl ClusterResources {
-    /// Notes a node's answer: `None` if there was none.
-    pub(crate) fn report(&self, node_id: u64, answer: Option<&GetRoomResponse>) {
-        let now = Instant::now();
-        let mut state = self.lock();
-        let report = state.others.entry(node_id).or_insert(PeerReport {
-            at: now,
-            resources: None,
-        });
-        if let Some(answer) = answer {
-            report.at = now;
-            let resources = answer.room.as_ref().map(NodeResources::from_proto);
-            report.resources = resources.map(|resources| (resources, now));
-        }
-    }
-
-    fn forget_all_but(&self, members: &BTreeMap<u64, Member>) {
-        self.lock()
-            .others
-            .retain(|node_id, _| members.contains_key(node_id));
-    }
-
-    /// Checks that the other members find this node at its address in the membership. Every member asks every other one
-    /// about its capacity: a node that reaches others and is never called is elsewhere, or no member any more.
-    fn cut_off(&self, member: &Member, reached: bool) -> Option<Misplaced> {
-        let since = self.lock().called.elapsed();
-        if !reached || since < UNCALLED {
-            return None;
-        }
-        let text = format!(
-            "no other node reaches this one, though it reaches them; the membership says that it is at {}: if it was \
-             moved, run `ordo cluster move {} --peer ADDR --public ADDR`; if it was removed, stop it",
-            member.peer, self.own
-        );
-        Some(Misplaced {
-            text,
-            cut_off: true,
-        })
-    }
-
-    fn set_misplaced(&self, misplaced: Option<Misplaced>) {
-        let mut state = self.lock();
-        if state.misplaced.is_some() != misplaced.is_some() {
-            match &misplaced {
-                Some(misplaced) => tracing::error!("{}", misplaced.text),
-                None => tracing::info!("this node is where the membership says"),
-            }
-        }
-        state.misplaced = misplaced;
-    }
 }

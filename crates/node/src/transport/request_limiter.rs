@@ -9,7 +9,7 @@ mod decoded_size;
 mod partial;
 
 use crate::limits::{CALL_BYTES_MAX, PEER_MESSAGE_BYTES_MAX, PROGRESS_BYTES};
-use crate::net::{Activity, Remote};
+use crate::transport::net::{Activity, Remote};
 use bytes::{Bytes, BytesMut};
 use decoded_size::Shape;
 use http::{Request, Response};

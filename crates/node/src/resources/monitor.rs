@@ -1,15 +1,20 @@
 //! Measures the node's memory and disk. The decisions also depend on what the other nodes report: see
-//! `cluster_resources.rs`.
+//! `cluster.rs`.
 
-use crate::config::Limits;
-use crate::context::Context;
-use crate::disk_space::Space;
-use crate::memory::Memory;
+use crate::config::{Config, Limits};
+use crate::metrics::{Metrics, StorageMetrics, gauge_of};
+use crate::resources::admission::Admission;
+use crate::resources::cluster::ClusterResources;
+use crate::resources::disk_space::Space;
+use crate::resources::memory::Memory;
+use openraft::Raft;
+use openraft::storage::RaftStateMachine;
 use ordo_storage::log::Log;
+use ordo_storage::{StateStore, TypeConfig};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
@@ -19,13 +24,35 @@ const EVERY: Duration = Duration::from_millis(500);
 const QUIET_INTERVALS: usize = 10;
 const QUIET_BYTES: u64 = 5 << 20;
 
+/// What the monitor measures, and where it reports. It needs a store that threads drive.
+pub(crate) struct Monitor {
+    pub(crate) config: Arc<Config>,
+    pub(crate) store: StateStore,
+    pub(crate) log: Log,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) resources: Arc<ClusterResources>,
+    pub(crate) metrics: Arc<Metrics>,
+}
+
 /// Reports this node's usage to the cluster's resources and the metrics, and its distance from the limits to admission,
 /// until `stop` is cancelled.
-pub(crate) async fn watch(context: Arc<Context>, log: Log, stop: CancellationToken) {
-    let (limits, resources) = (&context.config.limits, &context.resources);
+pub(crate) async fn watch(
+    monitor: Monitor,
+    raft: Raft<TypeConfig, impl RaftStateMachine<TypeConfig>>,
+    stop: CancellationToken,
+) {
+    let Monitor {
+        config,
+        store,
+        log,
+        admission,
+        resources,
+        metrics,
+    } = monitor;
+    let limits = &config.limits;
     let mut ticks = interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let (mut memory, reader) = (Memory::default(), Arc::new(Semaphore::new(1)));
+    let mut memory = Memory::default();
     let mut written = VecDeque::new();
     loop {
         tokio::select! {
@@ -38,23 +65,30 @@ pub(crate) async fn watch(context: Arc<Context>, log: Log, stop: CancellationTok
         let before = (written.len() > QUIET_INTERVALS).then(|| written.pop_front());
         let is_quiet =
             (before.flatten()).is_some_and(|then| log.written_bytes() - then < QUIET_BYTES);
-        let (config, log) = (Arc::clone(&context.config), log.clone());
-        let space =
-            context.read_store_as(&reader, move |store| Space::measure(&config, store, &log));
-        let space = space.await.and_then(Result::ok);
+        let (config, store, log) = (Arc::clone(&config), store.clone(), log.clone());
+        let space = spawn_blocking(move || Space::measure(&config, &store, &log));
+        let space = space.await.ok().and_then(Result::ok);
         if let Some(space) = space {
             resources
                 .disk
                 .set(space, is_quiet, resources.refusal().is_some());
-            context
-                .admission
-                .set_disk_allowance(space.ingest_allowance());
-            context.metrics.storage.show_space(&space);
+            admission.set_disk_allowance(space.ingest_allowance());
+            show_space(&metrics.storage, &space);
         }
         let disk = space.map(|space| (space.headroom(), space.limits.floor));
-        context.admission.set_scarce(left(limits, used, disk));
-        resources.measured(&context.raft, used, space.map(|space| space.free));
+        admission.set_scarce(left(limits, used, disk));
+        resources.measured(&raft, used, space.map(|space| space.free));
     }
+}
+
+fn show_space(gauges: &StorageMetrics, space: &Space) {
+    let live = space.store.live_bytes.unwrap_or(space.store.table_bytes);
+    gauges.disk_live_bytes.set(gauge_of(live));
+    gauges
+        .disk_reclaimable_bytes
+        .set(gauge_of(space.store.reclaimable_bytes()));
+    gauges.disk_free_bytes.set(gauge_of(space.free));
+    gauges.disk_free_bytes_min.set(gauge_of(space.free_min()));
 }
 
 /// Memory use, in bytes, from which on the interfaces that hold most are refused first.

@@ -1,0 +1,57 @@
+//! Identifiers that several layers share.
+
+use ordo_core::{DestinationNumber, InterfaceId, Sequence};
+use rand::Rng;
+use rand::rngs::StdRng;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use uuid::Uuid;
+
+/// Identifies a client stream; never reused within a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SessionId(pub u64);
+
+impl SessionId {
+    /// Returns an unused id.
+    #[must_use]
+    pub fn next() -> Self {
+        static LAST: AtomicU64 = AtomicU64::new(0);
+        Self(LAST.fetch_add(1, Ordering::Relaxed) + 1)
+    }
+}
+
+/// Identifies a message by interface and sequence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct MessageRef {
+    /// Its interface.
+    pub interface: InterfaceId,
+    /// Its sequence.
+    pub sequence: Sequence,
+}
+
+/// Identifies a delivery queue: one destination of one interface.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct DestinationKey {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The destination.
+    pub destination: DestinationNumber,
+}
+
+/// One subscription of one stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct SubscriptionKey {
+    /// The stream.
+    pub session: SessionId,
+    /// The client's number for it.
+    pub number: u32,
+}
+
+/// A random id from `rng`.
+pub(crate) fn draw_uuid(rng: &Mutex<StdRng>) -> Uuid {
+    let random = rng
+        .lock()
+        .expect("no code panics while it holds this lock")
+        .random();
+    uuid::Builder::from_random_bytes(random).into_uuid()
+}

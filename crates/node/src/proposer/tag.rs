@@ -1,0 +1,32 @@
+//! Tags by which the leader's loops recognize the results of their proposals.
+
+use crate::ids::{DestinationKey, MessageRef, SubscriptionKey};
+use ordo_core::{DestinationNumber, InterfaceId, MessageId, StageNumber, Turn};
+
+/// Identifies a proposal made by the loops.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Tag {
+    /// Losses, in the order of the commands.
+    Losses(Vec<(MessageRef, StageNumber, Turn)>),
+    /// Probes of suspended stages, and messages whose stages' deadlines have passed.
+    Stages,
+    /// A grant.
+    Grant(DestinationKey, SubscriptionKey),
+    /// The end of one.
+    GrantEnd(DestinationKey),
+    /// The end of the time for which an interface, or one of its destinations, was held.
+    TimeUp(InterfaceId, Period),
+    /// Work that earlier entries have left.
+    Continue,
+}
+
+/// What ends by itself, in an interface.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum Period {
+    /// The hold of its first unreleased message.
+    Message,
+    /// The hold of a destination's head.
+    Delivery(DestinationNumber),
+    /// The time in which a producer may finish an order.
+    Order(MessageId),
+}

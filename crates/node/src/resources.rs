@@ -1,0 +1,8 @@
+//! Memory and disk: how much this node and the others use, and how much ingest that allows.
+
+pub mod admission;
+pub(crate) mod cluster;
+pub(crate) mod disk_space;
+pub(crate) mod memory;
+pub(crate) mod monitor;
+pub(crate) mod write_backpressure;

@@ -1,0 +1,23 @@
+//! Collects the metrics of the interfaces from the machine thread.
+
+use crate::context::Context;
+use crate::leader::LeaderView;
+use crate::metrics::Survey;
+use std::sync::Arc;
+
+impl Survey {
+    /// Asks the machine thread about all interfaces. `None` on a node that does not lead.
+    pub(super) async fn make(context: &Context) -> Option<Self> {
+        let mut survey = Self::new(context.admission.dead_letter_cap.allowed());
+        let mut next = Some(Arc::from(""));
+        while let Some(after) = next {
+            let look = move |view: LeaderView<'_>| {
+                let next = survey.look_at_some(view.state, view.cluster_time(), &after);
+                view.leads().then_some((survey, next))
+            };
+            (survey, next) = context.ask(look).await??;
+        }
+        let in_work = |view: LeaderView<'_>| view.in_work();
+        Some(survey.finish(context.ask(in_work).await?))
+    }
+}
