@@ -59,7 +59,7 @@ pub fn router(context: Arc<Context>) -> Routes {
     let work = WorkServiceServer::new(work::Work::new(Arc::clone(&context)));
     let delivery = DeliveryServiceServer::new(delivery::Deliver::new(Arc::clone(&context)));
     let watch = WatchServiceServer::new(watch::Watch::new(Arc::clone(&context)));
-    let orders = OrderServiceServer::new(admin::Admin::new(Arc::clone(&context)));
+    let orders = OrderServiceServer::new(admin::Producer::new(Arc::clone(&context)));
     let admin = AdminServiceServer::new(admin::Admin::new(context));
     let ingest = ingest.max_decoding_message_size(FRAME_BYTES_MAX);
     let work = work.max_decoding_message_size(FRAME_BYTES_MAX);

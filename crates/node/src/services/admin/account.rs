@@ -1,6 +1,6 @@
 //! Accounts for every sequence of an interface that is kept: what became of it for each destination.
 
-use super::Admin;
+use super::reader::Reader;
 use super::repairs::was_delivered_to;
 use crate::leader::LeaderView;
 use ordo_core::{DestinationNumber, Interface, InterfaceId, Record, Sequence, Slot, Status};
@@ -21,7 +21,7 @@ struct Part {
     destinations: Vec<DestinationAccount>,
 }
 
-impl Admin {
+impl Reader {
     pub(super) async fn account(
         &self,
         request: v1::AccountForMessagesRequest,

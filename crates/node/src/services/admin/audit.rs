@@ -1,8 +1,9 @@
 //! Who asks for a change, and what operators did.
 
 use super::super::response_size::ResponseSize;
+use super::limit_of;
 use super::messages::store_failed;
-use super::{Admin, limit_of};
+use super::reader::Reader;
 use bytes::Bytes;
 use ordo_core::limits::{ACTOR_BYTES_MAX, REASON_BYTES_MAX};
 use ordo_core::{AuditRow, Command, Operate, RecordAction};
@@ -10,7 +11,6 @@ use ordo_storage::StateStore;
 use ordo_wire::request::check_bytes;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
-use std::sync::Arc;
 use tonic::Request;
 
 /// Metadata of a call: who asks for it, and why.
@@ -19,13 +19,13 @@ const WHY: &str = "ordo-why-bin";
 
 /// Whoever asks for a change, as the call says.
 #[derive(Clone, Debug)]
-pub(super) struct Operator {
+pub(super) struct Actor {
     actor: String,
     why: String,
 }
 
-impl Operator {
-    fn of<T>(request: &Request<T>) -> Result<Self, Failure> {
+impl Actor {
+    pub(super) fn of<T>(request: &Request<T>) -> Result<Self, Failure> {
         let text = |name: &'static str, bytes_max| {
             let value = request.metadata().get_bin(name);
             let bytes = value.and_then(|value| value.to_bytes().ok());
@@ -40,6 +40,16 @@ impl Operator {
         })
     }
 
+    /// The command that only leaves an audit row.
+    pub(super) fn records(&self, action: &str, detail: String) -> Command {
+        Command::RecordAction(RecordAction {
+            actor: self.actor.clone(),
+            why: self.why.clone(),
+            action: action.to_owned(),
+            detail,
+        })
+    }
+
     /// The command that leaves an audit row where it changes something.
     pub(super) fn asks_for(&self, command: Command) -> Command {
         Command::Operate(Operate {
@@ -50,36 +60,7 @@ impl Operator {
     }
 }
 
-impl Admin {
-    /// The same service for one call of an operator.
-    pub(super) fn operated<T>(&self, request: &Request<T>) -> Result<Self, Failure> {
-        Ok(Self {
-            context: Arc::clone(&self.context),
-            noting: Arc::clone(&self.noting),
-            operator: Some(Operator::of(request)?),
-        })
-    }
-
-    /// Leaves an audit row about a change of the cluster, before it is made: there is none without a row.
-    pub(super) async fn record(&self, action: &str, detail: String) -> Result<(), Failure> {
-        let Some(Operator { actor, why }) = self.operator.clone() else {
-            return Ok(());
-        };
-        let by_nobody = Self {
-            operator: None,
-            context: Arc::clone(&self.context),
-            noting: Arc::clone(&self.noting),
-        };
-        let record = RecordAction {
-            actor,
-            why,
-            action: action.to_owned(),
-            detail,
-        };
-        by_nobody.change(Command::RecordAction(record)).await?;
-        Ok(())
-    }
-
+impl Reader {
     pub(super) async fn audit_rows(
         &self,
         request: v1::ListAuditRowsRequest,

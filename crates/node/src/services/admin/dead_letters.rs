@@ -5,8 +5,10 @@ use super::super::response_size::{ResponseSize, shorten_history};
 use super::decisions::unexpected;
 use super::letter_search::Search;
 use super::messages::{Past, events_of, history, stage_of, store_failed};
+use super::operator::Operator;
 use super::overtaken::Again;
-use super::{Admin, limit_of, sequence_of};
+use super::reader::Reader;
+use super::{limit_of, sequence_of};
 use crate::leader::LeaderView;
 use ordo_core::{
     Command, DeadLetter, DeadLetterKey, DiscardDeadLetter, FailCause, Interface, InterfaceId,
@@ -19,7 +21,7 @@ use ordo_wire::v1::{self, DeadLetterCause};
 use prost::Message as _;
 use std::sync::Arc;
 
-impl Admin {
+impl Reader {
     pub(super) async fn dead_letters(
         &self,
         request: v1::ListDeadLettersRequest,
@@ -85,11 +87,30 @@ impl Admin {
         Ok(response)
     }
 
+    /// Finds an interface, and names one of its dead letters.
+    async fn letter_key(
+        &self,
+        interface: &str,
+        sequence: u64,
+        destination: &str,
+    ) -> Result<(InterfaceId, DeadLetterKey), Failure> {
+        let sequence = sequence_of("sequence", sequence)?;
+        let (interface, destination) = self.find(interface, destination).await?;
+        let key = DeadLetterKey {
+            sequence,
+            destination,
+        };
+        Ok((interface, key))
+    }
+}
+
+impl Operator {
     pub(super) async fn discard(
         &self,
         request: v1::DiscardDeadLetterRequest,
     ) -> Result<v1::DiscardDeadLetterResponse, Failure> {
         let (interface, key) = self
+            .reader
             .letter_key(&request.interface, request.sequence, &request.destination)
             .await?;
         self.change(Command::DiscardDeadLetter(DiscardDeadLetter {
@@ -106,6 +127,7 @@ impl Admin {
         request: v1::RedriveDeadLetterRequest,
     ) -> Result<v1::RedriveDeadLetterResponse, Failure> {
         let (interface, key) = self
+            .reader
             .letter_key(&request.interface, request.sequence, &request.destination)
             .await?;
         let edit = match request.edit {
@@ -124,34 +146,24 @@ impl Admin {
             view.dead_letter(interface, key)
                 .and_then(|letter| Again::of_letter(&letter))
         };
-        let again = self.read_interface(&request.interface, true, look).await?;
+        let again = self
+            .reader
+            .read_interface(&request.interface, true, look)
+            .await?;
         let reply = self.change(Command::RedriveDeadLetter(redrive)).await?;
         let Reply::Redriven { in_place, sequence } = reply else {
             return Err(unexpected(&reply));
         };
         let again = again.filter(|_| !in_place).into_iter().collect();
-        let overtaken = self.overtaken_after(interface, again, sequence).await?;
+        let overtaken = self
+            .reader
+            .overtaken_after(interface, again, sequence)
+            .await?;
         Ok(v1::RedriveDeadLetterResponse {
             in_place,
             sequence: sequence.0,
             overtaken_by_key: overtaken.counts.iter().sum(),
         })
-    }
-
-    /// Finds an interface, and names one of its dead letters.
-    async fn letter_key(
-        &self,
-        interface: &str,
-        sequence: u64,
-        destination: &str,
-    ) -> Result<(InterfaceId, DeadLetterKey), Failure> {
-        let sequence = sequence_of("sequence", sequence)?;
-        let (interface, destination) = self.find(interface, destination).await?;
-        let key = DeadLetterKey {
-            sequence,
-            destination,
-        };
-        Ok((interface, key))
     }
 }
 

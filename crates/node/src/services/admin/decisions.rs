@@ -1,6 +1,7 @@
 //! What a person decides about messages, keys and interfaces: resolve, cancel and delete.
 
-use super::{Admin, sequence_of};
+use super::operator::Operator;
+use super::sequence_of;
 use crate::leader::{DestinationKey, LeaderView};
 use ordo_core::limits::KEY_BYTES_MAX;
 use ordo_core::{
@@ -12,12 +13,12 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 use std::sync::Arc;
 
-impl Admin {
+impl Operator {
     pub(super) async fn delete(
         &self,
         request: v1::DeleteInterfaceRequest,
     ) -> Result<v1::DeleteInterfaceResponse, Failure> {
-        let (interface, _) = self.find(&request.name, "").await?;
+        let (interface, _) = self.reader.find(&request.name, "").await?;
         let discard = request.discard;
         let delete = DeleteInterface { interface, discard };
         self.change(Command::DeleteInterface(delete)).await?;
@@ -29,7 +30,10 @@ impl Admin {
         request: v1::ResolveMessageRequest,
     ) -> Result<v1::ResolveMessageResponse, Failure> {
         let sequence = sequence_of("sequence", request.sequence)?;
-        let (interface, destination) = self.find(&request.interface, &request.destination).await?;
+        let (interface, destination) = self
+            .reader
+            .find(&request.interface, &request.destination)
+            .await?;
         let decision = self.decision(&request.interface, request.decision, request.edit);
         let resolve = Resolve {
             interface,
@@ -45,6 +49,7 @@ impl Admin {
                     .is_some_and(|slot| there.is_delayed(slot, view.cluster_time()))
             };
             if self
+                .reader
                 .read_interface(&request.interface, true, is_delayed)
                 .await?
             {
@@ -71,7 +76,10 @@ impl Admin {
             Failure::field("key", text)
         };
         let key = key.ok_or_else(empty)?;
-        let (interface, destination) = self.find(&request.interface, &request.destination).await?;
+        let (interface, destination) = self
+            .reader
+            .find(&request.interface, &request.destination)
+            .await?;
         if destination.is_some() {
             self.require_level_3("holding a key for a destination")
                 .await?;
@@ -122,7 +130,9 @@ impl Admin {
         edit: v1::MessageEdit,
     ) -> Result<Edit, Failure> {
         // The configuration may change before the edit is applied; that is as if the edit had come first.
-        let config = self.read_interface(interface, true, |there, _| Arc::clone(&there.config));
+        let config = self
+            .reader
+            .read_interface(interface, true, |there, _| Arc::clone(&there.config));
         edit_of(&*config.await?, edit)
     }
 
@@ -130,8 +140,12 @@ impl Admin {
         &self,
         request: v1::CancelMessageRequest,
     ) -> Result<v1::CancelMessageResponse, Failure> {
-        let (interface, destination) = self.find(&request.interface, &request.destination).await?;
+        let (interface, destination) = self
+            .reader
+            .find(&request.interface, &request.destination)
+            .await?;
         let sequence = self
+            .reader
             .find_message(&request.interface, request.sequence, &request.message_id)
             .await?;
         let cancel = Cancel {
@@ -147,6 +161,7 @@ impl Admin {
             letter.is_some_and(|letter| letter.cause == FailCause::HeldKey)
         };
         let is_parked = self
+            .reader
             .read_interface(&request.interface, true, is_parked)
             .await?;
         self.change(Command::Cancel(cancel)).await?;
@@ -158,7 +173,9 @@ impl Admin {
                     interface,
                     destination,
                 };
-                let sent = self.read(true, move |view| view.may_have_been_sent(key, sequence));
+                let sent = self
+                    .reader
+                    .read(true, move |view| view.may_have_been_sent(key, sequence));
                 sent.await.unwrap_or(true)
             }
         };

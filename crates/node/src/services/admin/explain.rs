@@ -2,7 +2,8 @@
 
 use super::interfaces::interface_to_proto;
 use super::messages::unfinished;
-use super::{Admin, unknown_interface};
+use super::reader::Reader;
+use super::unknown_interface;
 use crate::leader::{DestinationKey, LeaderView};
 use ordo_core::{
     ClusterTime, DeadLetterKey, Destination, DestinationNumber, EventKind, FailCause, Interface,
@@ -20,7 +21,7 @@ struct Seen {
     tried: Option<(usize, Sequence)>,
 }
 
-impl Admin {
+impl Reader {
     pub(super) async fn explain(
         &self,
         name: &str,

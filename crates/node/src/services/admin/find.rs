@@ -3,7 +3,8 @@
 use super::super::response_size::{ResponseSize, shorten_history};
 use super::letter_search::{LetterFilter, Search};
 use super::messages::{Stored, describe, known_at, store_failed};
-use super::{Admin, sequence_of, unknown_interface};
+use super::reader::Reader;
+use super::{sequence_of, unknown_interface};
 use crate::leader::LeaderView;
 use ordo_core::{
     IndexKey, Interface, InterfaceConfig, InterfaceId, MessageId, MessageKey, Record, Sequence,
@@ -46,7 +47,7 @@ struct Searched {
     known: Vec<Sequence>,
 }
 
-impl Admin {
+impl Reader {
     pub(super) async fn found(
         &self,
         request: v1::FindMessagesRequest,

@@ -2,7 +2,8 @@
 //! open, and keys.
 
 use super::super::response_size::ResponseSize;
-use super::{Admin, limit_of};
+use super::limit_of;
+use super::reader::Reader;
 use crate::leader::LeaderView;
 use bytes::Bytes;
 use ordo_core::{DeadLetterKey, DestinationNumber, HeldKey, Interface, MessageKey, Status, Wait};
@@ -37,7 +38,7 @@ struct List {
     size: ResponseSize,
 }
 
-impl Admin {
+impl Reader {
     pub(super) async fn held(
         &self,
         request: v1::ListHeldRequest,

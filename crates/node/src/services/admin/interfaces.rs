@@ -2,60 +2,25 @@
 
 use super::super::bytes_of;
 use super::super::response_size::ResponseSize;
-use super::{Admin, limit_of, unknown_interface};
+use super::limit_of;
+use super::operator::Operator;
+use super::reader::Reader;
 use crate::leader::{DestinationKey, LeaderView};
 use ordo_core::{
     Command, CreateInterface, Destination, DestinationNumber, Interface, InterfaceId,
     RepairInterface, Try, TryKind, invariants, validate_interface_name,
 };
 use ordo_wire::convert::{interface_config_from_proto, interface_config_to_proto};
-use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
 /// Interfaces that one question to the machine thread converts. It takes less than a millisecond.
 const LISTED_AT_ONCE: usize = 200;
 
-impl Admin {
-    pub(super) async fn create(
-        &self,
-        request: v1::CreateInterfaceRequest,
-    ) -> Result<v1::CreateInterfaceResponse, Failure> {
-        validate_interface_name(&request.name)?;
-        let config = interface_config_from_proto(request.config.unwrap_or_default())?;
-        self.check_level_for(&config).await?;
-        let interface = InterfaceId(self.context.draw_uuid());
-        let name = request.name.clone();
-        self.change(Command::CreateInterface(CreateInterface {
-            interface,
-            name,
-            config,
-        }))
-        .await?;
-        let interface = self
-            .read_interface(&request.name, true, interface_to_proto)
-            .await?;
-        Ok(v1::CreateInterfaceResponse {
-            interface: Some(interface),
-        })
-    }
-
+impl Reader {
     pub(super) async fn get(&self, name: &str) -> Result<v1::GetInterfaceResponse, Failure> {
         let interface = self.read_interface(name, false, interface_to_proto).await?;
         Ok(v1::GetInterfaceResponse {
-            interface: Some(interface),
-        })
-    }
-
-    pub(super) async fn repair(&self, name: &str) -> Result<v1::RepairInterfaceResponse, Failure> {
-        let interface = self
-            .read_interface(name, false, |interface, _| interface.id)
-            .await?;
-        tracing::warn!(interface = name, "an operator asks for a repair");
-        self.change(Command::RepairInterface(RepairInterface { interface }))
-            .await?;
-        let interface = self.read_interface(name, true, interface_to_proto).await?;
-        Ok(v1::RepairInterfaceResponse {
             interface: Some(interface),
         })
     }
@@ -90,29 +55,48 @@ impl Admin {
             }
         }
     }
+}
 
-    /// Resolves an interface's id and a destination's number by name; an empty destination name gives `None`.
-    pub(super) async fn find(
+impl Operator {
+    pub(super) async fn create(
         &self,
-        interface: &str,
-        destination: &str,
-    ) -> Result<(InterfaceId, Option<DestinationNumber>), Failure> {
-        let wanted = destination.to_owned();
-        let find = move |view: LeaderView<'_>, name: &str| {
-            let interface = view.state.interface_named(name)?;
-            Some((interface.id, interface.config.destination_number(&wanted)))
-        };
-        let name = interface.to_owned();
-        let found = self.read(false, move |view| find(view, &name)).await?;
-        let (id, number) = found.ok_or_else(|| unknown_interface(interface))?;
-        if !destination.is_empty() && number.is_none() {
-            let text = format!(
-                "interface {interface:?} has no destination {}",
-                quoted(destination)
-            );
-            return Err(Failure::new(v1::Reason::UnknownDestination, text));
-        }
-        Ok((id, number))
+        request: v1::CreateInterfaceRequest,
+    ) -> Result<v1::CreateInterfaceResponse, Failure> {
+        validate_interface_name(&request.name)?;
+        let config = interface_config_from_proto(request.config.unwrap_or_default())?;
+        self.check_level_for(&config).await?;
+        let interface = InterfaceId(self.reader.context.draw_uuid());
+        let name = request.name.clone();
+        self.change(Command::CreateInterface(CreateInterface {
+            interface,
+            name,
+            config,
+        }))
+        .await?;
+        let interface = self
+            .reader
+            .read_interface(&request.name, true, interface_to_proto)
+            .await?;
+        Ok(v1::CreateInterfaceResponse {
+            interface: Some(interface),
+        })
+    }
+
+    pub(super) async fn repair(&self, name: &str) -> Result<v1::RepairInterfaceResponse, Failure> {
+        let interface = self
+            .reader
+            .read_interface(name, false, |interface, _| interface.id)
+            .await?;
+        tracing::warn!(interface = name, "an operator asks for a repair");
+        self.change(Command::RepairInterface(RepairInterface { interface }))
+            .await?;
+        let interface = self
+            .reader
+            .read_interface(name, true, interface_to_proto)
+            .await?;
+        Ok(v1::RepairInterfaceResponse {
+            interface: Some(interface),
+        })
     }
 }
 

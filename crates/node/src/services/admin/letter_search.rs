@@ -3,7 +3,8 @@
 
 use super::dead_letters::cause_of;
 use super::messages::store_failed;
-use super::{Admin, unknown_interface};
+use super::reader::Reader;
+use super::unknown_interface;
 use crate::leader::LeaderView;
 use ordo_core::limits::REASON_BYTES_MAX;
 use ordo_core::{
@@ -233,7 +234,7 @@ impl<T> Letters<T> {
 /// Converts a dead letter to the form that a caller needs.
 pub(super) type Convert<T> = fn(&Interface, DeadLetterKey, &DeadLetter) -> T;
 
-impl Admin {
+impl Reader {
     /// Finds an interface, and checks a filter for it.
     pub(super) async fn letter_filter(
         &self,

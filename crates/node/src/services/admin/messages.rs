@@ -3,8 +3,9 @@
 use super::super::response_size::shorten_history;
 use super::super::{bytes_of, read_ahead};
 use super::interfaces::destination_to_proto;
+use super::reader::Reader;
 use super::repairs::was_delivered_to;
-use super::{Admin, unknown_interface};
+use super::unknown_interface;
 use crate::context::Context;
 use crate::leader::{Assignee, LeaderView, MessageRef};
 use ordo_core::limits::DESTINATIONS_MAX;
@@ -37,7 +38,7 @@ pub(super) struct Known {
     applied_index: u64,
 }
 
-impl Admin {
+impl Reader {
     pub(super) async fn message(
         &self,
         request: v1::GetMessageRequest,

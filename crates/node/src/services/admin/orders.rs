@@ -5,7 +5,8 @@ use super::super::{bytes_of, lead, view_named};
 use super::decisions::unexpected;
 use super::fingerprint::{self, Call};
 use super::messages::store_failed;
-use super::{Admin, Answer, limit_of, respond, unknown_interface};
+use super::producer::Producer;
+use super::{Answer, limit_of, respond, unknown_interface};
 use crate::leader::LeaderView;
 use crate::resources::admission::InterfaceView;
 use bytes::Bytes;
@@ -33,7 +34,7 @@ const REQUEST_BYTES: u64 = 1 << 10;
 const ITEMS_BYTES: usize = 1 << 20;
 
 #[tonic::async_trait]
-impl OrderService for Admin {
+impl OrderService for Producer {
     async fn begin_order(
         &self,
         request: Request<v1::BeginOrderRequest>,
@@ -54,7 +55,11 @@ impl OrderService for Admin {
     ) -> Answer<v1::FinishOrderResponse> {
         // Only a person finishes an order whose time was over.
         match request.get_ref().expired {
-            true => respond(self.operated(&request)?.finish(request.into_inner()).await),
+            true => respond(
+                self.for_operator(&request)?
+                    .finish(request.into_inner())
+                    .await,
+            ),
             false => respond(self.finish(request.into_inner()).await),
         }
     }
@@ -64,7 +69,11 @@ impl OrderService for Admin {
         request: Request<v1::AbandonOrderRequest>,
     ) -> Answer<v1::AbandonOrderResponse> {
         match request.get_ref().expired {
-            true => respond(self.operated(&request)?.abandon(request.into_inner()).await),
+            true => respond(
+                self.for_operator(&request)?
+                    .abandon(request.into_inner())
+                    .await,
+            ),
             false => respond(self.abandon(request.into_inner()).await),
         }
     }
@@ -91,7 +100,7 @@ enum Found {
     Unknown,
 }
 
-impl Admin {
+impl Producer {
     async fn begin(
         &self,
         request: v1::BeginOrderRequest,
@@ -196,7 +205,7 @@ impl Admin {
         let look = move |there: &Interface, view: &LeaderView<'_>| {
             (there.id, there.all_of(order), view.state.level())
         };
-        let (interface, sequences, level) = self.read_interface(name, true, look).await?;
+        let (interface, sequences, level) = self.reader.read_interface(name, true, look).await?;
         if level < FeatureLevel::V3 {
             // Nothing is kept to compare it with.
             return Ok(sequence);
@@ -215,6 +224,7 @@ impl Admin {
             ))
         };
         let compared = self
+            .reader
             .read_store(compare)
             .await?
             .map_err(|error| store_failed(&error))?;
@@ -241,7 +251,7 @@ impl Admin {
             Found::Unknown => return Err(Failure::from(&Refusal::UnknownOrder(order))),
         };
         let (given, items) = (request.items, there.items.len() as u64);
-        if !self.context.rules.is_whole(given, items) {
+        if !self.reader.context.rules.is_whole(given, items) {
             let there = items;
             return Err(Failure::from(&Refusal::OrderItems { given, there }));
         }
@@ -382,12 +392,14 @@ impl Admin {
             more |= ResponseSize::page().truncate(&mut orders);
             v1::ListOrdersResponse { orders, more }
         };
-        self.read_interface(&request.interface, false, list).await
+        self.reader
+            .read_interface(&request.interface, false, list)
+            .await
     }
 
     async fn interface_of(&self, name: &str) -> Result<Arc<InterfaceView>, Failure> {
-        lead(&self.context).await?;
-        let view = view_named(&self.context, name).await?;
+        lead(&self.reader.context).await?;
+        let view = view_named(&self.reader.context, name).await?;
         view.ok_or_else(|| unknown_interface(name))
     }
 
@@ -401,7 +413,7 @@ impl Admin {
             };
             (interface.id, found)
         };
-        self.read_interface(name, false, look).await
+        self.reader.read_interface(name, false, look).await
     }
 
     /// The payloads of items; together they are no larger than a message.
@@ -417,7 +429,7 @@ impl Admin {
             let parts = parts.map(|number| store.order_part(interface, order, number));
             parts.collect::<Result<Option<Vec<Bytes>>, _>>()
         };
-        let parts = self.read_store(read).await?;
+        let parts = self.reader.read_store(read).await?;
         let parts = parts.map_err(|error| store_failed(&error))?;
         // It may have been finished or abandoned since it was looked up.
         parts.ok_or_else(|| Failure::from(&Refusal::UnknownOrder(order)))
@@ -433,7 +445,7 @@ impl Admin {
         let mut config = InterfaceConfig::clone(&view.config());
         // What was begun is finished while the interface drains.
         config.draining &= matches!(command, Command::BeginOrder(_));
-        let admission = &self.context.admission;
+        let admission = &self.reader.context.admission;
         let (permit, _, refusal) = admission.acquire(view, &config, &[bytes]);
         if let Some(refusal) = refusal {
             let after = std::time::Duration::from_millis(refusal.retry_after_ms);

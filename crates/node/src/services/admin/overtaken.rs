@@ -1,9 +1,9 @@
 //! Counts the messages of the same key and of later origins that a message comes behind when it enters again at the tail.
 
-use super::super::stopped;
 use super::messages::store_failed;
+use super::reader::Reader;
 use super::repairs::was_delivered_to;
-use super::{Admin, unknown_interface};
+use super::unknown_interface;
 use crate::leader::LeaderView;
 use ordo_core::limits::DESTINATIONS_MAX;
 use ordo_core::{
@@ -54,7 +54,7 @@ struct Before {
     destinations: DestinationSet,
 }
 
-impl Admin {
+impl Reader {
     /// Counts among the sequences before `tail` what has overtaken each of these messages.
     pub(super) async fn overtaken(
         &self,
@@ -192,15 +192,6 @@ impl Admin {
         };
         let records = self.read_store(read).await?;
         records.map_err(|error| store_failed(&error))
-    }
-
-    /// See [`Context::read_store`](crate::context::Context::read_store).
-    pub(super) async fn read_store<T: Send + 'static>(
-        &self,
-        read: impl FnOnce(&StateStore) -> T + Send + 'static,
-    ) -> Result<T, Failure> {
-        let answer = self.context.read_store(read).await;
-        answer.ok_or_else(|| stopped(&self.context))
     }
 }
 

@@ -5,8 +5,9 @@ use super::dead_letters::letter_to_proto;
 use super::decisions::unexpected;
 use super::letter_search::{Convert, Letters, Search};
 use super::messages::store_failed;
+use super::operator::Operator;
 use super::overtaken::{Again, overtaken_within};
-use super::{Admin, LIST_MAX, sequence_of};
+use super::{LIST_MAX, sequence_of};
 use crate::leader::LeaderView;
 use ordo_core::{
     Command, DeadLetter, DeadLetterKey, Destination, DestinationNumber, DestinationSet,
@@ -30,7 +31,7 @@ struct Found {
 /// A dead letter that is to be discarded.
 type Discarded = (DeadLetterKey, v1::DeadLetter);
 
-impl Admin {
+impl Operator {
     pub(super) async fn redrive_all(
         &self,
         request: v1::RedriveDeadLettersRequest,
@@ -41,6 +42,7 @@ impl Admin {
             .await?;
         let mut found = letters.found;
         let mut by_origin = self
+            .reader
             .read(true, |view| view.state.level() >= FeatureLevel::V3)
             .await?;
         let mut applied = None;
@@ -70,8 +72,12 @@ impl Admin {
         let (again, redrives): (Vec<_>, Vec<_>) = keyed.unzip();
         let within = overtaken_within(&again);
         let overtaken = match applied {
-            Some((_, first)) => self.overtaken_after(interface, again, first).await?,
-            None => self.overtaken(interface, again, Sequence(u64::MAX)).await?,
+            Some((_, first)) => self.reader.overtaken_after(interface, again, first).await?,
+            None => {
+                self.reader
+                    .overtaken(interface, again, Sequence(u64::MAX))
+                    .await?
+            }
         };
         for ((redrive, before), within) in redrives.into_iter().zip(overtaken.counts).zip(within) {
             redrive.overtaken_by_key = before + within;
@@ -121,7 +127,7 @@ impl Admin {
         (limit, by_origin): (u32, bool),
         convert: Convert<T>,
     ) -> Result<(InterfaceId, Letters<T>), Failure> {
-        let (interface, filter) = self.letter_filter(name, filter).await?;
+        let (interface, filter) = self.reader.letter_filter(name, filter).await?;
         let limit = match limit {
             0 => LIST_MAX,
             limit => limit.min(LIST_MAX),
@@ -133,7 +139,9 @@ impl Admin {
             by_origin,
             through: None,
         };
-        let letters = self.search_letters((name, interface), Sequence::ZERO, search, convert);
+        let letters =
+            self.reader
+                .search_letters((name, interface), Sequence::ZERO, search, convert);
         Ok((interface, letters.await?))
     }
 
@@ -152,7 +160,7 @@ impl Admin {
             return Err(Failure::field("through_sequence", text));
         }
         let name = destination_or_default(&request.destination);
-        let (interface, destination) = self.find(&request.interface, name).await?;
+        let (interface, destination) = self.reader.find(&request.interface, name).await?;
         let destination = destination.expect("a name that is not found is refused");
         let look = move |there: &Interface, _: &LeaderView<'_>| {
             let state = there.destination(destination).cloned().unwrap_or_default();
@@ -165,7 +173,10 @@ impl Admin {
             let unfinished: Vec<ResendMessage> = unfinished.collect();
             (there.last_sequence, state, finished, unfinished)
         };
-        let there = self.read_interface(&request.interface, true, look).await?;
+        let there = self
+            .reader
+            .read_interface(&request.interface, true, look)
+            .await?;
         let (last, state, finished, unfinished): (_, Destination, _, _) = there;
         let checkpoint = state.checkpoint;
         if through > last {
@@ -175,7 +186,10 @@ impl Admin {
             let undelivered = from.max(checkpoint.next());
             return Err(Failure::from(&Refusal::NotFinished(undelivered)));
         }
-        let records = self.records(interface, from, through.min(finished)).await?;
+        let records = self
+            .reader
+            .records(interface, from, through.min(finished))
+            .await?;
         let mut messages = Vec::new();
         for (sequence, record) in (from.0..).map(Sequence).zip(records) {
             let record = record.ok_or_else(|| Failure::from(&Refusal::Trimmed(sequence)))?;
@@ -222,6 +236,7 @@ impl Admin {
             return Err(unexpected(&reply));
         };
         let overtaken = self
+            .reader
             .overtaken_after(interface, again.collect(), first)
             .await?;
         Ok(v1::ResendMessagesResponse {
@@ -232,7 +247,7 @@ impl Admin {
     }
 }
 
-impl Admin {
+impl Operator {
     /// Refuses to send a message once more to a destination for which alone a person had edited it: what that one
     /// accepted is not kept, and it must not get what it had refused.
     async fn refuse_edited(
@@ -248,7 +263,7 @@ impl Admin {
             let edited = origins.into_iter().filter(|(_, of)| there.is_edited(*of));
             edited.map(|(sequence, _)| sequence).collect::<Vec<_>>()
         };
-        let edited = self.read_interface(name, true, edited).await?;
+        let edited = self.reader.read_interface(name, true, edited).await?;
         let destination = destination.to_owned();
         let is_for_it = move |store: &StateStore| -> Result<Option<Sequence>, StoreError> {
             for sequence in edited {
@@ -262,7 +277,7 @@ impl Admin {
             }
             Ok(None)
         };
-        let found = self.read_store(is_for_it).await?;
+        let found = self.reader.read_store(is_for_it).await?;
         match found.map_err(|error| store_failed(&error))? {
             None => Ok(()),
             Some(sequence) => {

@@ -1,7 +1,7 @@
 //! Updates of interfaces: what an older client leaves out, and what the cluster's feature level allows.
 
-use super::Admin;
 use super::interfaces::interface_to_proto;
+use super::operator::Operator;
 use crate::leader::LeaderView;
 use ordo_core::{
     Command, DestinationConfig, FeatureLevel, Interface, InterfaceConfig, Refusal, Reply,
@@ -12,14 +12,14 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 use std::sync::Arc;
 
-impl Admin {
+impl Operator {
     pub(super) async fn update(
         &self,
         request: v1::UpdateInterfaceRequest,
     ) -> Result<v1::UpdateInterfaceResponse, Failure> {
         let name = request.name;
         let look = |there: &Interface, _: &LeaderView<'_>| (there.id, Arc::clone(&there.config));
-        let (interface, current) = self.read_interface(&name, false, look).await?;
+        let (interface, current) = self.reader.read_interface(&name, false, look).await?;
         // If this is not the version that the request names, apply refuses it.
         let mut config = request.config.unwrap_or_default();
         keep_unknown_settings(&mut config, interface_config_to_proto(&current));
@@ -54,7 +54,10 @@ impl Admin {
                 break;
             }
         }
-        let interface = self.read_interface(&name, true, interface_to_proto).await?;
+        let interface = self
+            .reader
+            .read_interface(&name, true, interface_to_proto)
+            .await?;
         Ok(v1::UpdateInterfaceResponse {
             interface: Some(interface),
         })
@@ -78,7 +81,7 @@ impl Admin {
     /// Refuses a feature of level 3 below that level. This has to happen before it is proposed: a node of version 0.1
     /// would apply the command without the fields that it does not know.
     pub(super) async fn require_level_3(&self, feature: &str) -> Result<(), Failure> {
-        let level = self.read(false, |view| view.state.level()).await?;
+        let level = self.reader.read(false, |view| view.state.level()).await?;
         let (feature, needed) = (feature.to_owned(), FeatureLevel::V3);
         match level >= needed {
             true => Ok(()),

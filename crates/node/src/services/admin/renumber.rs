@@ -1,27 +1,13 @@
-//! Producers that number their messages themselves.
+//! An operator sets the last sequence of a producer that numbers its messages itself.
 
-use super::Admin;
+use super::operator::Operator;
 use ordo_core::limits::PRODUCER_SEQUENCE_MAX;
 use ordo_core::{Command, SetProducerSequence};
 use ordo_wire::request::name_of;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
-impl Admin {
-    pub(super) async fn producer_sequence(
-        &self,
-        request: v1::GetProducerSequenceRequest,
-    ) -> Result<v1::GetProducerSequenceResponse, Failure> {
-        let producer = request.producer;
-        let last = self.read_interface(&request.interface, false, move |interface, _| {
-            let known = interface.producers.get(&producer);
-            known.map_or(0, |producer| producer.last)
-        });
-        Ok(v1::GetProducerSequenceResponse {
-            producer_sequence: last.await?,
-        })
-    }
-
+impl Operator {
     pub(super) async fn renumber(
         &self,
         request: v1::SetProducerSequenceRequest,
@@ -41,6 +27,7 @@ impl Admin {
             return Err(Failure::field("to", text));
         }
         let interface = self
+            .reader
             .read_interface(&interface, false, |interface, _| interface.id)
             .await?;
         self.change(Command::SetProducerSequence(SetProducerSequence {

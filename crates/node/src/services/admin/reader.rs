@@ -1,0 +1,132 @@
+//! Queries, which any client may make. The objects that change something look things up here, too.
+
+use super::super::{lead, not_leader, stopped};
+use super::unknown_interface;
+use crate::context::Context;
+use crate::leader::LeaderView;
+use openraft::ReadPolicy;
+use openraft::errors::{LinearizableReadError, RaftError};
+use ordo_core::{DestinationNumber, Interface, InterfaceId};
+use ordo_storage::StateStore;
+use ordo_wire::request::{destination_or_default, quoted};
+use ordo_wire::status::Failure;
+use ordo_wire::v1;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Time that a read waits for a quorum to confirm that this node leads.
+const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
+
+/// Serves the calls that change nothing.
+#[derive(Clone)]
+pub(super) struct Reader {
+    pub(super) context: Arc<Context>,
+}
+
+impl Reader {
+    /// Runs a query at one applied index. It reflects every acknowledged change, unless the caller accepts a stale
+    /// answer.
+    pub(super) async fn read<T: Send + 'static>(
+        &self,
+        stale_ok: bool,
+        question: impl FnOnce(LeaderView<'_>) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        if !stale_ok {
+            self.confirm().await?;
+        }
+        let answer = self.context.ask(question).await;
+        answer.ok_or_else(|| stopped(&self.context))
+    }
+
+    /// Makes sure that this node leads and has applied every change acknowledged before.
+    pub(super) async fn confirm(&self) -> Result<(), Failure> {
+        lead(&self.context).await?;
+        let (context, asked) = (&self.context, tokio::time::Instant::now());
+        let confirmed = async {
+            let read = context
+                .raft
+                .ensure_linearizable(ReadPolicy::ReadIndex)
+                .await;
+            if read.is_ok() {
+                // openraft may have counted the answer to an earlier request.
+                context.confirmed_since(asked).await;
+            }
+            read
+        };
+        match tokio::time::timeout(CONFIRMED_WITHIN, confirmed).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(_)))) => {
+                Err(not_leader(&self.context))
+            }
+            Ok(Err(RaftError::Fatal(_))) => Err(stopped(&self.context)),
+            Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) | Err(_) => {
+                let text = "no quorum confirms that this node leads";
+                Err(Failure {
+                    text: text.to_owned(),
+                    ..Failure::not_leader(None)
+                })
+            }
+        }
+    }
+
+    /// Runs a query about one interface.
+    pub(super) async fn read_interface<T: Send + 'static>(
+        &self,
+        name: &str,
+        stale_ok: bool,
+        question: impl FnOnce(&Interface, &LeaderView<'_>) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let wanted = name.to_owned();
+        let there = self.read(stale_ok, move |view| {
+            let interface = view.state.interface_named(&wanted)?;
+            Some(question(interface, &view))
+        });
+        there.await?.ok_or_else(|| unknown_interface(name))
+    }
+
+    /// See [`Context::read_store`].
+    pub(super) async fn read_store<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&StateStore) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let answer = self.context.read_store(read).await;
+        answer.ok_or_else(|| stopped(&self.context))
+    }
+
+    /// Resolves an interface's id and a destination's number by name; an empty destination name gives `None`.
+    pub(super) async fn find(
+        &self,
+        interface: &str,
+        destination: &str,
+    ) -> Result<(InterfaceId, Option<DestinationNumber>), Failure> {
+        let wanted = destination.to_owned();
+        let find = move |view: LeaderView<'_>, name: &str| {
+            let interface = view.state.interface_named(name)?;
+            Some((interface.id, interface.config.destination_number(&wanted)))
+        };
+        let name = interface.to_owned();
+        let found = self.read(false, move |view| find(view, &name)).await?;
+        let (id, number) = found.ok_or_else(|| unknown_interface(interface))?;
+        if !destination.is_empty() && number.is_none() {
+            let text = format!(
+                "interface {interface:?} has no destination {}",
+                quoted(destination)
+            );
+            return Err(Failure::new(v1::Reason::UnknownDestination, text));
+        }
+        Ok((id, number))
+    }
+
+    pub(super) async fn place(
+        &self,
+        interface: &str,
+        destination: &str,
+    ) -> Result<(InterfaceId, DestinationNumber), Failure> {
+        let name = destination_or_default(destination);
+        let (interface, number) = self.find(interface, name).await?;
+        Ok((
+            interface,
+            number.expect("a name that is not found is refused"),
+        ))
+    }
+}
