@@ -27,8 +27,8 @@ pub enum ServeError {
     Storage(String),
     /// The state ends before the log begins: the entries between them are lost.
     #[error(
-        "the state in {folder} ends at index {applied}, the log begins after {purged}: what lies between is lost. \
-         Take this node's data away and take it in anew with `ordo cluster add --replace`"
+        "the state in {folder} ends at index {applied}, but the log begins after {purged}: the entries in between are \
+         lost. Move this node's data directory aside and add the node again with `ordo cluster add --replace`"
     )]
     StateBehindLog {
         /// The state's folder.
@@ -40,8 +40,8 @@ pub enum ServeError {
     },
     /// The data folder is an older copy of itself: it lacks entries or a vote that the other nodes count on.
     #[error(
-        "{folder} is an older copy: its log ends at {found}, but node {witness} knows that this node had {shown} on its \
-         disk. It takes no part with less than that. Take its data away and take it in anew with \
+        "{folder} is an older copy: its log ends at {found}, but node {witness} knows that this node had {shown} on \
+         its disk. The node cannot rejoin with this copy. Move its data directory aside and add the node again with \
          `ordo cluster add --replace`"
     )]
     OlderCopy {

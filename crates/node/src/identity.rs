@@ -31,7 +31,7 @@ pub enum IdentityError {
         error: io::Error,
     },
     /// Another process uses the folder.
-    #[error("{0} is in use by another process: each node needs a data folder of its own")]
+    #[error("{0} is in use by another process: each node needs its own data directory")]
     InUse(PathBuf),
     /// IDENTITY can't be read, or was altered.
     #[error("{path} is damaged: {what}")]
@@ -42,7 +42,7 @@ pub enum IdentityError {
         what: String,
     },
     /// The configuration names another node.
-    #[error("{path} belongs to node {found}, the configuration says node_id = {configured}")]
+    #[error("{path} belongs to node {found}, but the configuration says node_id = {configured}")]
     OtherNode {
         /// The data folder.
         path: PathBuf,
@@ -149,8 +149,8 @@ impl Identity {
         }
         // A node takes its cluster's id only once its log exists, so from then on the log must be there.
         if cluster_id.is_some() && is_empty(&folder.join("log"))? {
-            let why = "the node is of a cluster and may have voted in it. Take its other data away too and take \
-                       it in anew with `ordo cluster add --replace`";
+            let why = "the node belongs to a cluster and may have voted in it. Move its data directory aside and \
+                       add the node again with `ordo cluster add --replace`";
             return Err(IdentityError::Missing {
                 path: folder.join("log"),
                 why,
@@ -247,7 +247,7 @@ fn parse(path: &Path, text: &str) -> Result<(u64, Uuid, Option<Uuid>), IdentityE
     let stored: Stored = Toml::from_str(text).map_err(|error| damaged(error.to_string()))?;
     if stored.version != VERSION {
         return Err(damaged(format!(
-            "version {}, this program knows {VERSION}",
+            "it has version {}, but this program supports version {VERSION}",
             stored.version
         )));
     }
@@ -258,7 +258,7 @@ fn parse(path: &Path, text: &str) -> Result<(u64, Uuid, Option<Uuid>), IdentityE
     let crc32c = crc32c::crc32c(body(stored.node_id, storage_id, cluster_id).as_bytes());
     if crc32c != stored.crc32c {
         return Err(damaged(format!(
-            "its checksum is {}, that of its content {crc32c}",
+            "its stored checksum is {}, but its content has checksum {crc32c}",
             stored.crc32c
         )));
     }
@@ -284,7 +284,8 @@ fn lock(folder: &Path) -> Result<FolderLock, IdentityError> {
 fn refuse_orphans(folder: &Path) -> Result<(), IdentityError> {
     for name in ["log", "state", "snapshots"] {
         if !is_empty(&folder.join(name))? {
-            let why = "there is data beside it that would get a new owner";
+            let why = "the data directory is not empty, and its data must not get a new identity. Restore the file, \
+                       or move the data directory aside";
             return Err(IdentityError::Missing {
                 path: folder.join(IDENTITY),
                 why,

@@ -58,14 +58,14 @@ impl Membership {
     pub async fn init(&self) -> Result<Uuid, Failure> {
         let _alone = self.changing.lock().await;
         let initialized = self.raft.is_initialized().await;
-        if initialized.map_err(|error| refused(format!("this node stops: {error}")))? {
+        if initialized.map_err(|error| refused(format!("this node is stopping: {error}")))? {
             let cluster_id = self.identity.cluster_id().unwrap_or_default();
-            let text = format!("this node belongs to cluster {cluster_id} already");
+            let text = format!("this node already belongs to cluster {cluster_id}");
             return Err(Failure::new(Reason::AlreadyInitialized, text));
         }
         if self.config.peers.is_empty() {
             return Err(refused(
-                "the configuration of this node names no [[peers]] to begin a cluster with",
+                "the configuration of this node has no [[peers]]; list the initial members there",
             ));
         }
         let (members, cluster_id) = self.find_members().await?;
@@ -102,7 +102,7 @@ impl Membership {
                 return match known.peer == node.peer && public {
                     true => self.agreed(&metrics).await,
                     false => Err(refused(format!(
-                        "node {} is a member already, at {}, with this very data folder: if it was moved, run `ordo \
+                        "node {} is already a member, at {}, with the same data directory: if it was moved, run `ordo \
                          cluster move {} --peer {} --public {}`",
                         node.node_id, known.peer, node.node_id, node.peer, node.public
                     ))),
@@ -110,8 +110,8 @@ impl Membership {
             }
             Some(known) if !replace => {
                 return Err(refused(format!(
-                    "node {} is a member already, at {} with storage {}, and this is another data folder: replace it \
-                     (--replace), or remove that one first",
+                    "node {} is already a member, at {} with storage {}, and this is a different data directory: use \
+                     --replace, or remove the member first",
                     node.node_id, known.peer, known.storage_id
                 )));
             }
@@ -123,7 +123,7 @@ impl Membership {
             .ok_or_else(|| refused("this node has no cluster id"))?;
         if found.cluster_id.is_some_and(|other| other != own) {
             return Err(refused(format!(
-                "node {} at {} belongs to another cluster; its data folder must be emptied first",
+                "node {} at {} belongs to another cluster; empty its data directory first",
                 node.node_id, node.peer
             )));
         }
@@ -186,7 +186,7 @@ impl Membership {
             .find(|(other, member)| **other != node_id && member.public == public);
         if let Some((other, _)) = taken {
             return Err(refused(format!(
-                "{public} is where clients reach node {other}"
+                "{public} is already the public address of node {other}"
             )));
         }
         let member = Member {
@@ -274,14 +274,14 @@ impl Membership {
             }
             Some(node_id) if !voters.contains(&node_id) => {
                 return Err(refused(format!(
-                    "node {node_id} is no voter: promote it first"
+                    "node {node_id} is not a voter: promote it first"
                 )));
             }
             Some(node_id) => {
                 self.peers.levels.check(node_id).map_err(unsupported)?;
                 // It would hand leadership on at once.
                 if let Some(lacks) = self.resources.lacks(node_id) {
-                    return Err(refused(format!("node {node_id} lacks room: {lacks}")));
+                    return Err(refused(format!("node {node_id} lacks capacity: {lacks}")));
                 }
             }
             None => {}
@@ -309,7 +309,7 @@ impl Membership {
         });
         let able: BTreeSet<u64> = able.collect();
         let leader = self.hand_to(&metrics, &able).await?;
-        leader.ok_or_else(|| refused("no voter that has caught up and has room answers"))
+        leader.ok_or_else(|| refused("no voter that has caught up and has capacity answers"))
     }
 }
 
@@ -363,7 +363,7 @@ impl Membership {
         if !self.committed(&metrics).await {
             return Err(slow());
         }
-        tracing::info!(voters = ?wanted, "ending a membership change that was begun before");
+        tracing::info!(voters = ?wanted, "completing a membership change that was interrupted");
         let wanted = ChangeMembers::ReplaceAllVoters(wanted.clone());
         self.change(wanted).await?;
         let is_whole = |now: &RaftMetrics<TypeConfig>| {
@@ -418,9 +418,10 @@ impl Membership {
                 refused(error.to_string())
             }
             RaftError::APIError(error) => Failure::new(Reason::OutcomeUnknown, error.to_string()),
-            RaftError::Fatal(error) => {
-                Failure::new(Reason::OutcomeUnknown, format!("this node stops: {error}"))
-            }
+            RaftError::Fatal(error) => Failure::new(
+                Reason::OutcomeUnknown,
+                format!("this node is stopping: {error}"),
+            ),
         }
     }
 
@@ -461,7 +462,7 @@ impl Membership {
         let alive = count(&self.answering(|alive| count(alive) >= needed).await);
         if alive < needed {
             return Err(refused(format!(
-                "without node {node_id} the cluster would stand still: of its other {} voters {alive} answer and \
+                "without node {node_id} the cluster would lose its quorum: of its other {} voters, {alive} answer and \
                  {needed} are needed",
                 voters.len()
             )));
@@ -504,7 +505,10 @@ impl Membership {
         // A change that this node is making itself is finished before this lock is free.
         let _alone = self.changing.lock().await;
         if let Err(failure) = self.settled().await {
-            tracing::warn!("no membership change was ended: {}", failure.text);
+            tracing::warn!(
+                "an interrupted membership change could not be completed: {}",
+                failure.text
+            );
         }
     }
 
@@ -568,9 +572,9 @@ enum Had {
 /// Advice about a member whose data folder is not the one in the membership.
 fn replaced(node_id: u64, member: &Member) -> String {
     format!(
-        "node {node_id} was replaced: its data folder is not the one that the membership knows, and it takes no part. `ordo \
-         cluster add {node_id} --peer {} --public {} --replace` takes it in again, and `ordo cluster promote {node_id}` \
-         gives it a vote",
+        "node {node_id} was replaced: its data directory is not the one recorded in the membership, so it does not \
+         participate. `ordo cluster add {node_id} --peer {} --public {} --replace` adds it again, and `ordo cluster \
+         promote {node_id}` makes it a voter",
         member.peer, member.public
     )
 }

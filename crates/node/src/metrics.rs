@@ -178,96 +178,113 @@ impl Metrics {
     }
 
     fn register_messages(&self, r: &mut Registry) {
-        r.register("ingested", "Messages accepted", self.ingested.clone());
+        r.register(
+            "ingested",
+            "Number of messages that this node accepted from producers as the leader",
+            self.ingested.clone(),
+        );
         r.register(
             "ingested_bytes",
-            "Bytes of the payloads accepted",
+            "Payload bytes of the messages that this node accepted from producers as the leader",
             self.ingested_bytes.clone(),
         );
         r.register(
             "refusals",
-            "What was refused, by reason",
+            "Number of refused messages, worker reports and consumer answers, by reason code",
             self.refusals.clone(),
         );
         r.register(
             "assigned",
-            "Messages handed to workers",
+            "Number of assignments sent to workers",
             self.assigned.clone(),
         );
         r.register(
             "assignments_outstanding",
-            "Messages that workers have",
+            "Number of messages currently assigned to workers",
             self.assignments_outstanding.clone(),
         );
         r.register(
             "reports",
-            "Reports applied, by outcome",
+            "Number of worker reports applied, by outcome (complete, retry, reject, filter, defer or unavailable)",
             self.reports.clone(),
         );
         r.register(
             "losses",
-            "Workers lost with a message in hand",
+            "Number of assignments lost because the worker disconnected, its lease expired or it exceeded work_ms_max",
             self.losses.clone(),
         );
-        r.register("sent", "Deliveries sent to consumers", self.sent.clone());
+        r.register(
+            "sent",
+            "Number of deliveries sent to consumers, including skip markers and repeats",
+            self.sent.clone(),
+        );
         r.register(
             "delivered",
-            "Messages that consumers acknowledged",
+            "Number of messages that consumers acknowledged",
             self.delivered.clone(),
         );
         r.register(
             "skipped",
-            "Skip markers that consumers acknowledged",
+            "Number of skip markers that consumers acknowledged",
             self.skipped.clone(),
         );
         r.register(
             "answers",
-            "What consumers answered, by answer",
+            "Number of consumer answers recorded, by answer (ack, retry, reject, held, unavailable or \
+             unavailable_sent)",
             self.answers.clone(),
         );
         r.register(
             "operator_actions",
-            "Messages that operators changed and keys that they decided about, by action",
+            "Number of messages and keys that operators acted on, by action",
             self.operator_actions.clone(),
         );
         r.register(
             "quarantined_interfaces",
-            "Interfaces in which an invariant does not hold: a person must look",
+            "Number of interfaces that are quarantined because an invariant is violated and that need an operator",
             self.quarantined_interfaces.clone(),
         );
-        r.register("streams", "Streams open, by service", self.streams.clone());
+        r.register(
+            "streams",
+            "Number of open client streams, by service (ingest, work, delivery or watch)",
+            self.streams.clone(),
+        );
     }
 
     fn register_proposals(&self, r: &mut Registry) {
-        r.register("proposals", "Log entries proposed", self.proposals.clone());
+        r.register(
+            "proposals",
+            "Number of log entries that this node proposed",
+            self.proposals.clone(),
+        );
         r.register(
             "commands",
-            "Commands in the entries proposed",
+            "Number of commands in the log entries that this node proposed",
             self.commands.clone(),
         );
         r.register(
             "proposals_in_flight",
-            "Entries proposed and not applied",
+            "Number of log entries that are proposed and not yet applied",
             self.proposals_in_flight.clone(),
         );
         r.register(
             "proposal_bytes",
-            "Bytes proposed or about to be, not applied",
+            "Bytes that are proposed or waiting to be proposed, and not yet applied",
             self.proposal_bytes.clone(),
         );
         r.register(
             "proposal_seconds",
-            "From proposal to applied",
+            "Time from proposing a log entry to applying it, in seconds",
             self.proposal_seconds.clone(),
         );
         r.register(
             "machine_step_seconds",
-            "Steps of the one thread that owns the state, by step",
+            "Duration of each step of the state machine thread, in seconds, by step",
             self.machine_step_seconds.clone(),
         );
         r.register(
             "body_read_seconds",
-            "Reading payloads from the disk for a stream",
+            "Time spent reading payloads from disk for a stream, in seconds",
             self.body_read_seconds.clone(),
         );
     }
@@ -351,35 +368,39 @@ impl RaftMetrics {
             "Highest feature level that this node supports",
             ConstGauge::new(i64::from(crate::level::SUPPORTED)),
         );
-        r.register("raft_term", "Raft term", self.term.clone());
+        r.register(
+            "raft_term",
+            "Current Raft term of this node",
+            self.term.clone(),
+        );
         r.register(
             "raft_leader",
-            "Node id of the leader, 0 when unknown",
+            "Node id of the leader, or 0 if no leader is known",
             self.leader.clone(),
         );
         r.register(
             "raft_is_leader",
-            "1 where this node leads",
+            "1 if this node is the leader, otherwise 0",
             self.is_leader.clone(),
         );
         r.register(
             "raft_last_log_index",
-            "Last index of the log",
+            "Index of the last entry in this node's log",
             self.last_log_index.clone(),
         );
         r.register(
             "raft_committed_index",
-            "Last index known to be committed",
+            "Index of the last log entry that this node knows to be committed",
             self.committed_index.clone(),
         );
         r.register(
             "raft_applied_index",
-            "Last index applied",
+            "Index of the last log entry that this node has applied",
             self.applied_index.clone(),
         );
         r.register(
             "raft_snapshot_index",
-            "Last index in a snapshot",
+            "Index of the last log entry in this node's latest snapshot",
             self.snapshot_index.clone(),
         );
     }
@@ -389,77 +410,78 @@ impl StorageMetrics {
     fn register(&self, r: &mut Registry) {
         r.register(
             "disk_live_bytes",
-            "Estimated bytes of the state's tables that are still needed",
+            "Estimated size of the live data in the state's tables, in bytes",
             self.disk_live_bytes.clone(),
         );
         r.register(
             "disk_reclaimable_bytes",
-            "Estimated bytes that a compaction and a new snapshot would free",
+            "Estimated disk space that a compaction and a new snapshot would free, in bytes",
             self.disk_reclaimable_bytes.clone(),
         );
         r.register(
             "disk_free_bytes",
-            "Free bytes on the disk of the data directory",
+            "Free space on the disk of the data directory, in bytes",
             self.disk_free_bytes.clone(),
         );
         r.register(
             "disk_free_bytes_min",
-            "Free bytes below which ingest is refused: limits.disk_free_bytes plus the reserve",
+            "Free disk space below which this node lacks capacity for ingest (limits.disk_free_bytes plus a reserve), \
+             in bytes",
             self.disk_free_bytes_min.clone(),
         );
         r.register(
             "disk_reclaims",
-            "Compactions that were run to reclaim disk space",
+            "Number of compactions run to reclaim disk space",
             self.disk_reclaims.clone(),
         );
         r.register(
             "log_bytes",
-            "Bytes of the log's files",
+            "Size of the log's files on disk, in bytes",
             self.log_bytes.clone(),
         );
         r.register(
             "log_memory_bytes",
-            "Bytes of the log's tail in memory",
+            "Size of the log's tail that is kept in memory, in bytes",
             self.log_memory_bytes.clone(),
         );
         r.register(
             "log_syncs",
-            "Writes of the log that were synced",
+            "Number of log writes synced to disk",
             self.log_syncs.clone(),
         );
         r.register(
             "log_written_bytes",
-            "Bytes that were written to the log",
+            "Bytes written to the log",
             self.log_written_bytes.clone(),
         );
         r.register(
             "state_written_bytes",
-            "Bytes that were written to the state's tables, without what their merging writes again",
+            "Bytes written to the state's tables, excluding compaction",
             self.state_written_bytes.clone(),
         );
         r.register(
             "state_compaction_bytes",
-            "Bytes that the merging of the state's tables has written",
+            "Bytes written by compaction of the state's tables",
             self.state_compaction_bytes.clone(),
         );
         r.register(
             "state_bytes",
-            "Bytes of the state's tables",
+            "Size of the state's tables on disk, in bytes",
             self.state_bytes.clone(),
         );
         r.register(
             "state_memory_bytes",
-            "Bytes of the state not flushed",
+            "Size of the state that is in memory and not yet flushed to disk, in bytes",
             self.state_memory_bytes.clone(),
         );
         r.register(
             "cache_bytes",
-            "Bytes of recent payloads in memory",
+            "Size of the in-memory cache of recent payloads, in bytes",
             self.cache_bytes.clone(),
         );
         r.register(
             "flushed_index",
-            "Last index whose state is on disk as such; what follows is replayed from the log",
+            "Index of the last log entry whose state is flushed to disk; later entries are replayed after a restart",
             self.flushed_index.clone(),
         );
     }

@@ -43,7 +43,7 @@ pub type Proposed = Result<Vec<Reply>, ProposeError>;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Nothing was sent: another node leads, or none.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader {
         /// The leader's public address, where known.
         leader: Option<String>,

@@ -150,7 +150,7 @@ pub async fn start_with<P: Components>(
         &mut servers,
     );
     context.raft.run();
-    tracing::info!(node_id = context.config.node_id, %public, %peer, %http, "this node serves");
+    tracing::info!(node_id = context.config.node_id, %public, %peer, %http, "this node is serving");
     Ok(ServeHandle {
         public,
         peer,

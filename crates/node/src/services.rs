@@ -166,7 +166,8 @@ fn failed(context: &Context, error: ProposeError) -> Failure {
 
 /// The failure of an ingest stream whose order can no longer be guaranteed.
 fn run_ended() -> Failure {
-    let text = "an earlier proposal was lost: reconnect and send again from the first message without an answer";
+    let text =
+        "an earlier proposal was lost: reconnect and resend from the first unacknowledged message";
     Failure::new(Reason::Superseded, text)
 }
 

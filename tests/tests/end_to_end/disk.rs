@@ -143,7 +143,7 @@ async fn a_follower_whose_disk_another_program_fills_falls_behind_and_loses_noth
     }
     eventually("the node to say why it falls behind", async || {
         let said = nodes.nodes[place].said();
-        said.contains("takes no log entries").then_some(())
+        said.contains("accepts no log entries").then_some(())
     })
     .await;
     assert!(nodes.nodes[place].runs());

@@ -88,7 +88,7 @@ async fn a_follower_alone_with_a_full_disk_stops_nobody_until_the_quorum_needs_i
     let leader = nodes.leader().await;
     assert_ne!(leader, FULL);
     disk.fill(LIMIT / 2);
-    let lacks = "node 3 lacks room: its disk has";
+    let lacks = "node 3 lacks capacity: its disk has";
     eventually("the leader to know whose disk is full", async || {
         let page = ready(&nodes, leader).await;
         page.contains(lacks).then_some(())
@@ -162,14 +162,14 @@ async fn a_leader_alone_with_a_full_disk_hands_over_and_ingest_goes_on() {
     .await;
     send(&nodes.cluster().unwrap(), 51, 150).await.unwrap();
     let log = nodes.nodes[FULL].said();
-    assert!(log.contains("which lacks room"), "{log}");
+    assert!(log.contains("because this node lacks capacity"), "{log}");
     eventually("the new leader to have heard of it", async || {
         let page = ready(&nodes, leader).await;
-        page.contains("node 3 lacks room").then_some(())
+        page.contains("node 3 lacks capacity").then_some(())
     })
     .await;
     let refused = said(&nodes, &["cluster", "transfer", "--to", "3"]).await;
-    assert!(refused.contains("node 3 lacks room"), "{refused}");
+    assert!(refused.contains("node 3 lacks capacity"), "{refused}");
     assert_ne!(nodes.leader().await, FULL);
     disk.empty();
     eventually("node 3 to have room again", async || {

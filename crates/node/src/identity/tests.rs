@@ -67,7 +67,7 @@ fn another_nodes_folder_is_refused() {
     drop(open(folder.path(), 1).unwrap());
     let error = open(folder.path(), 2).unwrap_err().to_string();
     assert!(
-        error.ends_with("belongs to node 1, the configuration says node_id = 2"),
+        error.ends_with("belongs to node 1, but the configuration says node_id = 2"),
         "{error}"
     );
 }

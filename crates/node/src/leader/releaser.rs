@@ -203,7 +203,7 @@ impl Releaser {
         let subscription = subscriber.key;
         if self.subscriptions.contains_key(&subscription) {
             let number = subscription.number;
-            let text = format!("subscription {number} is open already on this stream");
+            let text = format!("subscription {number} is already open on this stream");
             return subscriber.end(Reason::InvalidField, text);
         }
         self.subscriptions.insert(subscription, key);
@@ -220,13 +220,15 @@ impl Releaser {
                         .subscribers
                         .insert(at.min(queue.subscribers.len()), subscriber);
                     self.subscriptions.remove(&old.key);
-                    let text = "a newer subscription of the same consumer took its place";
+                    let text = "this subscription was replaced by a newer one of the same consumer";
                     old.end(Reason::Replaced, text);
                 }
             }
             None if queue.subscribers.len() >= CONSUMERS_MAX => {
                 self.subscriptions.remove(&subscription);
-                let text = format!("{CONSUMERS_MAX} consumers stand in line for it already");
+                let text = format!(
+                    "the destination already has {CONSUMERS_MAX} consumers, which is the limit"
+                );
                 return subscriber.end(Reason::NodeFull, text);
             }
             None => queue.line_up(subscriber),
@@ -617,7 +619,7 @@ fn queue_key_of<'a>(
         && id != interface.id
     {
         let text = format!(
-            "the position presented is of interface {id}; {:?} is {}",
+            "the position belongs to interface {id}, but {:?} has the id {}",
             event.interface, interface.id
         );
         return Err((Reason::Position, text));

@@ -42,7 +42,7 @@ pub async fn forget_old_records(
             swept = sweep(&proposer, &machine) => match swept {
                 Ok(()) => wait = EVERY,
                 // Another node leads, or none: the next leader looks.
-                Err(error) => tracing::debug!(%error, "what is past its time is forgotten later"),
+                Err(error) => tracing::debug!(%error, "expired records were not deleted; this will be retried"),
             }
         }
     }

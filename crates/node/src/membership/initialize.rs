@@ -24,7 +24,7 @@ impl Membership {
             } else {
                 let found = self.identify(peer).await?;
                 if found.initialized {
-                    let text = format!("{at} has data of a cluster already");
+                    let text = format!("{at} already has data of a cluster");
                     return Err(Failure::new(Reason::AlreadyInitialized, text));
                 }
                 lowest = lowest.min((found.level_max, peer.node_id));
@@ -33,8 +33,8 @@ impl Membership {
             match (cluster_id, found) {
                 (Some(one), Some(other)) if one != other => {
                     return Err(refused(format!(
-                        "{at} was given cluster {other} by another attempt, this one has {one}: run init where the \
-                         other was run, or empty the data folders"
+                        "{at} was given cluster {other} by another attempt, but this attempt has {one}: run init on \
+                         the node of the other attempt, or empty the data directories"
                     )));
                 }
                 (None, Some(_)) => cluster_id = found,

@@ -57,7 +57,7 @@ impl Membership {
             return Ok(None);
         };
         let triggered = self.raft.trigger().transfer_leader(target).await;
-        triggered.map_err(|error| refused(format!("this node stops: {error}")))?;
+        triggered.map_err(|error| refused(format!("this node is stopping: {error}")))?;
         let mut leader = None;
         let changed = self
             .wait(|metrics| {

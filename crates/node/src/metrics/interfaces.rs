@@ -206,47 +206,49 @@ impl InterfaceMetrics {
     pub(super) fn register(&self, r: &mut Registry) {
         r.register(
             "interface_oldest_seconds",
-            "Age of the oldest undelivered message, where it is one of the oldest or the interface is blocked",
+            "Age of the interface's oldest undelivered message, in seconds. The leader reports the 100 interfaces \
+             with the oldest messages and up to 1,000 blocked ones",
             self.oldest_seconds.clone(),
         );
         r.register(
             "interface_waiting",
-            "Messages that are not released, of the same interfaces",
+            "Number of messages that are not yet released, for the interfaces in ordo_interface_oldest_seconds",
             self.waiting.clone(),
         );
         r.register(
             "interface_in_work",
-            "Messages that workers have, of the same interfaces",
+            "Number of messages assigned to workers, for the interfaces in ordo_interface_oldest_seconds",
             self.in_work.clone(),
         );
         r.register(
             "interface_undelivered",
-            "Messages that are released and not delivered, of the same interfaces",
+            "Number of messages that are released and not yet delivered, for the interfaces in \
+             ordo_interface_oldest_seconds",
             self.undelivered.clone(),
         );
         r.register(
             "interface_blocked",
-            "1 where an interface is held, suspended or full, by cause",
+            "1 for each cause that blocks an interface (held, suspended or full). Only the leader reports it",
             self.blocked.clone(),
         );
         r.register(
             "blocked_interfaces",
-            "Interfaces that are held, suspended or full, by cause",
+            "Number of blocked interfaces, by cause (held, suspended or full). Only the leader reports it",
             self.blocked_interfaces.clone(),
         );
         r.register(
             "held_keys",
-            "Keys that wait for a person",
+            "Number of keys that are held until an operator resolves them. It is 0 on followers",
             self.held_keys.clone(),
         );
         r.register(
             "parked",
-            "Messages that are parked because their keys are held",
+            "Number of messages that are parked because their key is held. It is 0 on followers",
             self.parked.clone(),
         );
         r.register(
             "dead_letters",
-            "Dead letters and parked messages",
+            "Number of dead letters, including parked messages. It is 0 on followers",
             self.dead_letters.clone(),
         );
     }

@@ -163,7 +163,7 @@ impl Awake {
         if suspended > seen.suspended + SUSPENSION_MIN {
             seen.suspended = suspended;
             seen.woken = Some(Instant::now());
-            tracing::warn!("the machine was suspended: a quorum has to confirm who leads");
+            tracing::warn!("the machine was suspended: a quorum has to confirm the leader");
         }
         seen.woken.map_or(Duration::MAX, |at| at.elapsed())
     }

@@ -312,7 +312,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             .send_replace(LeadershipStatus::Following);
         self.shared.clock.stop();
         self.loops.follow();
-        tracing::info!(term = run.term, "no longer leads");
+        tracing::info!(term = run.term, "this node is no longer the leader");
     }
 
     fn refuse_all(&mut self, error: &ProposeError) {
@@ -568,7 +568,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         {
             tracing::warn!(
                 term = run.term,
-                "no quorum was heard for long: streams are let go of"
+                "no quorum has responded for too long: closing client streams"
             );
             self.end_lead();
             self.leadership = Leadership::SteppedDown { leader, last: run };

@@ -74,9 +74,9 @@ impl fmt::Display for LogPosition {
 /// A peer that lost acknowledged entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "node {node_id} lost entries: it acknowledged index {acknowledged} in term {term} and now has nothing that matches \
-     at {found}; nothing is replicated to it any more. Clear its data folder and take it in anew with \
-     `ordo cluster add --replace`"
+    "node {node_id} lost entries: it acknowledged index {acknowledged} in term {term} and now has nothing that \
+     matches at {found}; nothing is replicated to it any more. Move its data directory aside and add the node again \
+     with `ordo cluster add --replace`"
 )]
 pub(crate) struct Lost {
     node_id: u64,

@@ -108,7 +108,7 @@ pub(crate) fn check(metadata: &MetadataMap, identity: &Identity) -> Result<NodeN
     }
     if to != own {
         return Err(refused(format!(
-            "this is node {own}, not node {to}: it was set up anew, or the address is another node's"
+            "this is node {own}, not node {to}: its data directory was replaced, or the address is wrong"
         )));
     }
     Ok(from)
@@ -141,7 +141,8 @@ pub(crate) fn check_candidate(
     match membership.get_node(&from.node_id) {
         Some(member) if member.storage_id != from.storage_id && !metadata.contains_key(MEMBER) => {
             Err(refused(format!(
-                "node {} has storage {}, the membership says {}: it was set up anew. Remove it and add it again",
+                "node {} has storage {}, but the membership says {}: its data directory was replaced. Remove it and \
+                 add it again",
                 from.node_id, from.storage_id, member.storage_id
             )))
         }
@@ -205,7 +206,10 @@ mod tests {
         );
         wiped.adopt(Uuid::from_u128(9)).unwrap();
         let error = check(request.metadata(), &wiped).unwrap_err();
-        assert!(error.message().contains("it was set up anew"), "{error}");
+        assert!(
+            error.message().contains("directory was replaced"),
+            "{error}"
+        );
         let (_d, stranger) = node(2, 22, Some(8));
         let error = check(request.metadata(), &stranger).unwrap_err();
         assert!(error.message().contains("belongs to cluster"), "{error}");

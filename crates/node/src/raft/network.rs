@@ -227,9 +227,10 @@ impl PeerLink {
             let node_id = self.to.node_id;
             tracing::info!(
                 node_id,
-                "a node gets a snapshot: the log is cut before it could read it"
+                "a node needs a snapshot: the log is truncated before the node could read it"
             );
-            let text = format!("node {node_id} lacks entries that are to be cut off the log");
+            let text =
+                format!("node {node_id} lacks entries that are about to be truncated from the log");
             return Err(RPCError::Network(NetworkError::from_string(text)));
         }
         // All requests of one stream are of one leader in one term.

@@ -112,14 +112,16 @@ impl PeerService {
         let first = tokio::time::timeout(silence, parts.message()).await;
         let first = first.map_err(|_| snapshot::silent("sender", silence))??;
         let Some(Part::Head(head)) = first.and_then(|first| first.part) else {
-            return Err(Status::invalid_argument("a snapshot begins with its head"));
+            return Err(Status::invalid_argument(
+                "a snapshot must begin with its header",
+            ));
         };
         let (vote, meta) = convert::snapshot_meta(head)?;
         let raft = self.raft.clone();
         let install = move |snapshot: Snapshot| async move {
             if snapshot.meta != meta {
                 return Err(Status::invalid_argument(
-                    "the snapshot covers something else than its head says",
+                    "the snapshot's content does not match its header",
                 ));
             }
             let log_index = meta.last_log_id.map(|id| id.index);
@@ -129,7 +131,10 @@ impl PeerService {
             match voted == vote {
                 true => tracing::info!(log_index, "the snapshot is installed"),
                 false => {
-                    tracing::info!(log_index, "the snapshot is void: its sender leads no more")
+                    tracing::info!(
+                        log_index,
+                        "the snapshot is discarded: its sender is no longer the leader"
+                    )
                 }
             }
             Ok(convert::vote_to_proto(&voted))
@@ -192,7 +197,7 @@ impl proto::peer_service_server::PeerService for PeerService {
                     Some((request, (requests, fence, appends, resources)))
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a leader sent what means nothing");
+                    tracing::warn!(%error, "a leader sent a malformed request");
                     None
                 }
             }

@@ -29,7 +29,7 @@ pub(crate) async fn recall(
         let shown = shown.inspect_err(|status| {
             tracing::debug!(
                 node_id,
-                "does not say what this node had: {}",
+                "a peer did not report this node's last known log position: {}",
                 status.message()
             );
         });

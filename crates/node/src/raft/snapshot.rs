@@ -61,12 +61,12 @@ pub(crate) fn send(
             Ok(()) => {}
             // A newer snapshot may have taken its place; openraft tries again.
             Err(SendError::Store(error)) => {
-                tracing::warn!(%error, folder = %folder_name, "the snapshot was not sent to its end");
+                tracing::warn!(%error, folder = %folder_name, "the snapshot was not sent completely");
                 store.snapshot_unreadable(&error);
             }
             // The caller that waits for the answer reports the cause, and openraft tries again every few seconds.
             Err(error @ SendError::GivenUp) => {
-                tracing::debug!(%error, folder = %folder_name, "the snapshot was not sent to its end");
+                tracing::debug!(%error, folder = %folder_name, "the snapshot was not sent completely");
             }
         }
     });
@@ -118,7 +118,7 @@ struct Sending {
 enum SendError {
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("the transfer was given up")]
+    #[error("the transfer was abandoned")]
     GivenUp,
 }
 
@@ -303,7 +303,9 @@ async fn write(
     })?;
     while let Some(part) = parts.recv().await {
         match part {
-            Part::Head(_) => return Err(Status::invalid_argument("a second head in one snapshot")),
+            Part::Head(_) => {
+                return Err(Status::invalid_argument("the snapshot has a second header"));
+            }
             Part::Resume(_) => {
                 let files = receiver.held().map_err(status_of)?.into_iter();
                 let files = files
@@ -341,5 +343,5 @@ async fn write(
             }
         }
     }
-    Err(Status::aborted("the snapshot ended before its end"))
+    Err(Status::aborted("the snapshot is incomplete"))
 }

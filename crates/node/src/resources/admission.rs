@@ -236,7 +236,7 @@ impl Admission {
         let refusal = if config.paused {
             Some(view.paused("paused"))
         } else if config.draining {
-            Some(view.paused("draining: it takes nothing new, and what it has is finished"))
+            Some(view.paused("draining: it accepts no new messages and finishes those it has"))
         } else {
             let full = self.full.lock().unwrap_or_else(PoisonError::into_inner);
             let full = full.as_ref().map(|why| node_full(why.clone()));
@@ -264,7 +264,7 @@ impl Admission {
         // first. A lone large frame passes where nothing else is on its way.
         let full = if used > 0 && held + sum > self.bytes_max.saturating_sub(used) {
             Some(format!(
-                "{used} of {} bytes of ingest are on their way",
+                "{used} of {} bytes of ingest are in flight",
                 self.bytes_max
             ))
         } else if fits > 0 && !self.disk.take(sum + fits * MESSAGE_DISK_BYTES) {
@@ -293,8 +293,8 @@ impl Admission {
         let (held, held_max) = (view.held(), self.held_max.load(Ordering::Relaxed));
         (held > held_max).then(|| {
             node_full(format!(
-                "interface {:?} holds {held} messages that are not delivered; while the node is near its memory or disk \
-                 limit, those that hold more than {held_max} are refused first",
+                "interface {:?} has {held} undelivered messages; while the node is near its memory or disk limit, \
+                 interfaces with more than {held_max} are refused first",
                 view.name
             ))
         })
@@ -383,8 +383,8 @@ impl InterfaceView {
         let released = watermark.saturating_sub(finished);
         if released >= config.backlog && wanted > 0 {
             let text = format!(
-                "the slowest destination of interface {:?} has {released} released messages before it; its backlog \
-                 is {}",
+                "the slowest destination of interface {:?} has {released} released messages waiting; the backlog \
+                 limit is {}",
                 self.name, config.backlog
             );
             let refusal = Transient {

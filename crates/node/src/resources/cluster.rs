@@ -66,7 +66,7 @@ impl NodeResources {
         }
         let used = self.memory.filter(|used| *used > self.memory_max)?;
         Some(format!(
-            "it uses {used} bytes of memory, its limits.memory_bytes is {}",
+            "it uses {used} bytes of memory, and its limits.memory_bytes is {}",
             self.memory_max
         ))
     }
@@ -163,7 +163,7 @@ fn judge(voters: &Voters, of: impl Fn(u64) -> VoterStatus) -> Verdict {
     let lacking: Vec<String> = statuses
         .iter()
         .filter_map(|(node_id, status)| match status {
-            VoterStatus::Lacks(what) => Some(format!("node {node_id} lacks room: {what}")),
+            VoterStatus::Lacks(what) => Some(format!("node {node_id} lacks capacity: {what}")),
             _ => None,
         })
         .collect();
@@ -183,10 +183,10 @@ fn judge(voters: &Voters, of: impl Fn(u64) -> VoterStatus) -> Verdict {
                 .filter(|(_, status)| **status == VoterStatus::Away)
                 .map(|(node_id, _)| format!("node {node_id} does not answer"));
             let all: Vec<String> = lacking.iter().cloned().chain(away).collect();
-            Some(format!("no quorum has room: {}", all.join("; ")))
+            Some(format!("no quorum has capacity: {}", all.join("; ")))
         }
         Some(VoterStatus::Lacks(what)) if voters.leads => Some(format!(
-            "node {}, which leads, lacks room: {what}",
+            "the leader, node {}, lacks capacity: {what}",
             voters.own
         )),
         _ => None,
@@ -294,9 +294,12 @@ impl ClusterResources {
         match &verdict.refusal {
             Some(why) => tracing::warn!("ingest is refused: {why}"),
             None if !verdict.lacking.is_empty() => {
-                tracing::warn!("{}; the others have room", verdict.lacking.join("; "));
+                tracing::warn!(
+                    "{}; the other nodes have capacity",
+                    verdict.lacking.join("; ")
+                );
             }
-            None => tracing::info!("there is room again on every node"),
+            None => tracing::info!("every node has capacity again"),
         }
     }
 

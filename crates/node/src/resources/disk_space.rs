@@ -229,7 +229,7 @@ impl DiskSpace {
     pub(crate) fn takes_entries(&self, bytes: u64) -> bool {
         let takes = bytes == 0 || self.entries.take_if(bytes, bytes);
         if !takes {
-            self.hold_back("this node takes no log entries and falls behind");
+            self.hold_back("this node accepts no log entries and falls behind");
         }
         takes
     }

@@ -34,7 +34,7 @@ pub(super) fn connections(wanted: u32, others: u32) -> u32 {
         limit = limit.current,
         wanted,
         connections = fits,
-        "limits.connections is lowered to what the limit of file descriptors (ulimit -n) leaves room for"
+        "limits.connections is lowered to fit the limit of file descriptors (ulimit -n)"
     );
     u32::try_from(fits).unwrap_or(wanted)
 }
@@ -46,7 +46,7 @@ fn reserve(count: u64) {
     let last = u16::try_from(count.saturating_sub(1)).unwrap_or(RESERVED_MAX);
     // The copy is closed at once; the table never shrinks.
     if let Err(error) = rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), last.into()) {
-        tracing::debug!(%error, "the table of file descriptors grows only when it is full");
+        tracing::debug!(%error, "the table of file descriptors could not be preallocated");
     }
 }
 

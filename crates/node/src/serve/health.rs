@@ -44,7 +44,7 @@ impl Readiness {
             );
         }
         if metrics.current_leader.is_none() {
-            return Err("no node is known to lead".to_owned());
+            return Err("no leader is known".to_owned());
         }
         let misplaced = resources.misplaced().filter(|misplaced| misplaced.cut_off);
         if let Some(misplaced) = misplaced {
@@ -52,8 +52,8 @@ impl Readiness {
         }
         if is_apart {
             let missing = match metrics.state.is_leader() {
-                true => "no quorum answers this node",
-                false => "no leader calls this node",
+                true => "this node is the leader, but no quorum responds to it",
+                false => "this node receives no heartbeats from a leader",
             };
             return Err(missing.to_owned());
         }

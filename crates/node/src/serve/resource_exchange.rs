@@ -106,9 +106,11 @@ pub(super) async fn hand_over(
             biased;
             () = stop.cancelled() => return,
             handed = cluster.transfer_to_ample_node() => match handed {
-                Ok(leader) => tracing::warn!("node {leader} leads in this one's place, which lacks room: {what}"),
+                Ok(leader) => tracing::warn!(
+                    "leadership was transferred to node {leader} because this node lacks capacity: {what}"
+                ),
                 Err(failure) => tracing::warn!(
-                    "this node leads and lacks room ({what}), and no other one took over: {}",
+                    "this node is the leader and lacks capacity ({what}), and no other node took over: {}",
                     failure.text
                 ),
             },
@@ -156,8 +158,8 @@ async fn hidden(config: &Config, peers: &Peers, member: &Member) -> Option<Mispl
         Err(status) => format!("nobody answers ({})", status.message()),
     };
     let text = format!(
-        "the membership sends clients of this node to {}, where {there}; the node listens on {bound}: \
-         `ordo cluster move {} --peer {} --public ADDR` says where it is",
+        "the membership sends clients of this node to {}, where {there}; the node listens on {bound}: correct the \
+         address with `ordo cluster move {} --peer {} --public ADDR`",
         member.public, config.node_id, member.peer
     );
     Some(Misplaced {

@@ -84,7 +84,7 @@ impl ServeHandle {
     /// # Errors
     /// When the disk refuses at the end; nothing acknowledged is lost even then.
     pub async fn shutdown(mut self) -> Result<(), ServeError> {
-        tracing::info!("this node stops");
+        tracing::info!("this node is stopping");
         self.servers.stopping.cancel();
         if self.context.raft.is_leader() {
             match timeout(TRANSFER_WITHIN, self.context.cluster.transfer(None)).await {
@@ -93,7 +93,9 @@ impl ServeHandle {
                     tracing::info!("leadership was not handed over: {}", failure.text)
                 }
                 Err(_) => {
-                    tracing::warn!("leadership was not handed over in time: the others will elect")
+                    tracing::warn!(
+                        "leadership was not handed over in time: the other nodes will elect a leader"
+                    )
                 }
             }
         }

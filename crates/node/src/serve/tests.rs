@@ -521,7 +521,7 @@ async fn a_node_that_lost_its_folder_has_no_say_until_it_is_added_anew() {
         .add(cluster.peers[wiped as usize - 1].clone(), false)
         .await
         .unwrap_err();
-    assert!(refusal.text.contains("is a member already"), "{refusal:?}");
+    assert!(refusal.text.contains("is already a member"), "{refusal:?}");
     let refusal = admin.promote(wiped).await.unwrap_err();
     let heals = format!("cluster add {wiped} --peer");
     assert!(
@@ -539,7 +539,10 @@ async fn a_node_that_lost_its_folder_has_no_say_until_it_is_added_anew() {
     let third = 6 - leader - wiped;
     cluster.stop(third).await;
     let refusal = admin.remove(third).await.unwrap_err();
-    assert!(refusal.text.contains("would stand still"), "{refusal:?}");
+    assert!(
+        refusal.text.contains("would lose its quorum"),
+        "{refusal:?}"
+    );
     cluster.start_node(third, Seams::default()).await;
     eventually("the third node answers again", || {
         cluster.applied(third) >= written

@@ -22,8 +22,8 @@ pub(super) async fn watch_raft(raft: Raft, closing: CancellationToken) -> Result
         if last != Some((leader, term)) {
             last = Some((leader, term));
             match leader {
-                Some(leader) => tracing::info!(node_id = leader, term, "a node leads"),
-                None => tracing::info!(term, "no node is known to lead"),
+                Some(leader) => tracing::info!(node_id = leader, term, "a leader is elected"),
+                None => tracing::info!(term, "no leader is known"),
             }
         }
         tokio::select! {

@@ -102,7 +102,7 @@ impl Pump {
                 (frame, proposed) = self.pending.next() => self.answered(frame, proposed),
                 permit = responses.reserve(), if writes => {
                     let Ok(permit) = permit else {
-                        tracing::debug!("an ingest client left before it had its results");
+                        tracing::debug!("an ingest client disconnected before it received its results");
                         return;
                     };
                     self.stream.renew_patience();

@@ -82,7 +82,7 @@ impl Stream {
     /// The failure of a client that does not read.
     pub(super) fn unread(&self) -> Failure {
         let text = format!(
-            "what is for the client waited {} s to be read: reconnect, and send again what has no answer",
+            "the client did not read its responses for {} s: reconnect and resend unacknowledged requests",
             self.patience.as_secs_f64()
         );
         Failure::new(Reason::Superseded, text)

@@ -95,7 +95,7 @@ impl Cursor {
         let read = index.parse().ok().zip(event.parse().ok());
         let (index, event) = read.ok_or_else(|| {
             let text = format!(
-                "cursor is {}; allowed: one that a watch has told, \"0\" or none",
+                "cursor is {}; allowed: a cursor returned by a watch, \"0\" or none",
                 quoted(text)
             );
             Failure::field("cursor", text)
@@ -295,7 +295,7 @@ fn event_to_proto(group: &WatchGroup, event: &WatchEvent) -> v1::WatchEvent {
 /// The failure of a client that does not read.
 fn unread(at: Cursor) -> Failure {
     let text = format!(
-        "events waited {} s to be read: go on from cursor {at}",
+        "the client did not read its events for {} s: resume from cursor {at}",
         READ_WITHIN.as_secs()
     );
     Failure::new(Reason::Superseded, text)

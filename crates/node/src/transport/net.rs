@@ -165,7 +165,7 @@ impl ConnectionAcceptor {
             return permit;
         }
         if self.full_throttle.may_log() {
-            tracing::warn!(address = %self.address, "all connections are taken: more have to wait");
+            tracing::warn!(address = %self.address, "the connection limit is reached: new connections have to wait");
         }
         self.full.store(true, Ordering::Relaxed);
         let permit = Arc::clone(&self.permits).acquire_owned().await;
@@ -219,7 +219,7 @@ impl ConnectionTracker {
             .await
             .is_err()
         {
-            tracing::debug!("some connections were still in use when the node ended");
+            tracing::debug!("some connections were still in use when the node stopped");
         }
     }
 }
@@ -327,14 +327,14 @@ impl Connection {
                 false => IDLE,
             };
             let why = if self.hello > 0 {
-                "the client connected and said nothing"
+                "the client connected and sent nothing"
             } else if self.remote.activity.is_idle(idle) {
                 "no call was made on the connection"
             } else if self
                 .unwritten_since
                 .is_some_and(|since| since.elapsed() >= WRITTEN_WITHIN)
             {
-                "the client took nothing of what was written"
+                "the client did not read what was sent to it"
             } else {
                 self.look.as_mut().reset(Instant::now() + HELLO_WITHIN);
                 continue;

@@ -166,7 +166,7 @@ where
     fn call(&mut self, request: Request<Body>) -> Self::Future {
         let Some(call) = self.limiter.begin(request.extensions().get()) else {
             let calls = self.limiter.0.calls_max;
-            let text = format!("the node serves {calls} calls and streams already");
+            let text = format!("the node already serves {calls} calls and streams");
             let failure = Failure::new(Reason::NodeFull, text).retry_after(RETRY_AFTER);
             let refused = failure.to_status().into_http();
             return Box::pin(async move { Ok(refused) });
@@ -309,8 +309,7 @@ impl Incoming {
         let used = bytes.fetch_add(data.len(), Ordering::Relaxed);
         if self.partial.len() + data.len() > bytes_max.saturating_sub(used) {
             bytes.fetch_sub(data.len(), Ordering::Relaxed);
-            let text =
-                format!("{used} of {bytes_max} bytes are taken by frames that have not ended");
+            let text = format!("{used} of {bytes_max} bytes are in use by incomplete frames");
             return Err(Failure::new(Reason::NodeFull, text).retry_after(RETRY_AFTER));
         }
         self.partial.push(data);
@@ -354,7 +353,7 @@ impl http_body::Body for Incoming {
                 };
                 ready!(deadline.as_mut().poll(cx));
                 let text = format!(
-                    "a frame did not end, nor grow by {PROGRESS_BYTES} bytes, within {} s",
+                    "a frame was neither completed nor grew by {PROGRESS_BYTES} bytes within {} s",
                     PROGRESS_WITHIN.as_secs()
                 );
                 return Poll::Ready(Some(Err(malformed(text).to_status())));
@@ -364,7 +363,7 @@ impl http_body::Body for Incoming {
                 Some(Err(other)) => return Poll::Ready(Some(Ok(other))),
                 None if this.partial.is_empty() => return Poll::Ready(None),
                 None => {
-                    let text = "the stream ended in the midst of a frame";
+                    let text = "the stream ended in the middle of a frame";
                     return Poll::Ready(Some(Err(malformed(text).to_status())));
                 }
             };

@@ -40,7 +40,7 @@ impl ClusterResources {
             return None;
         }
         let text = format!(
-            "no other node reaches this one, though it reaches them; the membership says that it is at {}: if it was \
+            "no other node reaches this one, although it reaches them; its address in the membership is {}: if it was \
              moved, run `ordo cluster move {} --peer ADDR --public ADDR`; if it was removed, stop it",
             member.peer, self.own
         );
@@ -55,7 +55,9 @@ impl ClusterResources {
         if state.misplaced.is_some() != misplaced.is_some() {
             match &misplaced {
                 Some(misplaced) => tracing::error!("{}", misplaced.text),
-                None => tracing::info!("this node is where the membership says"),
+                None => {
+                    tracing::info!("this node is reachable at its address in the membership again")
+                }
             }
         }
         state.misplaced = misplaced;

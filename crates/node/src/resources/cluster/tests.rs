@@ -38,7 +38,7 @@ fn ingest_is_refused_while_a_quorums_room_is_gone() {
     assert_eq!(refusal(&three, [Sufficient, Away, Away]), None);
     // The leader's own capacity is needed in any case; a follower's lack is its own.
     let why = refusal(&three, [full(), Sufficient, Sufficient]).unwrap();
-    assert!(why.contains("node 1, which leads"), "{why}");
+    assert!(why.contains("the leader, node 1"), "{why}");
     assert_eq!(
         refusal(
             &voters(2, false, &[&[1, 2, 3]]),

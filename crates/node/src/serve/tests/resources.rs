@@ -51,8 +51,8 @@ async fn a_followers_full_disk_is_borne_until_it_is_the_quorums() {
         let problems = cluster.nodes[&at].context().resources.problems();
         problems.iter().any(|problem| problem.contains(what))
     };
-    let lacks = format!("node {full} lacks room: its disk has 5 bytes left");
-    eventually("every node knows who lacks room", || {
+    let lacks = format!("node {full} lacks capacity: its disk has 5 bytes left");
+    eventually("every node knows who lacks capacity", || {
         (1..=3).all(|node_id| says(&cluster, node_id, &lacks))
     })
     .await;
@@ -68,7 +68,7 @@ async fn a_followers_full_disk_is_borne_until_it_is_the_quorums() {
         .cluster
         .transfer(Some(full))
         .await;
-    assert!(refused.unwrap_err().text.contains("lacks room"));
+    assert!(refused.unwrap_err().text.contains("lacks capacity"));
 
     // With the other follower away, or full as well, no quorum has capacity.
     cluster.stop(other).await;
@@ -81,8 +81,8 @@ async fn a_followers_full_disk_is_borne_until_it_is_the_quorums() {
     cluster.start_node(other, super::Seams::default()).await;
     eventually("ingest goes on", || refusal(&cluster, leader).is_none()).await;
     disks[&full].store(GIB, Ordering::Relaxed);
-    eventually("nobody lacks room", || {
-        (1..=3).all(|node_id| !says(&cluster, node_id, "lacks room"))
+    eventually("nobody lacks capacity", || {
+        (1..=3).all(|node_id| !says(&cluster, node_id, "lacks capacity"))
     })
     .await;
 
@@ -122,7 +122,10 @@ async fn a_leader_without_room_hands_over_and_does_not_lead_again_before_it_has_
     .await;
     let why = refusal(&cluster, third).unwrap();
     for node_id in [first, second] {
-        assert!(why.contains(&format!("node {node_id} lacks room")), "{why}");
+        assert!(
+            why.contains(&format!("node {node_id} lacks capacity")),
+            "{why}"
+        );
     }
     // Where no node has capacity, none hands leadership over.
     disks[&third].store(5, Ordering::Relaxed);

@@ -112,7 +112,12 @@ impl Operator {
             Ok(v1::Decision::Retry) => Ok(Decision::Retry),
             Ok(v1::Decision::Skip) => Ok(Decision::Skip),
             Ok(v1::Decision::Edit) => {
-                let missing = || Failure::field("edit", "edit is missing: it has the new contents");
+                let missing = || {
+                    Failure::field(
+                        "edit",
+                        "edit is missing; the decision edit needs the new contents",
+                    )
+                };
                 let edit = self.edit(interface, edit.ok_or_else(missing)?).await?;
                 Ok(Decision::Edit(edit))
             }
@@ -187,5 +192,8 @@ impl Operator {
 }
 
 pub(super) fn unexpected(reply: &Reply) -> Failure {
-    Failure::new(Reason::Unspecified, format!("answered with {reply:?}"))
+    Failure::new(
+        Reason::Unspecified,
+        format!("unexpected reply from the state machine: {reply:?}"),
+    )
 }

@@ -87,7 +87,7 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>, wall_ms: u64) -> Seen {
         None if interface.last_sequence == Sequence::ZERO => {
             response
                 .sentences
-                .push("nothing was ever ingested".to_owned());
+                .push("no message has been ingested yet".to_owned());
         }
         None => response.sentences.push(format!(
             "everything through sequence {} is released",
@@ -193,7 +193,7 @@ fn closed(interface: &Interface) -> Option<String> {
     Some(match left.is_empty() {
         true => "the interface is drained: ingest is refused, and nothing is left".to_owned(),
         false => format!(
-            "the interface is draining: ingest is refused; left are {}",
+            "the interface is draining: ingest is refused; remaining: {}",
             left.join(", ")
         ),
     })
@@ -207,7 +207,7 @@ fn held_keys_sentence(interface: &Interface, wall_ms: u64) -> Option<String> {
     if count > 1 {
         let text = "`ordo held` lists them, with what is parked behind each";
         return Some(format!(
-            "{count} keys are held until a person decides: {text}"
+            "{count} keys are held until an operator decides: {text}"
         ));
     }
     let parked = interface.parked_count(scope, key) as u64;
@@ -215,19 +215,20 @@ fn held_keys_sentence(interface: &Interface, wall_ms: u64) -> Option<String> {
         format!(" for destination {}", interface.destination_name(number))
     });
     Some(format!(
-        "1 key is held{place} until a person decides with `ordo resolve`, since sequence {} failed {} ago; {} parked behind it",
+        "1 key is held{place} until an operator decides with `ordo resolve`, since sequence {} failed {} ago; {} \
+         parked behind it",
         held.failed,
         span(wall_ms.saturating_sub(held.since.0)),
         counted(parked, "message is", "messages are"),
     ))
 }
 
-/// "2 orders were left open for too long, for a person to finish or abandon: `ordo order list lab --expired`"
+/// "2 orders were left open for too long, for an operator to finish or abandon: `ordo order list lab --expired`"
 fn expired_orders(interface: &Interface) -> Option<String> {
     let (count, name) = (interface.expired_orders as u64, &interface.name);
     (count > 0).then(|| {
         format!(
-            "{} left open for too long, for a person to finish or abandon: `ordo order list {name} --expired`",
+            "{} left open for too long, for an operator to finish or abandon: `ordo order list {name} --expired`",
             counted(count, "order was", "orders were")
         )
     })
@@ -274,7 +275,7 @@ fn what_head_waits_for(
             waits
         }
         Some(Wait::Person) => {
-            let held = "is held until a person decides with `ordo resolve`";
+            let held = "is held until an operator decides with `ordo resolve`";
             let failed = failed_text(interface, message, view, wall_ms);
             format!("{failed} and {held}{}", why_for_good(interface))
         }
@@ -283,12 +284,12 @@ fn what_head_waits_for(
             let failed = failed_text(interface, message, view, wall_ms);
             let left = span(left_ms);
             format!(
-                "{failed} and is held for {left} more, unless a person decides before with `ordo resolve`; then it is \
-                 skipped"
+                "{failed} and is held for {left} more, unless an operator decides earlier with `ordo resolve`; then \
+                 it is skipped"
             )
         }
         Some(Wait::DeadLetters) if slot.status == Status::Ready => {
-            "its key is held, and there is no room to park it: decide about keys with `ordo resolve`, or discard or \
+            "its key is held, and there is no capacity to park it: resolve keys with `ordo resolve`, or discard or \
              redrive some dead letters"
                 .to_owned()
         }
@@ -329,12 +330,12 @@ fn waits_for_worker(
     } else if message.retry_in_ms > 0 && message.deferrals > 0 && message.attempts == 0 {
         format!("it is deferred for {wait} more")
     } else if message.retry_in_ms > 0 {
-        format!("it is tried again in {wait}")
+        format!("it is retried in {wait}")
     } else if response.workers == 0 {
         format!("no worker is connected for stage {}", message.stage)
     } else {
         let workers = counted(response.workers.into(), "worker is", "workers are");
-        format!("{workers} connected, and none has room for it yet")
+        format!("{workers} connected, and none has capacity for it yet")
     }
 }
 
@@ -384,7 +385,7 @@ fn why_for_good(interface: &Interface) -> String {
     }
 }
 
-/// "has been suspended for 93.0 s (connection refused) and is tried again in 12.0 s"
+/// "has been suspended for 93.0 s (connection refused) and is retried in 12.0 s"
 fn outage_text(
     interface: &Interface,
     stage: StageNumber,
@@ -397,7 +398,7 @@ fn outage_text(
     let next = match (interface.probe(stage), left_ms) {
         (Some(probe), _) => format!("is tried with sequence {probe} now"),
         (None, 0) => "is tried with the next message that is ready".to_owned(),
-        (None, left_ms) => format!("is tried again in {}", span(left_ms)),
+        (None, left_ms) => format!("is retried in {}", span(left_ms)),
     };
     let reason = in_brackets(&outage.reason);
     Some(format!("has been suspended for {since}{reason} and {next}"))
@@ -447,7 +448,7 @@ fn destination_sentence(
             0 => String::new(),
             attempts => format!(
                 " after {}",
-                counted(attempts.into(), "failed try", "failed tries")
+                counted(attempts.into(), "failed attempt", "failed attempts")
             ),
         };
         return format!(
@@ -483,12 +484,12 @@ fn held_text(
     cluster: ClusterTime,
 ) -> String {
     let Some(refused) = destination.refused else {
-        return "until a person decides".to_owned();
+        return "until an operator decides".to_owned();
     };
     let head = destination.checkpoint.next();
     let mut what = match refused.cause {
         FailCause::DeliveryLosses => {
-            format!("since too many consumers vanished with sequence {head}")
+            format!("since too many consumers were lost while delivering sequence {head}")
         }
         _ => format!("since its receiver refused sequence {head}"),
     };
@@ -497,10 +498,12 @@ fn held_text(
         what.push_str(&format!(", which is failure {failures} in a row"));
     }
     match interface.held_until_ms(number, refused) {
-        None => format!("until a person decides with `ordo resolve`, {what}"),
+        None => format!("until an operator decides with `ordo resolve`, {what}"),
         Some(until_ms) => {
             let left = span(until_ms.saturating_sub(interface.time_ms(cluster)));
-            format!("for {left} more, unless a person decides before with `ordo resolve`, {what}")
+            format!(
+                "for {left} more, unless an operator decides earlier with `ordo resolve`, {what}"
+            )
         }
     }
 }

@@ -87,7 +87,7 @@ impl Operator {
             .reader
             .read_interface(name, false, |interface, _| interface.id)
             .await?;
-        tracing::warn!(interface = name, "an operator asks for a repair");
+        tracing::warn!(interface = name, "an operator requested a repair");
         self.change(Command::RepairInterface(RepairInterface { interface }))
             .await?;
         let interface = self

@@ -107,7 +107,10 @@ impl LetterFilter {
             }
         };
         let cause = DeadLetterCause::try_from(filter.cause).map_err(|_| {
-            let text = format!("filter.cause is {}, which is no cause", filter.cause);
+            let text = format!(
+                "filter.cause is {}, which is not a known cause",
+                filter.cause
+            );
             Failure::field("filter.cause", text)
         })?;
         let (from_ms, before_ms) = (filter.failed_from_ms, filter.failed_before_ms);

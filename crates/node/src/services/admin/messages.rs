@@ -117,7 +117,9 @@ impl Wanted {
         let text = match self {
             Self::Sequence(sequence) => format!("interface {name:?} has no sequence {sequence}"),
             Self::Id(id) => {
-                format!("interface {name:?} does not know message_id {id}, or no longer")
+                format!(
+                    "interface {name:?} has no message_id {id}, or its record is no longer kept"
+                )
             }
         };
         Failure::new(Reason::UnknownMessage, text)

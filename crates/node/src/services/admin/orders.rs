@@ -136,7 +136,7 @@ impl Producer {
         let bytes_max = view.config().payload_bytes_max;
         if bytes > 2 * u64::from(bytes_max) + REQUEST_BYTES {
             let text = format!(
-                "the items have {bytes} bytes; an order has at most {bytes_max}, its message's payload"
+                "the items have {bytes} bytes; an order may have at most {bytes_max}, the payload limit of its message"
             );
             return Err(Failure::new(Reason::TooLarge, text));
         }

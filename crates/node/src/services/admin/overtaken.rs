@@ -121,7 +121,8 @@ impl Reader {
     ) -> Result<Overtaken, Failure> {
         self.overtaken(interface, again, first).await.map_err(|failure| {
             let text = format!(
-                "the messages entered again from sequence {first} on, but what has overtaken them could not be counted: {}",
+                "the messages were queued again from sequence {first} on, but the messages that overtook them could \
+                 not be counted: {}",
                 failure.text
             );
             Failure::new(ordo_wire::v1::Reason::Unspecified, text)

@@ -60,7 +60,7 @@ impl Reader {
             }
             Ok(Err(RaftError::Fatal(_))) => Err(stopped(&self.context)),
             Ok(Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)))) | Err(_) => {
-                let text = "no quorum confirms that this node leads";
+                let text = "no quorum confirms that this node is the leader";
                 Err(Failure {
                     text: text.to_owned(),
                     ..Failure::not_leader(None)

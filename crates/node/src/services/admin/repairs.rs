@@ -282,7 +282,8 @@ impl Operator {
             None => Ok(()),
             Some(sequence) => {
                 let text = format!(
-                    "sequence {sequence} was edited for this destination, and what it accepted is not kept: nothing was sent"
+                    "sequence {sequence} was edited for this destination, and the edited version is not kept: nothing \
+                     was sent"
                 );
                 Err(Failure::new(Reason::Trimmed, text))
             }

@@ -42,7 +42,7 @@ impl Operator {
         let with_hint = |mut failure: Failure| {
             if failure.reason == Reason::NotDrained && removes && !discard {
                 failure.text.push_str(
-                    "; with `--discard`, what only the removed destinations wait for is dropped",
+                    "; with `--discard`, messages that only the removed destinations wait for are dropped",
                 );
             }
             failure

@@ -151,7 +151,7 @@ async fn a_held_destination_is_shown_as_such_and_sends_once_more_when_a_person_r
     let sentences = explained.into_inner().sentences;
     let sentence = sentences.last().unwrap();
     assert!(
-        sentence.contains("held until a person decides, sequence 1 may have reached its receiver 2 times: no reply"),
+        sentence.contains("held until an operator decides, sequence 1 may have reached its receiver 2 times: no reply"),
         "{sentence}"
     );
     let resume = v1::ResumeDeliveryRequest {

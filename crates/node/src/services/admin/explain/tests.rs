@@ -1,4 +1,4 @@
-//! What a person is told, for each thing that the head may wait for.
+//! What an operator is told, for each thing that the head may wait for.
 
 use super::*;
 use crate::test_state::{TestState, id, one_stage};
@@ -39,7 +39,7 @@ fn an_outage_says_since_when_why_and_when_the_stage_is_tried_again() {
     assert_eq!(
         told(&state)[0],
         "head is sequence 1, in stage work for 4.0 s: its stage has been suspended for 2.0 s (connection refused) and is \
-         tried again in 8.0 s, attempt 1 of 1; nothing is behind it"
+         retried in 8.0 s, attempt 1 of 1; nothing is behind it"
     );
     state.now_ms = 13_000;
     assert!(told(&state)[0].contains("and is tried with the next message that is ready"));
@@ -92,19 +92,19 @@ fn a_failure_that_is_held_says_for_how_long_and_who_decides() {
     for (sentence, expected) in [
         (
             held(OnFailure::Halt, 0),
-            "until a person decides with `ordo resolve`; nothing",
+            "until an operator decides with `ordo resolve`; nothing",
         ),
         (
             held(OnFailure::Hold { ms: 60_000 }, 0),
-            "for 58.0 s more, unless a person decides before with `ordo resolve`; then it is skipped; nothing",
+            "for 58.0 s more, unless an operator decides earlier with `ordo resolve`; then it is skipped; nothing",
         ),
         (
             held(OnFailure::HoldThenHalt { ms: 3_600_000 }, 0),
-            "until a person decides with `ordo resolve`, which is expected within 60 min; nothing",
+            "until an operator decides with `ordo resolve`, which is expected within 60 min; nothing",
         ),
         (
             held(OnFailure::Skip, 1),
-            "until a person decides with `ordo resolve`, since it is failure 1 in a row; nothing",
+            "until an operator decides with `ordo resolve`, since it is failure 1 in a row; nothing",
         ),
     ] {
         let expected = format!("{failed} {expected}");
@@ -152,8 +152,8 @@ fn a_held_key_says_since_when_and_how_many_wait_behind_it() {
         told(&state)[..2],
         [
             "everything through sequence 2 is released",
-            "1 key is held until a person decides with `ordo resolve`, since sequence 1 failed 2.0 s ago; 1 message is \
-             parked behind it",
+            "1 key is held until an operator decides with `ordo resolve`, since sequence 1 failed 2.0 s ago; 1 message \
+             is parked behind it",
         ]
     );
 }
@@ -164,7 +164,7 @@ fn orders_that_were_left_open_are_told_with_the_command_that_lists_them() {
     state.leave_open(LAB);
     assert_eq!(
         told(&state)[1],
-        "1 order was left open for too long, for a person to finish or abandon: `ordo order list lab --expired`"
+        "1 order was left open for too long, for an operator to finish or abandon: `ordo order list lab --expired`"
     );
 }
 
@@ -194,8 +194,8 @@ fn a_refusal_that_holds_a_destination_is_told_as_such() {
         told(&state),
         [
             "everything through sequence 1 is released",
-            "destination default is held for 60.0 s more, unless a person decides before with `ordo resolve`, since its \
-             receiver refused sequence 1: AR; 1 waits",
+            "destination default is held for 60.0 s more, unless an operator decides earlier with `ordo resolve`, \
+             since its receiver refused sequence 1: AR; 1 waits",
         ]
     );
 }
@@ -213,7 +213,7 @@ fn a_closed_interface_says_what_is_left() {
     let paused = closed(true, false);
     assert!(paused[0].contains(": it waits until the interface is no longer paused,"));
     assert!(paused[1].starts_with("the interface is paused"));
-    let draining = "the interface is draining: ingest is refused; left are 1 undelivered message";
+    let draining = "the interface is draining: ingest is refused; remaining: 1 undelivered message";
     assert_eq!(closed(false, true)[1], draining);
 }
 
