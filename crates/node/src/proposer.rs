@@ -7,22 +7,21 @@
 
 mod alarm;
 mod clock;
-mod consensus;
 mod leadership;
 mod pace;
+mod tag;
 mod task;
 #[cfg(test)]
 mod tests;
 
 pub use clock::ClusterClock;
-pub use consensus::RaftConsensus;
 pub use leadership::{LeadershipStatus, QuorumAge, QuorumLease, RunId};
+pub use tag::{Period, Tag};
 pub use task::{LeaderId, LoopsLink, ProposerTask, Replicate, SubmitError, Submitted};
 
-use crate::admission::AdmissionPermit;
-use crate::leader::Tag;
 use crate::level::ClusterLevel;
 use crate::metrics::Metrics;
+use crate::resources::admission::AdmissionPermit;
 use ordo_core::{
     Command, Decision, FeatureLevel, Outcome, RedriveDeadLetter, Reply, Resolve, ResolveKey,
 };
@@ -44,7 +43,7 @@ pub type Proposed = Result<Vec<Reply>, ProposeError>;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Nothing was sent: another node leads, or none.
-    #[error("this node does not lead")]
+    #[error("this node is not the leader")]
     NotLeader {
         /// The leader's public address, where known.
         leader: Option<String>,

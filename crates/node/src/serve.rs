@@ -7,10 +7,12 @@ mod health;
 mod http;
 mod machine;
 mod reclaim;
+mod resource_exchange;
 mod seams;
 mod servers;
 mod stop;
 mod storage;
+mod survey;
 mod tasks;
 #[cfg(test)]
 mod tests;
@@ -23,12 +25,13 @@ pub use storage::SimulatedStorage;
 
 use crate::components::Components;
 use crate::config::Config;
-use crate::context::{Context, READERS_MAX, draw_uuid};
+use crate::context::{Context, READERS_MAX};
 use crate::error::ServeError;
 use crate::identity::Identity;
+use crate::ids::draw_uuid;
 use crate::membership::Membership;
-use crate::proposer::{RaftConsensus, WallClock};
-use crate::raft::{PeerNetwork, Peers, Raft};
+use crate::proposer::WallClock;
+use crate::raft::{PeerNetwork, Peers, Raft, RaftConsensus};
 use consensus::{refuse_rollback, start_raft};
 use machine::{Intake, start_machine};
 use ordo_core::Production;
@@ -147,7 +150,7 @@ pub async fn start_with<P: Components>(
         &mut servers,
     );
     context.raft.run();
-    tracing::info!(node_id = context.config.node_id, %public, %peer, %http, "this node serves");
+    tracing::info!(node_id = context.config.node_id, %public, %peer, %http, "this node is serving");
     Ok(ServeHandle {
         public,
         peer,

@@ -11,11 +11,11 @@ mod tests;
 mod watch;
 mod work;
 
-use crate::admission::InterfaceView;
 use crate::context::Context;
 use crate::leader::{Event, LeaderView};
 use crate::limits::FRAME_BYTES;
 use crate::proposer::{LeadershipStatus, ProposeError, RunId, headers_bytes};
+use crate::resources::admission::InterfaceView;
 use openraft::async_runtime::WatchReceiver;
 use ordo_core::{Header, Interface, InterfaceId, PayloadRow, Sequence, State, Status};
 use ordo_storage::BodyLocation;
@@ -59,7 +59,7 @@ pub fn router(context: Arc<Context>) -> Routes {
     let work = WorkServiceServer::new(work::Work::new(Arc::clone(&context)));
     let delivery = DeliveryServiceServer::new(delivery::Deliver::new(Arc::clone(&context)));
     let watch = WatchServiceServer::new(watch::Watch::new(Arc::clone(&context)));
-    let orders = OrderServiceServer::new(admin::Admin::new(Arc::clone(&context)));
+    let orders = OrderServiceServer::new(admin::Producer::new(Arc::clone(&context)));
     let admin = AdminServiceServer::new(admin::Admin::new(context));
     let ingest = ingest.max_decoding_message_size(FRAME_BYTES_MAX);
     let work = work.max_decoding_message_size(FRAME_BYTES_MAX);
@@ -166,7 +166,8 @@ fn failed(context: &Context, error: ProposeError) -> Failure {
 
 /// The failure of an ingest stream whose order can no longer be guaranteed.
 fn run_ended() -> Failure {
-    let text = "an earlier proposal was lost: reconnect and send again from the first message without an answer";
+    let text =
+        "an earlier proposal was lost: reconnect and resend from the first unacknowledged message";
     Failure::new(Reason::Superseded, text)
 }
 

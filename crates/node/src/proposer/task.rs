@@ -3,8 +3,9 @@
 use super::alarm::Alarm;
 use super::leadership::{Lead, Leadership, LeadershipStatus, QuorumAge, RunId};
 use super::pace::Pace;
-use super::{Class, Listener, Proposal, ProposeError, Proposed, SharedProposer, notify_caller};
-use crate::leader::Tag;
+use super::{
+    Class, Listener, Proposal, ProposeError, Proposed, SharedProposer, Tag, notify_caller,
+};
 use crate::metrics::gauge_of;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -311,7 +312,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
             .send_replace(LeadershipStatus::Following);
         self.shared.clock.stop();
         self.loops.follow();
-        tracing::info!(term = run.term, "no longer leads");
+        tracing::info!(term = run.term, "this node is no longer the leader");
     }
 
     fn refuse_all(&mut self, error: &ProposeError) {
@@ -567,7 +568,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         {
             tracing::warn!(
                 term = run.term,
-                "no quorum was heard for long: streams are let go of"
+                "no quorum has responded for too long: closing client streams"
             );
             self.end_lead();
             self.leadership = Leadership::SteppedDown { leader, last: run };

@@ -1,5 +1,6 @@
 //! Connections: dials, accepts and limits them. Simulations bring their own.
 
+use crate::log_throttle::LogThrottle;
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use std::fmt;
@@ -145,23 +146,6 @@ impl Listening {
     }
 }
 
-/// Throttles a log message, so that a flood of events does not flood the log.
-#[derive(Debug, Default)]
-pub(crate) struct LogThrottle(Option<Instant>);
-
-impl LogThrottle {
-    /// Returns true at most once a minute.
-    pub(crate) fn may_log(&mut self) -> bool {
-        let may = self
-            .0
-            .is_none_or(|at| at.elapsed() >= Duration::from_secs(60));
-        if may {
-            self.0 = Some(Instant::now());
-        }
-        may
-    }
-}
-
 /// Accepts connections, as many as the limit allows.
 struct ConnectionAcceptor {
     address: SocketAddr,
@@ -181,7 +165,7 @@ impl ConnectionAcceptor {
             return permit;
         }
         if self.full_throttle.may_log() {
-            tracing::warn!(address = %self.address, "all connections are taken: more have to wait");
+            tracing::warn!(address = %self.address, "the connection limit is reached: new connections have to wait");
         }
         self.full.store(true, Ordering::Relaxed);
         let permit = Arc::clone(&self.permits).acquire_owned().await;
@@ -235,7 +219,7 @@ impl ConnectionTracker {
             .await
             .is_err()
         {
-            tracing::debug!("some connections were still in use when the node ended");
+            tracing::debug!("some connections were still in use when the node stopped");
         }
     }
 }
@@ -343,14 +327,14 @@ impl Connection {
                 false => IDLE,
             };
             let why = if self.hello > 0 {
-                "the client connected and said nothing"
+                "the client connected and sent nothing"
             } else if self.remote.activity.is_idle(idle) {
                 "no call was made on the connection"
             } else if self
                 .unwritten_since
                 .is_some_and(|since| since.elapsed() >= WRITTEN_WITHIN)
             {
-                "the client took nothing of what was written"
+                "the client did not read what was sent to it"
             } else {
                 self.look.as_mut().reset(Instant::now() + HELLO_WITHIN);
                 continue;
