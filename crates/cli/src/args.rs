@@ -15,9 +15,10 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(86_400);
 
 /// Options of every command.
 #[derive(Clone, Debug, Args)]
-#[command(next_help_heading = "Options of every command")]
+#[command(next_help_heading = "Global options")]
 pub struct Global {
-    /// Addresses of nodes. One is enough to find the cluster; with several it is found even while a node is down.
+    /// Client addresses of cluster nodes, as host:port. One is enough; list several so that the command still works
+    /// while a node is down.
     #[arg(
         long,
         global = true,
@@ -27,16 +28,16 @@ pub struct Global {
         default_values = ["127.0.0.1:7400", "127.0.0.1:7410", "127.0.0.1:7420"]
     )]
     pub cluster: Vec<String>,
-    /// Tables for people or JSON for programs.
+    /// Output format.
     #[arg(long, short, global = true, value_enum, default_value_t)]
     pub output: OutputFormat,
-    /// Time limit for a call to the cluster: seconds, or such as 500ms or 2m.
+    /// Timeout for each request to the cluster: a number of seconds, or a duration such as 500ms or 2m (1ms to 1d).
     #[arg(long, global = true, value_name = "TIME", default_value = "10", value_parser = timeout)]
     pub timeout: Duration,
-    /// Why you change something: kept in the audit trail (`ordo audit list`).
+    /// Reason for a change, recorded in the audit trail (`ordo audit list`). At most 1,024 bytes.
     #[arg(long, global = true, value_name = "TEXT", default_value = "", value_parser = why)]
     pub why: String,
-    /// Who changes something, for the audit trail. Nobody verifies it.
+    /// Name of the operator, recorded in the audit trail. It is not authenticated.
     #[arg(
         long,
         global = true,
@@ -45,7 +46,8 @@ pub struct Global {
         default_value = ""
     )]
     pub actor: String,
-    /// Filter for log lines on standard error, such as `info` or `warn,ordo_node=debug`.
+    /// Log filter, such as `info` or `warn,ordo_node=debug`. Logs go to standard error. The default level is `info` for
+    /// `serve` and `gateway`, and `error` for other commands.
     #[arg(long, global = true, env = "ORDO_LOG", value_name = "FILTER")]
     pub log: Option<String>,
     /// Format of log lines.
@@ -56,17 +58,17 @@ pub struct Global {
 /// Format of results.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum OutputFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Table,
-    /// For programs.
+    /// Machine-readable JSON.
     Json,
 }
 
 /// Format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// For people.
+    /// Human-readable text.
     #[default]
     Text,
     /// One JSON object per line.
@@ -99,7 +101,7 @@ pub fn header(text: &str) -> Result<proto::Header, String> {
             name: name.to_owned(),
             value: value.to_owned(),
         }),
-        _ => Err("a header is NAME=VALUE".to_owned()),
+        _ => Err("expected NAME=VALUE".to_owned()),
     }
 }
 
@@ -109,7 +111,7 @@ pub fn hours(text: &str) -> Result<u32, String> {
     match u32::try_from(ms / 3_600_000) {
         Ok(hours) if ms.is_multiple_of(3_600_000) => Ok(hours),
         _ => Err(format!(
-            "{text:?} is not allowed here: hours or days, such as 12h or 7d"
+            "{text:?} is not a whole number of hours; use a duration such as 12h or 7d"
         )),
     }
 }
@@ -144,7 +146,7 @@ fn why(text: &str) -> Result<String, String> {
     match text.len() {
         0..=REASON_BYTES_MAX => Ok(text.to_owned()),
         bytes => Err(format!(
-            "it has {bytes} bytes; allowed: at most {REASON_BYTES_MAX}"
+            "the text is {bytes} bytes long; the limit is {REASON_BYTES_MAX}"
         )),
     }
 }

@@ -13,13 +13,18 @@ use crate::commands::{
 };
 use crate::demo;
 
-/// Ordo: a clustered sequencer. Messages are worked on in any order and delivered in order.
+/// Ordo: a clustered sequencer. Messages are processed in any order and delivered in order.
 #[derive(Debug, Parser)]
 #[command(name = "ordo", version, propagate_version = true, max_term_width = 100)]
-#[command(
-    after_help = "Exit status: 0 success, 1 failure, 2 usage, 3 not found, 4 conflict, \
-                        5 unavailable now: the same command may be run again, and does nothing twice."
-)]
+#[command(after_help = "Exit status:\n  \
+                  0  Success\n  \
+                  1  Failure; the command may have taken effect in part or in full\n  \
+                  2  Invalid usage or configuration\n  \
+                  3  Not found\n  \
+                  4  Conflict with the current state\n  \
+                  5  Temporarily unavailable; it is safe to run the same command again\n\n\
+                  Durations take a unit: 350ms, 30s, 15m, 1.5h, 1h30m, 7d. Sizes are in bytes or take a unit: k, \
+                  M, G, KiB, MiB and GiB are powers of 1,024; kB, MB and GB are powers of 1,000.")]
 pub struct Cli {
     #[command(flatten)]
     pub global: Global,
@@ -32,55 +37,55 @@ pub struct Cli {
 pub enum Command {
     /// Run a node.
     Serve(serve::Args),
-    /// Run a complete program on three nodes on this machine, whose leader is killed.
+    /// Run a demo application on a local three-node cluster, including a leader failure.
     Demo(demo::Args),
-    /// Measure throughput, latencies and costs of three nodes on this machine, and check every delivery.
+    /// Measure throughput, latency and resource use of a local three-node cluster, and verify every delivery.
     Bench(bench::Args),
     /// Create, list, show and change interfaces.
     #[command(subcommand)]
     Interface(interface::Command),
-    /// Hand messages to an interface.
+    /// Send messages to an interface.
     Produce(produce::Args),
-    /// Hand an order over in parts: begin, add items, finish.
+    /// Build one message from several items: begin an order, add items, finish it.
     #[command(subcommand)]
     Order(order::Command),
-    /// Work on messages in stages.
+    /// Run a worker that processes messages in one or more stages.
     Work(work::Args),
     /// Receive an interface's messages in order.
     Consume(consume::Args),
-    /// Look at one message, or find messages.
+    /// Show or search for messages.
     #[command(subcommand)]
     Message(message::Command),
-    /// Tell what becomes of messages, as it happens.
+    /// Stream message outcomes as they happen.
     Watch(watch::Args),
-    /// What operators did, and whether everything is accounted for.
+    /// List operator actions, and verify that every message is accounted for.
     #[command(subcommand)]
     Audit(audit::Command),
     /// Explain what an interface is waiting for.
     Why(why::Args),
-    /// List everything that waits for a person, and the commands that decide.
+    /// List everything that is waiting for an operator, with the command that resolves it.
     Held(held::Args),
-    /// Decide about a message that failed or was refused, or about a held key.
+    /// Retry, skip or edit a failed or rejected message, or resolve a held key.
     Resolve(resolve::Args),
-    /// Stop a message: for everybody before its release, or for one destination after it.
+    /// Cancel a message: for all destinations before its release, or for one destination after it.
     Cancel(cancel::Args),
-    /// Send delivered messages to a destination once more.
+    /// Send delivered messages to a destination again.
     Resend(resend::Args),
     /// List, show, redrive, edit, discard and export dead letters.
     #[command(subcommand)]
     Dlq(dlq::Command),
-    /// Give up the message that a destination is waiting for, or try it now.
+    /// Skip or immediately retry the message that is blocking a destination.
     #[command(subcommand)]
     Delivery(delivery::Command),
     /// Manage the cluster's members and its leader.
     #[command(subcommand)]
     Cluster(cluster::Command),
-    /// Carry HL7 over MLLP in and out of the cluster.
+    /// Run a gateway that receives and sends HL7 messages over MLLP.
     Gateway(gateway::Args),
     /// Check a node's configuration.
     #[command(subcommand)]
     Config(config::Command),
-    /// Print completions for a shell.
+    /// Print a shell completion script.
     Completions(completions::Args),
 }
 

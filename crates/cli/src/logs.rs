@@ -17,7 +17,7 @@ pub fn init(global: &Global, default: &str) -> Result<()> {
         .filter(|filter| !filter.is_empty())
         .unwrap_or(default);
     let filter = EnvFilter::try_new(filter)
-        .map_err(|error| UsageError(format!("--log: {filter:?} is no filter: {error}")))?;
+        .map_err(|error| UsageError(format!("--log: invalid filter {filter:?}: {error}")))?;
     let logs = fmt().with_env_filter(filter).with_writer(std::io::stderr);
     match global.log_format {
         LogFormat::Text => logs.with_ansi(std::io::stderr().is_terminal()).init(),

@@ -49,7 +49,7 @@ pub fn key(text: &str) -> Result<Bytes, String> {
         Some(digits) => from_hex(digits).map(Bytes::from),
     };
     key.filter(|key| !key.is_empty())
-        .ok_or_else(|| "a key is text, or hex: and pairs of hexadecimal digits".to_owned())
+        .ok_or_else(|| "expected text, or hex: followed by pairs of hexadecimal digits".to_owned())
 }
 
 fn from_hex(digits: &str) -> Option<Vec<u8>> {
@@ -94,7 +94,8 @@ pub fn on_failure(text: &str) -> Result<FailurePolicy, String> {
         ["hold", ref hold @ ..] if !hold.is_empty() => (FailureAction::Hold, Some(hold)),
         _ => {
             return Err(format!(
-                "{text:?} is not known here; allowed: skip, hold 2h, hold 2h then halt, halt, and for destinations hold key"
+                "unknown policy {text:?}; allowed: skip, hold 2h, hold 2h then halt, halt, or (for destinations) \
+                 hold key"
             ));
         }
     };

@@ -1,4 +1,4 @@
-//! Receives the interface "orders" in sequence order and prints it, until Ctrl-C.
+//! Prints the messages of the interface "orders" in sequence order until Ctrl-C.
 use ordo_client::{Answer, Cluster, Content, Delivery};
 
 async fn receive(delivery: &Delivery) -> Answer {
@@ -8,20 +8,20 @@ async fn receive(delivery: &Delivery) -> Answer {
         }
         Content::Skip(skip) => println!("{}: skipped, {:?}", delivery.sequence(), skip.reason()),
     }
-    // A receiver that stores `delivery.position()` with its own data can discard repeats after a crash.
+    // Store `delivery.position()` with your own data to discard duplicates after a crash.
     Answer::Ack
 }
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    // Any node will do: the client finds the leader and follows it.
+    // Connect to any node: the client finds the leader and follows leader changes.
     let cluster = Cluster::connect(["127.0.0.1:7400"])?;
     let consumer = cluster.consumer().name("printer").start()?;
     tokio::select! {
         ended = consumer.run(["orders"], receive) => ended?,
         _ = tokio::signal::ctrl_c() => {}
     }
-    // Acknowledges everything handled, and returns the grant.
+    // Acknowledges all handled messages and releases the grant.
     consumer.close().await;
     Ok(())
 }

@@ -1,15 +1,15 @@
-//! Sends each line of standard input to the interface "orders", in order, many at once.
+//! Sends each line of standard input to the interface "orders", in order, with many in flight.
 use ordo_client::{Cluster, Message};
 use std::io::BufRead;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    // Any node will do: the client finds the leader and follows it.
+    // Connect to any node: the client finds the leader and follows leader changes.
     let cluster = Cluster::connect(["127.0.0.1:7400"])?;
     let producer = cluster.producer().start()?;
     let mut receipts = Vec::new();
     for line in std::io::stdin().lock().lines() {
-        // Waits for room in the queue, not for the answer. The messages keep the order of these calls.
+        // Waits for queue capacity, not for the response. Messages keep the order of these calls.
         receipts.push(producer.enqueue("orders", Message::new(line?)).await?);
     }
     for receipt in receipts {

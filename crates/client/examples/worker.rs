@@ -1,4 +1,4 @@
-//! Works on the stage "validate" of every interface until Ctrl-C.
+//! Processes the stage "validate" of every interface until Ctrl-C.
 use ordo_client::{Assignment, Cluster, Outcome};
 
 async fn validate(assignment: Assignment) -> Outcome {
@@ -11,13 +11,13 @@ async fn validate(assignment: Assignment) -> Outcome {
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    // Any node will do: the client finds the leader and follows it.
+    // Connect to any node: the client finds the leader and follows leader changes.
     let cluster = Cluster::connect(["127.0.0.1:7400"])?;
     let worker = cluster
         .worker()
         .name("validator")
         .stage("validate", validate);
-    // Ctrl-C drains the worker: it finishes and reports the work in hand, and nothing counts as lost.
+    // Ctrl-C drains the worker: it finishes and reports the work in flight, so nothing counts as lost.
     worker.run_until(tokio::signal::ctrl_c()).await?;
     Ok(())
 }

@@ -334,7 +334,7 @@ async fn init_waits_for_nodes_that_are_not_there_yet_and_says_for_which() {
     let mut nodes = Nodes::configure(2, "").unwrap();
     let (status, _, errors) = run(&nodes, &["cluster", "init", "--timeout", "1"]).await;
     assert!(
-        status == 5 && errors.contains("not all nodes were there within 1 s"),
+        status == 5 && errors.contains("not all nodes were reachable within 1 s"),
         "{status} {errors}"
     );
     nodes.nodes[0].start().unwrap();
@@ -347,7 +347,7 @@ async fn init_waits_for_nodes_that_are_not_there_yet_and_says_for_which() {
         .kill_on_drop(true);
     let mut init = init.spawn().unwrap();
     let mut said = BufReader::new(init.stderr.take().unwrap()).lines();
-    let waits = format!("waits: node 2 at {}", nodes.nodes[1].peer);
+    let waits = format!("waiting: node 2 at {}", nodes.nodes[1].peer);
     let told = async {
         while !said.next_line().await.unwrap().unwrap().starts_with(&waits) {}
         nodes.nodes[1].start().unwrap();

@@ -102,11 +102,15 @@ async fn a_key_that_a_receiver_refused_is_resolved_with_the_command_that_held_pr
         .says(
             "ordo resolve I retry --key 'P&1' --destination log",
             3,
-            "holds no key",
+            "is not held",
         )
         .await;
     shell
-        .says(held[0]["command"].as_str().unwrap(), 0, "for lab no longer")
+        .says(
+            held[0]["command"].as_str().unwrap(),
+            0,
+            "no longer held for lab",
+        )
         .await;
     assert_eq!(
         shell.ok("ordo consume I --destination lab --count 2").await,

@@ -32,9 +32,7 @@ async fn the_exit_status_decides_and_a_background_process_ends_with_the_consumer
         .ok("ordo interface create I && echo x | ordo produce I")
         .await;
     let consume = "ordo consume I --count 1 --exec 'sleep 1000 & echo $! >>pids'";
-    shell
-        .says(consume, 0, "killing the background processes")
-        .await;
+    shell.says(consume, 0, "killing background processes").await;
     assert_eq!(shell.ok("cat pids").await.lines().count(), 1);
     shell.until(GONE).await;
 }
@@ -123,7 +121,7 @@ async fn a_defer_line_is_understood_or_reported_and_a_deferred_message_can_be_ru
         "ordo work --stage s,typo --exec 'test $ORDO_DEFERRALS = 1 || { cat; exit 75; }' 2>errors",
     );
     shell
-        .until("ordo dlq list I | grep 'defer. line is not understood.*no unit'")
+        .until("ordo dlq list I | grep 'invalid .defer. line.*no unit'")
         .await;
     shell
         .until("grep 'no interface has stage typo' errors")

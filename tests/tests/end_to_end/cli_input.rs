@@ -25,7 +25,7 @@ async fn lines_are_cleaned_unless_raw_and_whole_files_never() {
         .says(
             truncated,
             1,
-            "1 accepted before: standard input: the text is malformed",
+            "1 accepted messages: standard input: the text is malformed",
         )
         .await;
     let closed = "seq 100000 | { ordo produce I -o json; echo status $? >&2; } | head -1";
@@ -42,7 +42,11 @@ async fn several_hl7_messages_in_a_file_are_split_or_refused() {
         .ok(&format!(r"{HL7}; (hl7 1 '\r\n'; hl7 2 '\r\n') >in/a.hl7"))
         .await;
     shell
-        .says("ordo produce I --whole in/a.hl7", 1, "holds 2 HL7 messages")
+        .says(
+            "ordo produce I --whole in/a.hl7",
+            1,
+            "contains 2 HL7 messages",
+        )
         .await;
     shell
         .says("ordo produce I --file in/a.hl7", 1, "line 2 is a segment")
@@ -67,7 +71,7 @@ async fn a_consumer_overwrites_no_other_file_and_is_not_idle_without_the_grant()
         .says(
             "ordo consume I --dir out --count 2",
             4,
-            "exists with other contents",
+            "exists with different contents",
         )
         .await;
     assert_eq!(shell.ok("cat out/*").await, "1other\n");
@@ -77,7 +81,7 @@ async fn a_consumer_overwrites_no_other_file_and_is_not_idle_without_the_grant()
 
     let _holder = shell.start("ordo consume I --name holder");
     shell
-        .until("ordo interface show I | grep 'held by holder'")
+        .until("ordo interface show I | grep 'assigned to holder'")
         .await;
     shell
         .says(

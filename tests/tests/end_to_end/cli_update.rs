@@ -27,7 +27,7 @@ async fn settings_that_are_not_named_stay_and_removals_are_printed() {
     for (options, status, part) in [
         ("--stage check", 0, "removed stage enrich"),
         ("--add-stage route", 0, "check: 10 attempts"),
-        ("--add-stage route", 4, "exists already"),
+        ("--add-stage route", 4, "already exists"),
         ("--remove-stage rout", 3, "no stage \"rout\""),
         ("--remove-stage route", 0, "removed stage route"),
         ("--remove-destination lab", 2, "needs a destination"),

@@ -86,7 +86,7 @@ async fn an_order_that_is_never_answered_is_held_after_its_repeats_and_a_person_
     let why = nodes.ordo(&["why", INTERFACE]).await.unwrap();
     let why = String::from_utf8(why.stdout).unwrap();
     let resume = format!("ordo resolve {INTERFACE} 1 retry --destination default --turn {turn}");
-    for said in ["held until a person decides", &resume] {
+    for said in ["held until an operator resolves", &resume] {
         assert!(why.contains(said), "{why}");
     }
 

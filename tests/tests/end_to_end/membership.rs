@@ -126,7 +126,7 @@ async fn a_fourth_node_is_added_promoted_and_one_is_removed() {
     nodes.agree().await;
 
     let said = succeeds(&nodes, &["cluster", "transfer", "--to", "4"]).await;
-    assert!(said.contains("node 4 leads"), "{said}");
+    assert!(said.contains("node 4 is the leader"), "{said}");
     assert_eq!(nodes.leader().await, 3);
     succeeds(&nodes, &["cluster", "remove", "1"]).await;
     nodes.nodes[0].kill().unwrap();
@@ -227,7 +227,7 @@ async fn without_a_quorum_no_leader_is_named() {
         }
     }
     let said = succeeds(&nodes, &["cluster", "status"]).await;
-    assert!(said.contains("none that a quorum knows"), "{said}");
+    assert!(said.contains("none confirmed by a quorum"), "{said}");
     let json = succeeds(&nodes, &["cluster", "status", "--output", "json"]).await;
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     assert_eq!(json["leader_id"], 0, "{json}");
@@ -241,7 +241,7 @@ async fn without_a_quorum_no_leader_is_named() {
         }
     }
     let said = succeeds(&nodes, &["cluster", "status"]).await;
-    assert!(said.contains("none that a quorum knows"), "{said}");
+    assert!(said.contains("none confirmed by a quorum"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -291,7 +291,7 @@ async fn a_node_that_was_started_at_another_address_says_so_and_is_moved() {
     send(&nodes, 21, 40).await;
     nodes.agree().await;
     let said = succeeds(&nodes, &["cluster", "transfer", "--to", &id]).await;
-    assert!(said.contains(&format!("node {id} leads")), "{said}");
+    assert!(said.contains(&format!("node {id} is the leader")), "{said}");
     send(&nodes, 41, 50).await;
     nodes.agree().await;
 
@@ -378,7 +378,7 @@ async fn a_new_cluster_is_at_the_highest_level_even_if_its_first_leader_dies() {
     let leader = nodes.leader().await;
     assert_eq!(nodes.status(leader).await.unwrap().feature_level, 3);
     let raised = succeeds(&nodes, &["cluster", "level", "raise", "--timeout", "45"]).await;
-    assert_eq!(raised, "the feature level is 3 already\n");
+    assert_eq!(raised, "the feature level is already 3\n");
     // The metric shows the level of the state.
     eventually("the level to be applied", async || {
         let page = ordo_tests::get(nodes.nodes[leader].http, "/metrics").await;

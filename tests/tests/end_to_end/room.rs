@@ -96,7 +96,7 @@ async fn a_follower_alone_with_a_full_disk_stops_nobody_until_the_quorum_needs_i
     .await;
     let status = said(&nodes, &["cluster", "status"]).await;
     assert!(
-        status.contains("LACKS DISK") && status.contains(lacks),
+        status.contains("LOW DISK") && status.contains(lacks),
         "{status}"
     );
     let page = ready(&nodes, leader).await;
@@ -152,7 +152,7 @@ async fn a_leader_alone_with_a_full_disk_hands_over_and_ingest_goes_on() {
     };
     if nodes.leader().await != FULL {
         let handed = said(&nodes, &["cluster", "transfer", "--to", "3"]).await;
-        assert!(handed.contains("node 3 leads"), "{handed}");
+        assert!(handed.contains("node 3 is the leader"), "{handed}");
     }
     disk.fill(LIMIT / 2);
     let leader = eventually("another node to lead", async || {
@@ -174,7 +174,7 @@ async fn a_leader_alone_with_a_full_disk_hands_over_and_ingest_goes_on() {
     disk.empty();
     eventually("node 3 to have room again", async || {
         let said = said(&nodes, &["cluster", "transfer", "--to", "3"]).await;
-        said.contains("node 3 leads").then_some(())
+        said.contains("node 3 is the leader").then_some(())
     })
     .await;
     send(&nodes.cluster().unwrap(), 151, 160).await.unwrap();

@@ -11,25 +11,27 @@ use crate::views::{Account, AuditRow};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List what operators did: who, what, when and why.
+    /// List operator actions: who did what, when and why.
     List(List),
-    /// Check the audit rows' chain, and that every sequence of every interface is accounted for.
+    /// Verify the audit trail's hash chain, and that every retained sequence is accounted for.
+    ///
+    /// Exits with status 1 if a check fails.
     Verify(Verify),
 }
 
 #[derive(Debug, clap::Args)]
 pub struct List {
-    /// List only what was done to interfaces with this prefix.
+    /// List only actions on interfaces whose names start with this prefix.
     #[arg(default_value = "")]
     prefix: String,
-    /// Begin after the row of this number.
+    /// List only rows after this row number.
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     after: u64,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Verify {
-    /// Check only interfaces with this prefix.
+    /// Check only interfaces whose names start with this prefix.
     #[arg(default_value = "")]
     prefix: String,
 }
@@ -39,14 +41,14 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
     match command {
         Command::List(list) => {
             let rows = rows(&admin, list).await?;
-            output.rows(&rows, "no operator did anything")
+            output.rows(&rows, "no operator actions recorded")
         }
         Command::Verify(verify) => {
             let checked = admin.verify_audit_rows().await?;
             let interfaces = admin.all_interfaces(&verify.prefix).await?;
             if interfaces.is_empty() && !verify.prefix.is_empty() {
                 bail!(NotFound(format!(
-                    "no interface begins with {:?}",
+                    "no interface name starts with {:?}",
                     verify.prefix
                 )));
             }
@@ -56,14 +58,14 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             }
             if let Some(number) = checked.broken {
                 bail!(
-                    "audit row {number} does not follow the one before it: rows were changed or are missing"
+                    "the audit trail is broken at row {number}: rows were modified or are missing"
                 );
             }
             tell(output, &accounts)?;
             if output.is_json() {
                 return Ok(());
             }
-            output::line(&format!("\n{} audit rows follow each other", checked.rows))
+            output::line(&format!("\n{} audit rows verified", checked.rows))
         }
     }
 }

@@ -16,7 +16,7 @@ pub struct Args {
     /// The message's sequence, or its id (a UUID).
     #[arg(value_name = "SEQUENCE|ID", value_parser = selector)]
     message: MessageSelector,
-    /// Stop a released message for this destination only, which has not acknowledged it.
+    /// Cancel a released message for this destination only. The destination must not have acknowledged it yet.
     #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
     destination: Option<String>,
 }
@@ -35,9 +35,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let answer = global.admin()?.cancel_message(request).await?;
     let name = format!("{} #{}", args.interface, answer.sequence);
     let sentence = match (destination.as_str(), answer.may_have_been_sent) {
-        ("", _) => format!("{name} is cancelled: nobody gets it"),
-        (to, false) => format!("{name} is cancelled for {to}, to which it was never sent"),
-        (to, true) => format!("{name} is cancelled for {to}, which may have got it before"),
+        ("", _) => format!("{name} is cancelled and will not be delivered"),
+        (to, false) => format!("{name} is cancelled for {to}; it was never sent there"),
+        (to, true) => format!("{name} is cancelled for {to}, which may already have received it"),
     };
     let object = json!({
         "interface": args.interface,

@@ -22,29 +22,29 @@ const RECLAIM_WITHIN: Duration = Duration::from_secs(3_600);
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Form a cluster of the nodes in a node's configuration; works only once.
+    /// Initialize a new cluster from the nodes listed in one node's configuration. Run this once.
     ///
-    /// Nodes that are still starting are waited for, as long as --timeout says. The node that is asked is the first of
-    /// --cluster.
+    /// The request goes to the first address in --cluster. The command waits up to --timeout for nodes that are still
+    /// starting.
     Init,
     /// Show the cluster and its nodes.
     Status(StatusArgs),
-    /// Add a node as a learner: it receives the data and has no vote.
+    /// Add a node as a learner, which replicates the data but does not vote.
     Add(Add),
-    /// Turn a learner that has caught up into a voter.
+    /// Promote a learner that has caught up to a voter.
     Promote(Node),
-    /// Update the address of a node that was started elsewhere with its data.
+    /// Update the addresses of a node that was restarted elsewhere with its data directory.
     Move(Move),
     /// Remove a node from the cluster.
     Remove(Node),
-    /// Hand leadership to another node.
+    /// Transfer leadership to another node.
     Transfer(Transfer),
-    /// Show the cluster's feature level and the highest that each node supports, or raise it.
+    /// Show the cluster's feature level and the highest level each node supports, or raise the level.
     Level(Level),
-    /// Free disk space that is no longer needed, now; nodes also do that by themselves.
+    /// Reclaim unused disk space now. Nodes also do this automatically.
     ///
-    /// One node after the other flushes and compacts its state, takes a snapshot and truncates its log. Each is waited
-    /// for up to an hour, or as long as --timeout says if that is longer.
+    /// One node at a time flushes and compacts its state, takes a snapshot and truncates its log. The command waits up
+    /// to one hour for each node, or for --timeout if that is longer.
     Reclaim(Reclaim),
 }
 
@@ -65,37 +65,38 @@ enum LevelChange {
 
 #[derive(Debug, clap::Args)]
 pub struct Reclaim {
-    /// Number of the only node to do it on; all members if not given.
+    /// Reclaim space on this node only. Default: all members.
     #[arg(long, value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..))]
     node: Option<u64>,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct StatusArgs {
-    /// Also hash every node's whole state: the hashes are equal at the same applied index.
+    /// Also compute a hash of each node's state. Nodes at the same applied index must have the same hash.
     #[arg(long)]
     hash: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Add {
-    /// Its number in the cluster, as in its configuration.
+    /// The node's id, as in its configuration.
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     node_id: u64,
-    /// Address at which other nodes reach it, host:port.
+    /// The node's address for other nodes, as host:port.
     #[arg(long, value_name = "ADDR")]
     peer: String,
-    /// Address at which clients reach it, host:port.
+    /// The node's address for clients, as host:port.
     #[arg(long, value_name = "ADDR")]
     public: String,
-    /// First remove the node with that number: it lost its data folder, or comes back with a new one.
+    /// Remove the existing member with this id first. Use this when a node has lost its data directory or has a new
+    /// one.
     #[arg(long)]
     replace: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Move {
-    /// Its number in the cluster.
+    /// The node's id.
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     node_id: u64,
     /// New address for other nodes, host:port.
@@ -108,14 +109,14 @@ pub struct Move {
 
 #[derive(Debug, clap::Args)]
 pub struct Node {
-    /// Its number in the cluster.
+    /// The node's id.
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     node_id: u64,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Transfer {
-    /// Number of the new leader; any other voter if not given.
+    /// Node id of the new leader. Default: any other voter.
     #[arg(long, value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..))]
     to: Option<u64>,
 }
@@ -147,14 +148,14 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             };
             admin.add_node(request).await?;
             let sentence = format!(
-                "node {node_id} added as a learner; `ordo cluster promote {node_id}` gives it a vote"
+                "node {node_id} added as a learner; run `ordo cluster promote {node_id}` to make it a voter"
             );
             output.done(&sentence, &json!({ "node_id": node_id, "role": "learner" }))
         }
         Command::Promote(Node { node_id }) => {
             admin.promote_node(node_id).await?;
             output.done(
-                &format!("node {node_id} has a vote"),
+                &format!("node {node_id} is now a voter"),
                 &json!({ "node_id": node_id, "role": "voter" }),
             )
         }
@@ -163,7 +164,8 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             peer,
             public,
         }) => {
-            let sentence = format!("node {node_id} is at {peer}, and clients reach it at {public}");
+            let sentence =
+                format!("node {node_id} now has peer address {peer} and public address {public}");
             let request = MoveNodeRequest {
                 node_id,
                 peer_address: peer,
@@ -175,12 +177,15 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
         Command::Remove(Node { node_id }) => {
             admin.remove_node(node_id).await?;
             let object = json!({ "node_id": node_id, "removed": true });
-            output.done(&format!("node {node_id} is out of the cluster"), &object)
+            output.done(
+                &format!("node {node_id} was removed from the cluster"),
+                &object,
+            )
         }
         Command::Transfer(Transfer { to }) => {
             let leader = admin.transfer_leadership(to).await?;
             output.done(
-                &format!("node {leader} leads"),
+                &format!("node {leader} is the leader"),
                 &json!({ "leader_id": leader }),
             )
         }
@@ -201,13 +206,13 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
 async fn raise(admin: &Admin, output: Output) -> Result<()> {
     let raised = admin.raise_feature_level().await.map_err(|error| {
         let text =
-            "the feature level stays as it is: a node runs version 0.1, upgrade all nodes first";
+            "the feature level was not raised: a node runs version 0.1; upgrade all nodes first";
         of_version_0_1(error, text)
     })?;
     let (previous, level) = (raised.previous_level, raised.level);
     let sentence = match previous == level {
-        true => format!("the feature level is {level} already"),
-        false => format!("the feature level is raised from {previous} to {level}"),
+        true => format!("the feature level is already {level}"),
+        false => format!("the feature level was raised from {previous} to {level}"),
     };
     let object = json!({ "previous_level": previous, "feature_level": level });
     output.done(&sentence, &object)
@@ -224,7 +229,7 @@ async fn reclaim(admin: &Admin, status: &Status, only: Option<u64>, output: Outp
             Ok(address) => admin.reclaim_disk(address).await.map_err(|error| {
                 of_version_0_1(
                     error,
-                    "it runs version 0.1, which cannot do that: upgrade it",
+                    "version 0.1 does not support this command; upgrade the node",
                 )
             }),
             Err(why) => Err(anyhow!("{why}")),
@@ -256,7 +261,7 @@ fn of_version_0_1(error: CallError, text: &str) -> Error {
 async fn initialized(admin: &Admin, named: &[String]) -> Result<Status> {
     let status = status(admin, named, false).await?;
     if status.members().next().is_none() {
-        let text = "no node that answers is a member of a cluster: see `ordo cluster status`";
+        let text = "no reachable node is a member of a cluster; see `ordo cluster status`";
         return Err(Conflict(text.to_owned()).into());
     }
     Ok(status)
@@ -282,10 +287,10 @@ async fn init(admin: &Admin, address: &str, time_max: Duration) -> Result<Uuid> 
         }
         if Instant::now() >= until {
             let seconds = time_max.as_secs();
-            return Err(error.context(format!("not all nodes were there within {seconds} s")));
+            return Err(error.context(format!("not all nodes were reachable within {seconds} s")));
         }
         if reason != told {
-            eprintln!("waits: {reason}");
+            eprintln!("waiting: {reason}");
             told = reason;
         }
         sleep(AGAIN).await;

@@ -7,7 +7,7 @@ use clap_complete::Shell;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// The shell.
+    /// The shell to generate completions for.
     #[arg(value_enum)]
     shell: Shell,
 }

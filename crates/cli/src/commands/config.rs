@@ -13,7 +13,9 @@ use crate::views::bytes;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Check a node's configuration as `ordo serve` would read it, and print the result.
+    /// Validate a node's configuration as `ordo serve` would read it, and print the effective settings.
+    ///
+    /// Exits with status 2 if the configuration is invalid.
     Check(Check),
 }
 
@@ -130,7 +132,7 @@ impl Card for Checked {
             (
                 "plaintext",
                 if self.allow_plaintext {
-                    "allowed off loopback".to_owned()
+                    "allowed on non-loopback addresses".to_owned()
                 } else {
                     String::new()
                 },

@@ -27,39 +27,47 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = format!("Each message is acknowledged when it has been printed, written or handled. A program gets the \
-                        payload on standard input and answers by its exit status: 0 done, 69 the receiver can't be \
-                        reached (no attempt is counted; so with 126 and 127, by which the shell says that it could not \
-                        run the program), 65 and 77 never, 75 and any other again later (an attempt is \
-                        counted); the last line on standard error is the reason. One that was killed may have reached \
-                        the receiver: its message comes again, and no attempt is counted. It finds ORDO_INTERFACE, \
-                        ORDO_INTERFACE_ID, ORDO_INCARNATION, ORDO_SEQUENCE, ORDO_ORIGIN, ORDO_EPOCH, \
-                        ORDO_MESSAGE_ID and ORDO_KEY in its environment.\n\n{}", exec::HELP)
+    after_help = format!("Each message is acknowledged after it has been printed, written to a file or handled by \
+                          the --exec program.\n\n\
+                          The program receives the payload on standard input and reports the result with its exit \
+                          status:\n  \
+                          0         Acknowledge the message\n  \
+                          65, 77    Reject the message\n  \
+                          69        The receiver is unavailable: retry without counting an attempt\n  \
+                          75        Retry and count an attempt\n  \
+                          126, 127  The shell could not run the program: same as 69\n\n\
+                          Any other status is treated as 75. The last line on standard error is recorded as the \
+                          reason. If the program is killed, the message may have reached the receiver; it is \
+                          redelivered without counting an attempt.\n\n\
+                          The program's environment contains ORDO_INTERFACE, ORDO_INTERFACE_ID, ORDO_INCARNATION, \
+                          ORDO_SEQUENCE, ORDO_ORIGIN, ORDO_EPOCH, ORDO_MESSAGE_ID and ORDO_KEY.\n\n\
+                          {}", exec::HELP)
 )]
 pub struct Args {
     /// The interface's name.
     interface: String,
-    /// Name of the destination; its default one if not given.
+    /// The destination to consume from. If omitted, the destination named `default`.
     #[arg(long, value_name = "NAME", default_value = "")]
     destination: String,
-    /// Write each payload to a file of this folder, named by its sequence, rather than print it.
-    #[arg(long, value_name = "FOLDER", conflicts_with = "exec")]
+    /// Write each payload to a file in this directory, named after its sequence, instead of printing it.
+    #[arg(long, value_name = "DIRECTORY", conflicts_with = "exec")]
     dir: Option<PathBuf>,
-    /// Run this command (with sh -c) for each message rather than print it.
+    /// Run this command (with sh -c) for each message instead of printing it.
     #[arg(long, value_name = "COMMAND", value_parser = args::not_blank)]
     exec: Option<String>,
-    /// Time limit of that command for one message, in seconds or such as 2m; then it is killed with everything it has started, and
-    /// the message comes again. 0: no limit.
+    /// Timeout of the --exec command for one message: seconds, or a duration such as 2m; 0 disables it. On timeout, the
+    /// command and its child processes are killed and the message is redelivered.
     #[arg(long, value_name = "TIME", default_value = exec::TIMEOUT, value_parser = args::seconds, requires = "exec")]
     exec_timeout: Duration,
     /// Stop after this many acknowledged deliveries, skip markers included.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// Stop when nothing has arrived for this time, in seconds or such as 2m. If no leader answers or another consumer
-    /// receives for as long, and for --timeout, the exit status is 5.
+    /// Stop when no message has arrived for this long: seconds, or a duration such as 2m. Exits with status 5 if no
+    /// leader responds, or the destination is assigned to another consumer, for this long or for --timeout, whichever
+    /// is longer.
     #[arg(long, value_name = "TIME", value_parser = args::seconds)]
     idle: Option<Duration>,
-    /// Name under which people see the consumer.
+    /// Consumer name shown in status output.
     #[arg(long, default_value = "ordo-consume")]
     name: String,
 }
@@ -142,7 +150,7 @@ async fn consume(
             biased;
             answer = receiver.receive(&delivery) => answer?,
             // The handling is cut off here, before another consumer can begin.
-            () = delivery.revoked() => Answer::unavailable_sent(PAUSE, "the grant may be another's by now"),
+            () = delivery.revoked() => Answer::unavailable_sent(PAUSE, "the grant may have passed to another consumer"),
             () = second_signal => Answer::unavailable_sent(PAUSE, "the program was killed: its consumer was interrupted"),
         };
         let (sequence, is_done) = (delivery.sequence(), answer == Answer::Ack);
@@ -296,7 +304,7 @@ fn write(folder: &Path, delivery: &Delivery) -> Result<()> {
     // The same contents are a repeated delivery.
     if std::fs::read(&path).is_ok_and(|there| there != *delivery.payload()) {
         bail!(Conflict(format!(
-            "{} exists with other contents; move it away or use another directory",
+            "{} already exists with different contents; move it or use another directory",
             path.display()
         )));
     }
@@ -356,7 +364,9 @@ fn answer_of(verdict: Verdict) -> Answer {
         Verdict::Retry(reason) | Verdict::InvalidDefer(reason) => Answer::retry(PAUSE, reason),
         Verdict::Defer { reason, .. } => Answer::retry(
             PAUSE,
-            format!("{reason}; only workers can `defer`, exit status 69 waits without an attempt"),
+            format!(
+                "{reason}; only workers can `defer`; use exit status 69 to retry without counting an attempt"
+            ),
         ),
         Verdict::Unavailable(reason) => Answer::unavailable(PAUSE, reason),
         // Only an answer of the receiver counts as an attempt, and this was none.

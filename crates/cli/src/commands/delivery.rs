@@ -8,9 +8,9 @@ use crate::output::Output;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Give up the message that a destination is waiting for: it becomes a dead letter, and the destination goes on.
+    /// Skip the message that is blocking a destination. It becomes a dead letter, and delivery continues.
     Skip(Skip),
-    /// End a destination's pause or hold: the message that it waits for is sent now.
+    /// Resume a suspended or held destination: its next message is sent immediately.
     Resume(Resume),
 }
 
@@ -21,11 +21,11 @@ pub struct Skip {
     /// The destination's name.
     #[arg(long, value_name = "NAME", default_value = "default", value_parser = args::not_blank)]
     destination: String,
-    /// The message's sequence: the one after the destination's checkpoint.
+    /// The message's sequence, which must be the destination's checkpoint + 1.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     sequence: u64,
-    /// The destination's turn, as shown by `ordo why` and `ordo message show`. If another answer or decision came
-    /// first, nothing changes.
+    /// The destination's turn, as shown by `ordo why` and `ordo message show`. If the turn has changed since, the
+    /// command fails and changes nothing.
     #[arg(long)]
     turn: u32,
 }
@@ -37,7 +37,7 @@ pub struct Resume {
     /// The destination's name.
     #[arg(long, value_name = "NAME", default_value = "default", value_parser = args::not_blank)]
     destination: String,
-    /// Only if the destination's turn is still this one.
+    /// Resume only if the destination is still at this turn.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     turn: Option<u32>,
 }
@@ -57,7 +57,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 .skip_delivery(&interface, &destination, sequence, turn)
                 .await?;
             output.done(
-                &format!("{interface} #{sequence} is a dead letter for {destination}, which goes on"),
+                &format!("{interface} #{sequence} is a dead letter for {destination}; delivery continues"),
                 &json!({ "interface": interface, "destination": destination, "sequence": sequence, "turn": turn }),
             )
         }
@@ -71,7 +71,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 .resume_delivery(&interface, &destination, turn)
                 .await?;
             output.done(
-                &format!("{interface}: {destination} gets its messages again"),
+                &format!("{interface}: delivery to {destination} resumed"),
                 &json!({ "interface": interface, "destination": destination, "turn": turn }),
             )
         }

@@ -21,9 +21,9 @@ use crate::views::{DeadLetter, DeadLetterRow, RedriveRow, overtaken};
 const FETCHED_AT_ONCE: usize = 8;
 
 /// For commands that may be about another failure than the one that a person has seen.
-const OF_ANY_TURN: &str = "A message that is not released yet may have been redriven, and have failed again, since it \
-                           was looked at: with --turn, as `ordo dlq show` has it, only the failure that was seen is \
-                           decided about.";
+const OF_ANY_TURN: &str = "An unreleased message may have been redriven and failed again since you inspected it. \
+                           Pass --turn with the value from `ordo dlq show` to act only on the failure that you \
+                           saw.";
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
@@ -31,13 +31,13 @@ pub enum Command {
     List(List),
     /// Show a dead letter and its history.
     Show(Show),
-    /// Redrive a dead letter, or many: in place where the sequence is not released yet, else at the tail.
+    /// Redrive one or more dead letters: in place if the sequence is not released yet, otherwise at the tail.
     Redrive(Redrive),
-    /// Redrive a dead letter with other contents.
+    /// Redrive a dead letter with a new payload or new headers.
     Edit(EditArgs),
-    /// Discard a dead letter, or many.
+    /// Discard one or more dead letters.
     Discard(Discard),
-    /// Print dead letters with payload and history as JSON, one a line.
+    /// Print dead letters with payload and history as JSON, one per line.
     Export(Export),
 }
 
@@ -47,10 +47,10 @@ pub struct List {
     interface: String,
     #[command(flatten)]
     filter: Filter,
-    /// Only sequences after this one.
+    /// List only sequences after this one.
     #[arg(long, value_name = "SEQUENCE", default_value_t = 0)]
     after: u64,
-    /// List at most this many.
+    /// Maximum number of dead letters to list. Default: all.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
 }
@@ -59,7 +59,7 @@ pub struct List {
 pub struct Show {
     #[command(flatten)]
     name: Name,
-    /// Include the payload; as a table, print nothing but the payload, byte for byte unless to a terminal.
+    /// Include the payload. With table output, print only the payload, byte for byte unless the output is a terminal.
     #[arg(long)]
     payload: bool,
 }
@@ -69,13 +69,13 @@ pub struct Show {
 pub struct Redrive {
     #[command(flatten)]
     selection: Selection,
-    /// Refuse rather than redrive at the tail.
+    /// Fail instead of redriving at the tail.
     #[arg(long, requires = "sequence", conflicts_with = "dry_run", conflicts_with_all = OF_MANY)]
     in_place_only: bool,
-    /// Change nothing, and say what it would do to the order of messages.
+    /// Show how the redrive would affect message order, without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Redrive at most this many, the oldest first; 10,000 if not given.
+    /// Maximum number of dead letters to redrive, oldest first. Default and maximum: 10,000.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=10_000), conflicts_with = "sequence")]
     limit: Option<u32>,
 }
@@ -85,7 +85,7 @@ pub struct Redrive {
 pub struct EditArgs {
     #[command(flatten)]
     name: Name,
-    /// The message's turn, as it was shown.
+    /// Act only if the message is still at this turn, as shown by `ordo dlq show`.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     turn: Option<u32>,
     #[command(flatten)]
@@ -97,7 +97,7 @@ pub struct EditArgs {
 pub struct Discard {
     #[command(flatten)]
     selection: Selection,
-    /// Change nothing, and list what would be discarded.
+    /// List what would be discarded, without changing anything.
     #[arg(long)]
     dry_run: bool,
 }
@@ -123,7 +123,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             if dead_letters.len() > limit {
                 dead_letters.truncate(limit);
                 output::note(&format!(
-                    "more dead letters match than --limit {limit} shows"
+                    "more dead letters match; the list was cut off at --limit {limit}"
                 ));
             }
             rows(output, dead_letters)
@@ -222,10 +222,10 @@ async fn redriven(admin: &Admin, output: Output, request: RedriveDeadLetterReque
     };
     let answer = admin.redrive_dead_letter_with(request).await?;
     let mut sentence = if answer.in_place {
-        format!("{name} is back at work in its own place{contents}")
+        format!("{name} was redriven in place{contents}")
     } else {
         let sequence = answer.sequence;
-        format!("{name} is at work again at the tail, as #{sequence}{contents}")
+        format!("{name} was redriven at the tail as #{sequence}{contents}")
     };
     if answer.overtaken_by_key > 0 {
         sentence.push_str(&format!("\n{}", overtaken(answer.overtaken_by_key)));
@@ -294,7 +294,7 @@ fn redrive_rows(output: Output, answer: RedriveDeadLettersResponse) -> Result<()
     }
     if answer.keys_counted_from > 1 {
         let from = answer.keys_counted_from;
-        eprintln!("messages of the same key are counted from #{from} on");
+        eprintln!("messages with the same key are counted starting at #{from}");
     }
     note_left(answer.more, answer.being_redriven, answer.key_held);
     Ok(())
@@ -303,13 +303,17 @@ fn redrive_rows(output: Output, answer: RedriveDeadLettersResponse) -> Result<()
 /// Tells a person what fits and was left out.
 fn note_left(more: bool, being_redriven: u64, key_held: u64) {
     if more {
-        eprintln!("there are more that fit");
+        eprintln!("more dead letters match");
     }
     if being_redriven > 0 {
-        eprintln!("{being_redriven} that fit are left out: they are being redriven");
+        eprintln!(
+            "{being_redriven} matching dead letters were left out: they are already being redriven"
+        );
     }
     if key_held > 0 {
-        eprintln!("{key_held} that fit are left out: they wait for the decision about their key");
+        eprintln!(
+            "{key_held} matching dead letters were left out: their key is held; see `ordo held`"
+        );
     }
 }
 
@@ -326,7 +330,7 @@ async fn discard(admin: &Admin, output: Output, discard: Discard) -> Result<()> 
         let there = admin.get_dead_letter(&interface, sequence, &destination);
         return rows(output, there.await?.dead_letter.into_iter().collect());
     }
-    let sentence = format!("the dead letter of {interface} #{sequence} is gone");
+    let sentence = format!("discarded the dead letter of {interface} #{sequence}");
     let object = json!({ "interface": interface, "sequence": sequence, "discarded": true });
     let request = DiscardDeadLetterRequest {
         interface,
@@ -359,13 +363,14 @@ async fn discard_many(
     let mut discarded = answer.dead_letters.len();
     while answer.more && !answer.dead_letters.is_empty() {
         let more = admin.discard_dead_letters(request.clone()).await;
-        answer = more.with_context(|| format!("{discarded} were discarded before that"))?;
+        answer =
+            more.with_context(|| format!("failed after discarding {discarded} dead letters"))?;
         discarded += answer.dead_letters.len();
     }
     let interface = selection.interface;
     let object = json!({ "interface": interface, "discarded": discarded });
     output.done(
-        &format!("{discarded} dead letters of {interface} are gone"),
+        &format!("discarded {discarded} dead letters of {interface}"),
         &object,
     )?;
     note_left(answer.more, answer.being_redriven, answer.key_held);

@@ -49,12 +49,13 @@ const HEADER_PREFIX: &str = "ORDO_HEADER_";
 const QUOTED_MAX: usize = 40;
 
 /// What the help of `--exec` says for workers and consumers alike.
-pub const HELP: &str = "Each header is in ORDO_HEADER_<NAME> (upper case, with _ for all but letters and digits), and all of \
-    them as a JSON object in ORDO_HEADERS. For an order built from parts, `ordo order unpack` gives the items \
-    separately.\n\n\
-    The program's exit status decides, even if a background process keeps its output open. SIGTERM and SIGINT let a \
-    running program finish; a second signal kills it. Its process group is killed when this command ends, however it \
-    ends.";
+pub const HELP: &str = "Each header is passed as ORDO_HEADER_<NAME>, with the name in upper case and every \
+                        character other than a letter or digit replaced by _. ORDO_HEADERS contains all headers as \
+                        a JSON object. To split an order into its items, pipe the payload to `ordo order \
+                        unpack`.\n\n\
+                        The exit status takes effect when the program exits, even if a background process keeps \
+                        its output open. On SIGTERM or SIGINT a running program is allowed to finish; a second \
+                        signal kills it. The program's process group is always killed when this command exits.";
 
 /// A command line for the shell.
 #[derive(Clone, Debug)]
@@ -201,7 +202,7 @@ impl Exec {
     fn leave_running(&self, mut group: Group, mut pipes: Pipes) {
         let Ok(permit) = Arc::clone(&self.background).try_acquire_owned() else {
             output::note(&format!(
-                "killing a program's background processes: those of {BACKGROUND_MAX} earlier runs have not ended"
+                "killing a program's background processes: {BACKGROUND_MAX} earlier runs still have processes running"
             ));
             return;
         };
@@ -229,7 +230,7 @@ impl Exec {
         let runs = BACKGROUND_MAX - self.background.available_permits();
         if runs > 0 {
             output::note(&format!(
-                "killing the background processes that {runs} runs of the program have left"
+                "killing background processes left by {runs} runs of the program"
             ));
         }
     }
@@ -305,7 +306,7 @@ pub fn deferral(
     if let Some(time) = after_defer(&String::from_utf8_lossy(first)) {
         // The output may be a payload, of which no more than this may reach a reason.
         if time.chars().count() > QUOTED_MAX {
-            return Err("it is too long; expected such as `defer 15m`".to_owned());
+            return Err("the line is too long; expected a line such as `defer 15m`".to_owned());
         }
         let state = output.slice(output.len().min(first.len() + 1)..);
         return Ok(Some((values::span(time.trim())?, state)));
@@ -336,7 +337,7 @@ fn verdict(status: ExitStatus, output: Bytes, last_line: &str) -> Verdict {
                 },
                 Ok(None) => Verdict::Retry(reason),
                 Err(cause) => Verdict::InvalidDefer(format!(
-                    "the `defer` line is not understood, so an attempt counts: {cause}"
+                    "invalid `defer` line, counted as a failed attempt: {cause}"
                 )),
             }
         }

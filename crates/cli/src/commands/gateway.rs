@@ -18,7 +18,7 @@ use crate::views::RefusalRow;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "With --config the cluster is the file's; --cluster counts without one.",
+    after_help = "With --config, the cluster addresses come from the file and --cluster is ignored.",
     args_conflicts_with_subcommands = true,
     subcommand_negates_reqs = true
 )]
@@ -28,15 +28,15 @@ pub struct Args {
     /// The gateway's configuration (TOML).
     #[arg(long, short, value_name = "FILE", required_unless_present_any = ["listen", "send"])]
     config: Option<PathBuf>,
-    /// Listen for MLLP. Messages belong to this interface, or to the one that a template such as {MSH-4}.{MSH-6} finds
-    /// from their headers. Added to those of the file.
+    /// Accept MLLP connections on ADDR and send the messages to INTERFACE. INTERFACE may be a template, such as
+    /// {MSH-4}.{MSH-6}, that is filled in from each message's header. Repeatable; adds to the listeners in the file.
     #[arg(long, value_name = "INTERFACE=ADDR", value_parser = listen)]
     listen: Vec<ListenConfig>,
-    /// Deliver this interface's messages over MLLP; with a * at the end, those of all interfaces with that prefix.
-    /// Added to those of the file.
+    /// Deliver the messages of INTERFACE to ADDR over MLLP. A trailing * selects all interfaces with that prefix.
+    /// DESTINATION defaults to `default`. Repeatable; adds to the senders in the file.
     #[arg(long, value_name = "INTERFACE[@DESTINATION]=ADDR", value_parser = send)]
     send: Vec<SendConfig>,
-    /// Serve /healthz, /readyz and /metrics at this address. Replaces the file's.
+    /// Serve /healthz, /readyz and /metrics at this address. Overrides the file.
     #[arg(long, value_name = "ADDR")]
     http: Option<SocketAddr>,
     /// Allow MLLP, which is never encrypted, on addresses other than loopback.
@@ -48,9 +48,11 @@ pub struct Args {
 enum Command {
     /// List the messages that a gateway refused, oldest first.
     ///
-    /// Reads the file in which the gateway keeps them (its setting `state`); the gateway may be running.
+    /// Reads the gateway's state directory (the `state` setting). The gateway may be running.
     Refusals(RefusalsArgs),
-    /// Check a configuration as a gateway would read it. Starts and changes nothing.
+    /// Validate a gateway configuration without starting the gateway.
+    ///
+    /// Exits with status 2 if the configuration is invalid.
     Check(CheckArgs),
 }
 
@@ -63,13 +65,13 @@ struct CheckArgs {
 
 #[derive(Debug, clap::Args)]
 struct RefusalsArgs {
-    /// The gateway's configuration (TOML), which names the folder.
+    /// The gateway's configuration (TOML), from which the state directory is read.
     #[arg(long, short, value_name = "FILE", required_unless_present = "state")]
     config: Option<PathBuf>,
-    /// The folder itself.
-    #[arg(long, value_name = "FOLDER", conflicts_with = "config")]
+    /// The gateway's state directory.
+    #[arg(long, value_name = "DIRECTORY", conflicts_with = "config")]
     state: Option<PathBuf>,
-    /// List only those of this interface.
+    /// List only refusals for this interface.
     #[arg(long, value_name = "NAME")]
     interface: Option<String>,
 }
@@ -79,11 +81,11 @@ fn refusals(global: &Global, args: RefusalsArgs) -> Result<()> {
         (Some(folder), _) => folder,
         (None, Some(path)) => load(path, |_| {})?.state.ok_or_else(|| {
             UsageError(format!(
-                "{} names no folder (state): the gateway keeps its refusals in memory alone",
+                "{} does not set `state`, so the gateway does not store refusals on disk; see its log",
                 path.display()
             ))
         })?,
-        (None, None) => return Err(UsageError("name --config or --state".to_owned()).into()),
+        (None, None) => return Err(UsageError("specify --config or --state".to_owned()).into()),
     };
     // A gateway creates the file when it starts; without it, an empty list would hide a mistyped path.
     if matches!(folder.join(refusals::FILE_NAME).try_exists(), Ok(false)) {
@@ -126,20 +128,18 @@ fn load(path: &Path, change: impl FnOnce(&mut GatewayConfig)) -> Result<GatewayC
 }
 
 fn listen(text: &str) -> Result<ListenConfig, String> {
-    let (interface, address) = text.split_once('=').ok_or("not INTERFACE=ADDR")?;
+    let (interface, address) = text.split_once('=').ok_or("expected INTERFACE=ADDR")?;
     let address: Result<SocketAddr, _> = address.parse();
     match address {
         Ok(address) => Ok(ListenConfig::new(address, interface)),
-        Err(_) => {
-            Err("the address to listen on is an IP address and port, as 127.0.0.1:2575".to_owned())
-        }
+        Err(_) => Err("expected an IP address and port, such as 127.0.0.1:2575".to_owned()),
     }
 }
 
 fn send(text: &str) -> Result<SendConfig, String> {
     let (from, address) = text
         .split_once('=')
-        .ok_or("not INTERFACE[@DESTINATION]=ADDR")?;
+        .ok_or("expected INTERFACE[@DESTINATION]=ADDR")?;
     let (interface, destination) = from.split_once('@').unwrap_or((from, "default"));
     Ok(SendConfig {
         interface: interface.to_owned(),
@@ -181,7 +181,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         .await
         .context("starting the gateway")?;
     signals.arrived().await;
-    tracing::info!("ending: messages in flight are finished first");
+    tracing::info!("shutting down after the messages in flight");
     tokio::select! {
         () = gateway.shutdown() => {}
         () = signals.arrived() => {}

@@ -11,7 +11,7 @@ use crate::views::HeldRow;
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
-    /// List only what is held on interfaces with this prefix.
+    /// List only interfaces whose names start with this prefix.
     #[arg(default_value = "")]
     prefix: String,
 }
@@ -21,18 +21,21 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let held = admin.all_held(&args.prefix).await?;
     let interfaces = admin.all_interfaces(&args.prefix).await?;
     if interfaces.is_empty() && !args.prefix.is_empty() {
-        output::note(&format!("no interface begins with {:?}", args.prefix));
+        output::note(&format!("no interface name starts with {:?}", args.prefix));
     }
     let has_holds = held.iter().any(|held| held.expired_orders == 0);
     let dead_letters = dead_letter_rows(&held, interfaces);
     let rows = held.into_iter().map(HeldRow::from).chain(dead_letters);
     let output = Output::new(global.output);
-    output.rows(&rows.collect::<Vec<_>>(), "nothing waits for a person")?;
+    output.rows(
+        &rows.collect::<Vec<_>>(),
+        "nothing is waiting for an operator",
+    )?;
     if !has_holds || output.is_json() {
         return Ok(());
     }
     output::line(
-        "\nIn place of `retry`, `skip` gives a message up, and `edit` tries it with other contents.",
+        "\nReplace `retry` with `skip` to skip the message, or with `edit` to retry it with new contents.",
     )
 }
 

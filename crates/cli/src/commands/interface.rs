@@ -23,38 +23,38 @@ pub enum Command {
     Create(Box<Create>),
     /// List interfaces.
     List(List),
-    /// Show an interface: its configuration and its state.
+    /// Show an interface's configuration and state.
     Show(Name),
-    /// Change an interface; settings that are not given stay as they are.
+    /// Change an interface's settings. Settings that are not given keep their values.
     Update(Box<Update>),
-    /// Refuse ingest and assign nothing; released messages still go out.
+    /// Stop accepting messages and assigning work. Released messages are still delivered.
     Pause(Name),
-    /// End an interface's pause or drain.
+    /// Resume a paused or draining interface.
     Resume(Name),
-    /// Refuse ingest, and finish everything that is there.
+    /// Stop accepting messages, and finish processing and delivering those already accepted.
     Drain(Name),
-    /// Delete an interface that is drained and has no dead letters. Its name is free afterwards.
+    /// Delete an interface that is drained and has no dead letters. Its name can then be reused.
     Delete(Delete),
-    /// Account for every sequence that is kept: delivered, skipped and why, or waiting.
+    /// Count the retained sequences by outcome for each destination, and verify that none is missing.
     AuditTrail(Name),
-    /// Derive again what can be derived, and lift an interface's quarantine if every invariant holds then.
+    /// Rebuild a quarantined interface's derived state, and lift the quarantine if all invariants then hold.
     Repair(Name),
 }
 
 #[derive(Debug, clap::Args)]
 pub struct Create {
-    /// Its name: 1 to 255 bytes of [A-Za-z0-9._/-].
+    /// The interface's name: 1 to 255 characters from `A-Za-z0-9._/-`.
     name: String,
     #[command(flatten)]
     settings: Settings,
-    /// Refuse ingest until it is resumed.
+    /// Create the interface paused: it accepts no messages until it is resumed.
     #[arg(long)]
     paused: bool,
 }
 
 #[derive(Debug, clap::Args)]
 pub struct List {
-    /// List only interfaces with this prefix.
+    /// List only interfaces whose names start with this prefix.
     #[arg(default_value = "")]
     prefix: String,
 }
@@ -69,7 +69,7 @@ pub struct Name {
 pub struct Delete {
     /// The interface's name.
     name: String,
-    /// Delete it with the messages and dead letters that it has: they are lost.
+    /// Delete the interface even if it has undelivered messages or dead letters. They are lost.
     #[arg(long)]
     discard: bool,
 }
@@ -115,7 +115,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             // One that is empty at the moment would go with its history, though its clients are at work.
             if !discard && is_open && interface.last_sequence > 0 {
                 let text = format!(
-                    "{name:?} takes messages: run `ordo interface drain {name}` first, or say --discard"
+                    "{name:?} still accepts messages; run `ordo interface drain {name}` first, or add --discard"
                 );
                 bail!(Conflict(text));
             }
@@ -131,7 +131,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 ))?;
             }
             let object = json!({ "interface": name, "deleted": true });
-            output.done(&format!("{name} is deleted; its name is free"), &object)
+            output.done(&format!("deleted interface {name}"), &object)
         }
     }
 }
@@ -159,8 +159,12 @@ async fn with_state(admin: &Admin, name: String, state: State) -> Result<Interfa
         .update_interface(&name, current.config_version, config)
         .await?;
     match state {
-        State::Paused if before.draining => output::note("note: the pause has ended the drain"),
-        State::Draining if before.paused => output::note("note: the drain has ended the pause"),
+        State::Paused if before.draining => {
+            output::note("note: the interface is now paused and no longer draining")
+        }
+        State::Draining if before.paused => {
+            output::note("note: the interface is now draining and no longer paused")
+        }
         _ => {}
     }
     Ok(updated.into())
@@ -178,8 +182,8 @@ async fn create(admin: &Admin, create: Create) -> Result<Interface> {
         Err(error) if is_implied && error.refusal().reason == Reason::FeatureLevel => {
             let created = admin.create_interface(&create.name, given.clone()).await?;
             output::note(
-                "note: --hold-key holds keys only after failures in stages; `on_failure=hold key` could not be selected \
-                 for the destinations, since it needs `ordo cluster level raise`",
+                "note: --hold-key applies only to failures in stages; `on_failure=hold key` for destinations needs \
+                 a higher feature level (`ordo cluster level raise`)",
             );
             created
         }

@@ -13,11 +13,11 @@ use crate::views::{HistoryRow, Message, MessageRow};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Show a message's whole history: stages, attempts, reasons, times.
+    /// Show a message's status and history: stages, attempts, reasons and times.
     Show(Show),
     /// Find messages by id, key, header or time.
     Find(Find),
-    /// Show the history of a message and of everything made from it: redriven, sent once more, released with its key.
+    /// Show the combined history of a message and its copies, created by redrives, resends and resolved key holds.
     History(Show),
 }
 
@@ -25,25 +25,25 @@ pub enum Command {
 pub struct Find {
     /// The interface's name.
     interface: String,
-    /// By its id. Old ones are found on interfaces with --index-ids.
+    /// Match this message id. Older messages are found only if the interface has --index-ids.
     #[arg(long, value_name = "UUID", conflicts_with_all = ["key", "header"])]
     id: Option<Uuid>,
-    /// By the key that it shares with others.
+    /// Match this message key, given as text or as `hex:` followed by hexadecimal digits.
     #[arg(long, value_parser = values::key, conflicts_with = "header")]
     key: Option<Bytes>,
-    /// By one of the headers that the interface indexes (--index-header).
+    /// Match this header value. The interface must index the header (--index-header).
     #[arg(long, value_name = "NAME=VALUE", value_parser = args::header)]
     header: Option<proto::Header>,
-    /// Accepted within this time, such as 2h.
+    /// Match messages accepted less than this long ago, such as 2h.
     #[arg(long, value_name = "TIME", value_parser = values::span)]
     newer_than: Option<Duration>,
-    /// Accepted before that.
+    /// Match messages accepted more than this long ago.
     #[arg(long, value_name = "TIME", value_parser = values::span)]
     older_than: Option<Duration>,
-    /// Sequences after this one.
+    /// List only sequences after this one.
     #[arg(long, value_name = "SEQUENCE", default_value_t = 0)]
     after: u64,
-    /// At most so many.
+    /// Maximum number of messages to list, up to 1,000.
     #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     limit: u32,
 }
@@ -66,7 +66,7 @@ pub fn selector(text: &str) -> Result<MessageSelector, String> {
             Err("sequences begin at 1".to_owned())
         };
     }
-    let id = Uuid::parse_str(text).map_err(|_| "neither a sequence nor a UUID".to_owned())?;
+    let id = Uuid::parse_str(text).map_err(|_| "expected a sequence or a UUID".to_owned())?;
     Ok(MessageSelector::Id(id))
 }
 
@@ -80,9 +80,9 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
         Command::Find(find) => {
             let (messages, more) = found(&admin, find.request()).await?;
             let rows: Vec<_> = messages.into_iter().map(MessageRow).collect();
-            output.rows(&rows, "no such message")?;
+            output.rows(&rows, "no matching messages")?;
             if let Some(after) = more {
-                eprintln!("more: --after {after}");
+                eprintln!("more messages match; continue with --after {after}");
             }
             Ok(())
         }
@@ -95,9 +95,9 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 ..FindMessagesRequest::default()
             };
             let (messages, more) = found(&admin, request).await?;
-            output.rows(&HistoryRow::of(messages), "nothing is kept of it")?;
+            output.rows(&HistoryRow::of(messages), "its history is no longer kept")?;
             if let Some(after) = more {
-                eprintln!("more was made from it, after sequence {after}");
+                eprintln!("history truncated: there are more copies after sequence {after}");
             }
             Ok(())
         }

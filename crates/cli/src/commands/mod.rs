@@ -41,8 +41,8 @@ fn explain_futile_wait(cluster: &Cluster, prefix: &str, stages: &[String]) {
     tokio::spawn(async move {
         match missing(&admin, &prefix, stages).await {
             Ok(None) => {}
-            Ok(Some(missing)) => output::note(&format!("waits: {missing}")),
-            Err(error) => output::note(&format!("waits: {error}")),
+            Ok(Some(missing)) => output::note(&format!("waiting: {missing}")),
+            Err(error) => output::note(&format!("waiting: {error}")),
         }
     });
 }

@@ -23,19 +23,19 @@ use crate::views::{ItemRow, OrderRow};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Begin an order, or say how far it is.
+    /// Begin an order, or show its progress if it already exists.
     Begin(Begin),
-    /// Add items. One that is there already, with the same payload, changes nothing.
+    /// Add items to an order. Adding an item again with the same payload has no effect.
     Add(Add),
-    /// Make it one message.
+    /// Finish an order, which turns it into one message.
     Finish(Finish),
-    /// Delete it with its items.
+    /// Delete an unfinished order and its items.
     Abandon(Abandon),
-    /// List its items.
+    /// List an order's items.
     Items(Which),
-    /// List the orders of an interface that are not messages yet.
+    /// List an interface's unfinished orders.
     List(List),
-    /// Read a finished order's payload from standard input, as a command of --exec gets it, and give its items separately.
+    /// Split a finished order's payload, read from standard input, into its items.
     Unpack(unpack::Args),
 }
 
@@ -43,7 +43,7 @@ pub enum Command {
 pub struct Which {
     /// The interface's name.
     interface: String,
-    /// The order's id: the one that its message will have.
+    /// The order's id (a UUID), which becomes the message id.
     order: Uuid,
 }
 
@@ -51,10 +51,11 @@ pub struct Which {
 pub struct Begin {
     #[command(flatten)]
     which: Which,
-    /// Time to finish it, such as 2h; then it is kept for a person. 24 hours if not given.
+    /// Time allowed to finish the order, such as 2h. After that it expires and is held for an operator. Default: 24h;
+    /// maximum: 30d.
     #[arg(long, value_name = "TIME", value_parser = within)]
     within: Option<Duration>,
-    /// What it shares with other messages of one patient; text, or bytes as hex:…
+    /// Message key, such as a patient id, given as text or as `hex:` followed by hexadecimal digits.
     #[arg(long, value_parser = values::key)]
     key: Option<Bytes>,
 }
@@ -63,7 +64,7 @@ pub struct Begin {
 pub struct Add {
     #[command(flatten)]
     which: Which,
-    /// Items, each with the file that has its payload.
+    /// Items to add: each item's key and the file that contains its payload (- for standard input).
     #[arg(required = true, value_name = "KEY=FILE", value_parser = item)]
     items: Vec<(String, PathBuf)>,
 }
@@ -72,13 +73,13 @@ pub struct Add {
 pub struct Finish {
     #[command(flatten)]
     which: Which,
-    /// Number of items that it must have.
+    /// Expected number of items. The command fails if the order has a different number.
     #[arg(long)]
     items: u64,
     /// Add a header to the message.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = args::header)]
     headers: Vec<Header>,
-    /// Finish one that was left open for too long.
+    /// Finish the order even though it has expired.
     #[arg(long)]
     expired: bool,
 }
@@ -87,7 +88,7 @@ pub struct Finish {
 pub struct Abandon {
     #[command(flatten)]
     which: Which,
-    /// Discard one that was left open for too long.
+    /// Abandon the order even though it has expired.
     #[arg(long)]
     expired: bool,
 }
@@ -96,7 +97,7 @@ pub struct Abandon {
 pub struct List {
     /// The interface's name.
     interface: String,
-    /// List only those that were left open for too long and wait for a person.
+    /// List only expired orders, which are waiting for an operator.
     #[arg(long)]
     expired: bool,
 }
@@ -112,7 +113,7 @@ fn item(text: &str) -> Result<(String, PathBuf), String> {
         Some((key, file)) if !key.is_empty() && !file.is_empty() => {
             Ok((key.to_owned(), file.into()))
         }
-        _ => Err("an item is KEY=FILE".to_owned()),
+        _ => Err("expected KEY=FILE".to_owned()),
     }
 }
 
@@ -153,7 +154,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 expired: args.expired,
             };
             let sequence = orders.finish(request).await?.sequence;
-            let sentence = format!("the order is a message: sequence {sequence}");
+            let sentence = format!("the order was accepted as sequence {sequence}");
             output.done(&sentence, &json!({ "sequence": sequence }))
         }
         Command::Abandon(args) => {
@@ -165,11 +166,11 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             let sequence = orders.abandon(request).await?.sequence;
             if sequence > 0 {
                 bail!(Conflict(format!(
-                    "the order stays: it is a message already, sequence {sequence}; `ordo cancel` stops a message"
+                    "the order was already accepted as sequence {sequence}; use `ordo cancel` to cancel the message"
                 )));
             }
             output.done(
-                "the order is deleted, or did not exist",
+                "the order was deleted, or did not exist",
                 &json!({ "sequence": sequence }),
             )
         }
@@ -191,7 +192,7 @@ fn tell(output: Output, state: Option<OrderState>) -> Result<()> {
             "the order has {} items with {} bytes",
             state.items, state.bytes
         ),
-        sequence => format!("the order is a message already: sequence {sequence}"),
+        sequence => format!("the order was already accepted as sequence {sequence}"),
     };
     let object = json!({
         "sequence": state.sequence,
@@ -238,7 +239,7 @@ async fn list(orders: &Orders, output: Output, args: List) -> Result<()> {
             .map_or_else(Bytes::new, |last| last.order_id.clone());
         rows.extend(page.orders.into_iter().map(OrderRow::from));
         if !page.more {
-            return output.rows(&rows, "no order is open");
+            return output.rows(&rows, "no matching orders");
         }
     }
 }

@@ -36,9 +36,9 @@ const NUMBERED: Uuid = Uuid::from_u128(0x9d0c_27a1_5a52_4c0e_9f3e_6b1d_0f4a_77c2
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Without --file, --whole or --hl7-dir the messages are the lines of standard input.\n\n\
-                  Lines and HL7 files may have a byte order mark and end with LF, CRLF or CR. UTF-16 is converted to \
-                  UTF-8, and blank lines are skipped."
+    after_help = "Without --file, --whole or --hl7-dir, each line of standard input is sent as a message.\n\n\
+                  Line input and HL7 files may start with a byte order mark and use LF, CRLF or CR line endings. \
+                  UTF-16 is converted to UTF-8, and blank lines are skipped."
 )]
 pub struct Args {
     /// The interface's name.
@@ -49,24 +49,26 @@ pub struct Args {
     /// Send each of these files as a message, byte for byte.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "hl7_dir")]
     whole: Vec<PathBuf>,
-    /// Send the HL7 messages of this directory's .hl7 files, ordered by file name, with segments that end with CR; ids
-    /// come from the messages' headers.
-    #[arg(long, value_name = "FOLDER")]
+    /// Send the HL7 messages in this directory's .hl7 files, in file name order. Segment endings are converted to CR,
+    /// and message ids are derived from the MSH segment.
+    #[arg(long, value_name = "DIRECTORY")]
     hl7_dir: Option<PathBuf>,
-    /// Change and skip nothing: a line is exactly the bytes between two line feeds, an HL7 file is one message as it
-    /// is, and --whole accepts a file with several HL7 messages.
+    /// Send the input unmodified: a line is exactly the bytes between two line feeds, an HL7 file is one message, and
+    /// --whole accepts a file that contains several HL7 messages.
     #[arg(long)]
     raw: bool,
     /// Add this header to every message.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = args::header)]
     headers: Vec<proto::Header>,
-    /// Give every message this key: what they share, such as a patient or an order. As text, or as `hex:…`.
+    /// Key for every message, such as a patient or order id, given as text or as `hex:` followed by hexadecimal digits.
     #[arg(long, value_name = "KEY", value_parser = values::key)]
     key: Option<Bytes>,
-    /// Number the messages under this name, so that a repeated run with the same input is recognized without limit.
+    /// Number the messages under this producer name, so that a rerun with the same input is deduplicated regardless of
+    /// the deduplication window.
     #[arg(long, value_name = "NAME", default_value = "")]
     producer: String,
-    /// Fail if the interface can't take a message now (paused, window full) rather than wait; sends one at a time.
+    /// Fail instead of waiting if the interface cannot accept a message now, for example because it is paused or its
+    /// window is full. Sends one message at a time.
     #[arg(long)]
     no_wait: bool,
 }
@@ -105,7 +107,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         () = signals.arrived() => {
             let unanswered = run.unanswered;
             run.bar.finish_and_clear();
-            bail!("interrupted: {unanswered} messages have no answer; some may have been accepted");
+            bail!("interrupted: {unanswered} messages are unacknowledged; some may have been accepted");
         }
     }
     producer.close().await;
@@ -171,9 +173,9 @@ impl Run {
                 Err(error) => {
                     self.settle(0).await?;
                     let accepted = self.summary.accepted;
-                    return Err(
-                        error.context(format!("stopped reading, {accepted} accepted before"))
-                    );
+                    return Err(error.context(format!(
+                        "stopped reading after {accepted} accepted messages"
+                    )));
                 }
             };
             let (message_id, payload) = match message {
@@ -223,7 +225,7 @@ impl Run {
     fn print(&self, line: &Line<'_>) -> Result<()> {
         let accepted = self.summary.accepted;
         self.output.json_line(line).map_err(|error| {
-            anyhow!("standard output: {error}; stopped after {accepted} accepted, and more may have been")
+            anyhow!("standard output: {error}; stopped after {accepted} accepted messages; more may have been accepted")
         })
     }
 
@@ -269,7 +271,7 @@ impl Run {
         let name = &self.interface;
         self.bar.suspend(|| {
             output::note(&format!(
-                "{label} waits: {why} (`ordo why {name}` says more)"
+                "{label} is waiting: {why} (see `ordo why {name}`)"
             ))
         });
     }
@@ -314,7 +316,10 @@ impl Run {
         // If no node can be reached, the rest of the input is not tried either.
         let hopeless = Exit::of(&error) == Exit::Unavailable;
         if hopeless {
-            let text = format!("{label} of {}, {accepted} accepted before", self.interface);
+            let text = format!(
+                "sending {label} to {} failed after {accepted} accepted messages",
+                self.interface
+            );
             return Err(match may_be_there && !self.is_numbered {
                 true => anyhow::Error::from(DoneInPart {
                     text,
@@ -363,14 +368,14 @@ impl Run {
                 text.push_str(&format!(", #{first_sequence} to #{last_sequence}"));
             }
             if duplicates > 0 {
-                text.push_str(&format!(", {duplicates} known already"));
+                text.push_str(&format!(", {duplicates} deduplicated"));
             }
             if refused > 0 {
                 text.push_str(&format!(", {refused} refused"));
             }
             printed = output::line(&text);
         }
-        let what = format!("{refused} not accepted, the first that counts");
+        let what = format!("{refused} not accepted; main error");
         match self.worst {
             Some(error) => Err(error.context(what)),
             None => printed,
@@ -388,9 +393,11 @@ fn wait_of(interface: &proto::Interface) -> String {
     if config.paused {
         "the interface is paused".to_owned()
     } else if config.draining {
-        "the interface is draining: it takes nothing new".to_owned()
+        "the interface is draining and accepts no new messages".to_owned()
     } else if backlog >= config.backlog {
-        format!("the backlog is full: {backlog} released messages wait for the slowest destination")
+        format!(
+            "the backlog is full: {backlog} released messages are waiting for the slowest destination"
+        )
     } else if unreleased >= u64::from(config.window) {
         format!("the window is full: {unreleased} messages before it are not released yet")
     } else {
@@ -441,6 +448,6 @@ mod tests {
         assert_eq!(wait(true, false, 2), "the interface is paused");
         assert!(wait(false, true, 2).starts_with("the interface is draining"));
         assert!(wait(false, false, 2).starts_with("the backlog is full: 2 released"));
-        assert!(wait(false, false, 3).starts_with("2 messages before it"));
+        assert!(wait(false, false, 3).starts_with("the window is full: 2 messages"));
     }
 }

@@ -11,17 +11,18 @@ use crate::views::overtaken;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Messages can be sent once more for as long as their payloads are kept: `ordo interface update --keep-payload`."
+    after_help = "The messages get new sequences at the tail, in their original order. A message can be resent \
+                  only while its payload is kept; see `ordo interface update --keep-payload`."
 )]
 pub struct Args {
     /// The interface's name.
     interface: String,
-    /// The first sequence.
+    /// The first sequence to resend.
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     from: u64,
-    /// The last sequence, 10,000 from the first at most; the same one if not given.
+    /// The last sequence to resend. Default: the first. The range may cover at most 10,000 sequences.
     through: Option<u64>,
-    /// The destination that gets them.
+    /// The destination to resend to.
     #[arg(long, value_name = "NAME", default_value = "default", value_parser = args::not_blank)]
     destination: String,
 }
@@ -39,18 +40,18 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         (answer.first_sequence, &args.interface, &args.destination);
     let mut sentence = match answer.messages {
         0 => bail!(NotFound(format!(
-            "{interface}: none of them was delivered to {destination}; nothing is sent"
+            "{interface}: no message in this range was delivered to {destination}; nothing was resent"
         ))),
-        1 => format!("{interface}: 1 message goes to {destination} once more, as #{first}"),
+        1 => format!("{interface}: resending 1 message to {destination} as #{first}"),
         count => format!(
-            "{interface}: {count} messages go to {destination} once more in their order, as #{first} to #{}",
+            "{interface}: resending {count} messages to {destination} in order, as #{first} to #{}",
             first + count - 1
         ),
     };
     let left_out = (through.saturating_sub(args.from) + 1).saturating_sub(answer.messages);
     if left_out > 0 {
         sentence.push_str(&format!(
-            "\n{left_out} of the sequences are left out: they were not delivered to {destination}"
+            "\n{left_out} sequences were left out because they were not delivered to {destination}"
         ));
     }
     if answer.overtaken_by_key > 0 {

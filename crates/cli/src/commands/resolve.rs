@@ -19,25 +19,27 @@ use crate::values::{self, key_text};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "`ordo held` lists what waits for a decision, with the command. Where another decision came first, one that \
-                        names the turn (or the hold's generation) changes nothing."
+    after_help = "`ordo held` lists everything that is waiting for an operator, with the command that resolves it. \
+                  With --turn or --generation the action is compare-and-set: if another action came first, the \
+                  command fails with status 4 and changes nothing."
 )]
 pub struct Args {
     /// The interface's name.
     interface: String,
-    /// The sequence of the message that failed, was refused, is deferred or backs off; not with --key.
+    /// Sequence of the message that failed, was rejected, is deferred or is backing off. Not allowed with --key.
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     sequence: Option<u64>,
-    /// The destination whose receiver refused it, or for which the key is held; not for a failure in a stage.
+    /// The destination that rejected the message, or for which the key is held. Omit it for a failure in a stage.
     #[arg(long, value_name = "NAME", global = true)]
     destination: Option<String>,
-    /// The turn of the message, or of the destination, as it was shown.
+    /// Act only if the message, or the destination, is still at this turn, as shown by `ordo held`.
     #[arg(long, global = true, value_parser = clap::value_parser!(u32).range(1..))]
     turn: Option<u32>,
-    /// Decide about a held key. Its messages enter again at the tail, in order; the decision is about the one that failed.
+    /// Resolve this held key. The action applies to the message that failed; the key's messages are requeued at the
+    /// tail, in order.
     #[arg(long, global = true, value_parser = values::key)]
     key: Option<Bytes>,
-    /// The generation of the key's hold, as it was shown; that of the present one if not given.
+    /// Act only if the key's hold is still at this generation, as shown by `ordo held`. Default: the current one.
     #[arg(long, global = true)]
     generation: Option<u64>,
     #[command(subcommand)]
@@ -47,11 +49,11 @@ pub struct Args {
 /// Decisions about what failed.
 #[derive(Debug, clap::Subcommand)]
 pub enum Decision {
-    /// Try it again now.
+    /// Retry the message now.
     Retry,
-    /// Give it up: a skip marker takes its place, and its dead letter stays.
+    /// Skip the message. A skip marker takes its place, and its dead letter is kept.
     Skip,
-    /// Try it again with other contents.
+    /// Retry the message with a new payload or new headers.
     Edit(Edit),
 }
 
@@ -59,10 +61,11 @@ pub enum Decision {
 #[derive(Debug, clap::Args)]
 #[group(required = true, multiple = true)]
 pub struct Edit {
-    /// A file with the new payload; - is standard input.
+    /// File that contains the new payload, or - for standard input. Required for a message that is blocking a
+    /// destination; otherwise the payload is unchanged by default.
     #[arg(long, value_name = "FILE")]
     payload: Option<PathBuf>,
-    /// Set this header; an empty value removes it.
+    /// Set this header; an empty value removes it. Other headers are kept.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = args::header)]
     headers: Vec<Header>,
 }
@@ -96,7 +99,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             resolve_key(&admin, output, held, generation, decision).await
         }
         _ => Err(UsageError(
-            "name either a sequence, with --turn, or --key, with --generation".to_owned(),
+            "specify either a sequence (optionally with --turn) or --key (optionally with --generation)".to_owned(),
         )
         .into()),
     }
@@ -150,7 +153,8 @@ impl Failed {
         if self.destination.is_empty() {
             return edited_dead_letter(admin, &self.interface, self.sequence, "", edit).await;
         }
-        let needed = "--payload is missing: what a receiver refused is no dead letter yet, and can't be read from here";
+        let needed = "--payload is required: the rejected message is not a dead letter yet, so its payload can't \
+                      be read";
         let payload = edit
             .payload
             .as_deref()
@@ -186,26 +190,26 @@ impl Failed {
         };
         match (decision, destination.as_str(), answer.released) {
             (proto::Decision::Skip, "", 0) => format!(
-                "{interface} #{sequence} is given up: a skip marker takes its place once everything before it is released"
+                "{interface} #{sequence} was skipped: a skip marker takes its place once everything before it is released"
             ),
             (proto::Decision::Skip, "", 1) => {
                 format!(
-                    "{interface} #{sequence} is given up: a skip marker is released in its place"
+                    "{interface} #{sequence} was skipped: a skip marker is released in its place"
                 )
             }
             (proto::Decision::Skip, "", released) => format!(
-                "{interface} #{sequence} is given up: a skip marker is released in its place, and what waited behind it, \
-                 through #{}",
+                "{interface} #{sequence} was skipped: a skip marker is released in its place, followed by the \
+                 messages through #{}",
                 sequence + released - 1
             ),
             (proto::Decision::Skip, destination, _) => format!(
-                "{interface} #{sequence} is a dead letter for {destination}, which goes on behind it"
+                "{interface} #{sequence} is a dead letter for {destination}; delivery continues"
             ),
             (_, "", _) => {
-                format!("{interface} #{sequence} is at work again in its own place{contents}")
+                format!("{interface} #{sequence} is being retried in place{contents}")
             }
             (_, destination, _) => {
-                format!("{interface} #{sequence} is sent to {destination} once more{contents}")
+                format!("{interface} #{sequence} is being resent to {destination}{contents}")
             }
         }
     }
@@ -272,12 +276,12 @@ async fn held_key(
         (None, [_, ..]) if destination.is_none() => {
             let names: Vec<_> = holds.iter().map(|held| held.destination.as_str()).collect();
             bail!(UsageError(format!(
-                "key {key} is held for destinations: name one of {} with --destination",
+                "key {key} is held for one or more destinations; choose one of {} with --destination",
                 names.join(", ")
             )))
         }
         (None, _) => bail!(NotFound(format!(
-            "{interface} holds no key {key}{}",
+            "{interface}: key {key} is not held{}",
             for_destination(destination.unwrap_or_default())
         ))),
     }
@@ -299,20 +303,20 @@ pub fn key_sentence(
 ) -> String {
     let (first, failed) = (answer.first_sequence, held.sequence);
     let about = match decision {
-        proto::Decision::Skip => format!("#{failed} is given up"),
-        proto::Decision::Edit => format!("#{failed} comes again with the new contents"),
-        _ => format!("#{failed} comes again"),
+        proto::Decision::Skip => format!("#{failed} was skipped"),
+        proto::Decision::Edit => format!("#{failed} is being retried with the new contents"),
+        _ => format!("#{failed} is being retried"),
     };
     let entered = match answer.messages {
-        0 => "no other message waited for it".to_owned(),
-        1 => format!("1 message entered again at the tail, as #{first}"),
+        0 => "no other messages were waiting".to_owned(),
+        1 => format!("1 message was requeued at the tail as #{first}"),
         count => format!(
-            "{count} messages entered again at the tail in their order, as #{first} to #{}",
+            "{count} messages were requeued at the tail in order, as #{first} to #{}",
             first + count - 1
         ),
     };
     let (key, destination) = (key_text(&held.key), for_destination(&held.destination));
-    format!("{interface} holds key {key}{destination} no longer: {about}; {entered}")
+    format!("{interface}: key {key} is no longer held{destination}: {about}; {entered}")
 }
 
 /// The contents of a dead letter after an edit.
@@ -431,17 +435,12 @@ mod tests {
             failed.sentence(decision, &ResolveMessageResponse { turn: 5, released })
         };
         for (destination, decision, released, said) in [
-            (
-                "",
-                proto::Decision::Retry,
-                0,
-                "at work again in its own place",
-            ),
+            ("", proto::Decision::Retry, 0, "is being retried in place"),
             (
                 "",
                 proto::Decision::Edit,
                 0,
-                "in its own place with the new contents",
+                "in place with the new contents",
             ),
             (
                 "",
@@ -451,7 +450,7 @@ mod tests {
             ),
             ("", proto::Decision::Skip, 1, "released in its place"),
             ("", proto::Decision::Skip, 12, "through #28"),
-            ("lab", proto::Decision::Retry, 0, "sent to lab once more"),
+            ("lab", proto::Decision::Retry, 0, "resent to lab"),
             ("lab", proto::Decision::Skip, 0, "dead letter for lab"),
         ] {
             let sentence = told(destination, decision, released);
@@ -475,12 +474,12 @@ mod tests {
         };
         assert_eq!(
             told(proto::Decision::Retry, 12),
-            "RAD holds key 4711 no longer: #17 comes again; 12 messages entered again at the tail in their order, as #101 \
-             to #112"
+            "RAD: key 4711 is no longer held: #17 is being retried; 12 messages were requeued at the tail in \
+             order, as #101 to #112"
         );
         assert!(
             told(proto::Decision::Skip, 0)
-                .ends_with("#17 is given up; no other message waited for it")
+                .ends_with("#17 was skipped; no other messages were waiting")
         );
     }
 

@@ -10,27 +10,34 @@ use crate::exit::UsageError;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Every key of the file can be given in the environment, as ORDO_DATA_DIR or \
-                        ORDO_RAFT__HEARTBEAT_MS; it wins over the file, and flags win over both. `ordo config check` \
-                        prints what comes of a file. A new node waits for `ordo cluster init` or `ordo cluster add`."
+    after_help = "Every configuration key can also be set with an environment variable, such as ORDO_DATA_DIR or \
+                  ORDO_RAFT__HEARTBEAT_MS. Flags override the environment, which overrides the file. `ordo config \
+                  check` prints the effective settings. A new node waits for `ordo cluster init` or `ordo cluster \
+                  add`.\n\n\
+                  Exit status:\n  \
+                  0   Clean shutdown\n  \
+                  1   Startup failed, for example because an address is in use\n  \
+                  2   Invalid configuration\n  \
+                  10  Storage failed, or the data directory is damaged or outdated; check it before restarting\n  \
+                  11  Consensus or a server failed; restart the node"
 )]
 pub struct Args {
     /// The configuration file (TOML).
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// This node's number in the cluster.
+    /// This node's id in the cluster.
     #[arg(long, value_name = "NUMBER")]
     node_id: Option<u64>,
-    /// The data folder.
-    #[arg(long, value_name = "FOLDER")]
+    /// The data directory.
+    #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<PathBuf>,
-    /// Address for clients.
+    /// Address to listen on for clients (gRPC).
     #[arg(long, value_name = "ADDR")]
     public: Option<String>,
-    /// Address for other nodes.
+    /// Address to listen on for other nodes.
     #[arg(long, value_name = "ADDR")]
     peer: Option<String>,
-    /// Address for health and metrics.
+    /// Address to listen on for health checks and metrics (HTTP).
     #[arg(long, value_name = "ADDR")]
     http: Option<String>,
     /// Allow listening without encryption on addresses other than loopback.
@@ -53,7 +60,7 @@ pub async fn run(args: Args) -> Result<()> {
         allow_plaintext: args.allow_plaintext.then_some(true),
     };
     let config = Config::load(args.config.as_deref(), &overrides)
-        .map_err(|errors| UsageError(format!("the configuration is wrong:\n{errors}")))?;
+        .map_err(|errors| UsageError(format!("invalid configuration:\n{errors}")))?;
     let shutdown = async move {
         if args.exit_with_parent {
             tokio::select! {

@@ -10,14 +10,14 @@ use crate::views::WatchEvent;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Each line of `-o json` has the cursor behind it. A program that keeps the last one goes on from \
-                        there with --after, at any node, and leaves nothing out."
+    after_help = "With `-o json`, each event includes a cursor. Pass the last cursor to --after to resume, on any \
+                  node, without missing events."
 )]
 pub struct Args {
-    /// Tell only of interfaces with this prefix.
+    /// Show only interfaces whose names start with this prefix.
     #[arg(default_value = "")]
     prefix: String,
-    /// Begin after this cursor; `0` for everything that is kept. Without it, from now on.
+    /// Start after this cursor; `0` starts at the oldest retained event. If omitted, only new events are shown.
     #[arg(long, value_name = "CURSOR", default_value = "")]
     after: String,
     /// Stop after this many events.

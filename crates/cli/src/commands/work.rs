@@ -20,40 +20,47 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = format!("A program gets the payload on standard input and answers by its exit status:\n\n  \
-                        0   done; what it wrote to standard output is the new payload (nothing: unchanged)\n  \
-                        65  never: the message fails\n  \
-                        69  something that the stage needs is unavailable: no attempt is counted, and the stage pauses for \
-                        the whole interface\n  \
-                        75  again later; an attempt is counted, unless the first line on standard output is such as \
-                        `defer 15m`: then the message comes again after that time, with the lines after it as its state\n  \
-                        77  not wanted: skipped\n  \
-                        126, 127  the shell could not run it: as 69\n\n\
-                        Any other is as 75. The last line on standard error is the reason.\n\n\
-                        Its environment has ORDO_INTERFACE, ORDO_INTERFACE_ID, ORDO_INCARNATION, ORDO_SEQUENCE, \
-                        ORDO_ORIGIN, ORDO_EDITS, ORDO_STAGE, ORDO_ATTEMPTS, ORDO_MESSAGE_ID, ORDO_KEY, ORDO_DEFERRALS, \
-                        ORDO_DEFER_STATE (what the last deferral left), and ORDO_IDEMPOTENCY_KEY: a UUID for what it does \
-                        at other systems, the same however often the stage runs for the same contents. Bytes that can't \
-                        stand there are written as hex:…\n\n{}", exec::HELP)
+    after_help = format!("The --exec program receives the payload on standard input and reports the result with \
+                          its exit status:\n  \
+                          0         Complete; standard output, if not empty, becomes the new payload\n  \
+                          65        Reject: the message fails without a retry\n  \
+                          69        A dependency is unavailable: suspend the interface's stage, count no attempt\n  \
+                          75        Retry later and count an attempt\n  \
+                          77        Filter: the message is skipped\n  \
+                          126, 127  The shell could not run the program: same as 69\n\n\
+                          Any other status is treated as 75. The last line on standard error is recorded as the \
+                          reason.\n\n\
+                          To defer a message without counting an attempt, print a line such as `defer 15m` first \
+                          on standard output and exit with 75. The message is assigned again after that time, and \
+                          the rest of the output is saved as its state.\n\n\
+                          The program's environment contains ORDO_INTERFACE, ORDO_INTERFACE_ID, ORDO_INCARNATION, \
+                          ORDO_SEQUENCE, ORDO_ORIGIN, ORDO_EDITS, ORDO_STAGE, ORDO_ATTEMPTS, ORDO_MESSAGE_ID, \
+                          ORDO_KEY, ORDO_DEFERRALS, ORDO_DEFER_STATE (the state saved by the last deferral) and \
+                          ORDO_IDEMPOTENCY_KEY. The idempotency key is a UUID that stays the same each time the \
+                          stage runs for the same message contents; pass it to external systems to deduplicate \
+                          side effects. Values that are not valid text are written as `hex:` followed by \
+                          hexadecimal digits.\n\n\
+                          {}", exec::HELP)
 )]
 pub struct Args {
-    /// Stages to work on; without --exec: validate, enrich or route, for HL7 orders.
+    /// Stages to process. Without --exec, only the built-in example stages for HL7 orders are available: validate,
+    /// enrich and route.
     #[arg(long = "stage", short, required = true, value_name = "NAME", num_args = 1.., value_delimiter = ',')]
     stages: Vec<String>,
     /// Run this command (with sh -c) for each message.
     #[arg(long, value_name = "COMMAND", value_parser = args::not_blank)]
     exec: Option<String>,
-    /// Time limit of that command for one message, in seconds or such as 2m; then it is killed with everything it has started, and
-    /// the message is tried again. 0: no limit.
+    /// Timeout of the --exec command for one message: seconds, or a duration such as 2m; 0 disables it. On timeout, the
+    /// command and its child processes are killed and the attempt counts as failed.
     #[arg(long, value_name = "TIME", default_value = exec::TIMEOUT, value_parser = args::seconds, requires = "exec")]
     exec_timeout: Duration,
-    /// Work only on interfaces with this prefix.
+    /// Process only interfaces whose names start with this prefix.
     #[arg(long, value_name = "PREFIX", default_value = "")]
     interface_prefix: String,
-    /// Number of messages worked on at once.
+    /// Number of messages processed concurrently, up to 100,000. Default: 4 with --exec, otherwise 64.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     concurrency: Option<u32>,
-    /// Name under which people see the worker.
+    /// Worker name shown in status output.
     #[arg(long, default_value = "ordo-work")]
     name: String,
 }
@@ -88,7 +95,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     tracing::info!(recorded = stats.recorded, stale = stats.stale, "draining");
     tokio::select! {
         drained = worker.drain() => drained?,
-        () = signals.arrived() => bail!("interrupted while draining: what was held goes to another worker"),
+        () = signals.arrived() => bail!("interrupted while draining: messages in flight will be reassigned"),
     }
     exec.inspect(Exec::note_background);
     Ok(())
@@ -98,7 +105,7 @@ fn with_demo_stages(mut worker: WorkerBuilder, stages: &[String]) -> Result<Work
     for name in stages {
         let Some(stage) = demo_stage(name) else {
             bail!(UsageError(format!(
-                "--stage {name}: without --exec there are {}; give a program with --exec for others",
+                "--stage {name}: the built-in stages are {}; use --exec for any other stage",
                 DEMO_STAGES.join(", ")
             )));
         };
@@ -166,7 +173,7 @@ async fn run_program(exec: &Exec, assignment: &Assignment) -> Verdict {
             if output.starts_with(b"defer")
                 && matches!(exec::deferral(output, ""), Ok(Some(_))) =>
         {
-            "the `defer` line has become the payload: deferring needs exit status 75"
+            "the `defer` line became the payload; exit with status 75 to defer"
         }
         _ => return verdict,
     };

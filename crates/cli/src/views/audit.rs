@@ -37,12 +37,12 @@ impl From<proto::AuditRow> for AuditRow {
 impl Row for AuditRow {
     const HEADINGS: &'static [&'static str] = &[
         ">row",
-        "when",
-        "who (unverified)",
-        "what",
+        "time",
+        "actor (unverified)",
+        "action",
         "interface",
         "detail",
-        "why",
+        "reason",
     ];
 
     fn cells(&self) -> Vec<String> {
@@ -173,9 +173,7 @@ impl Account {
         let name = &self.interface;
         if self.missing > 0 {
             let missing = self.missing;
-            return Some(format!(
-                "{name}: nobody knows what became of sequence {missing}"
-            ));
+            return Some(format!("{name}: sequence {missing} is not accounted for"));
         }
         let kept = self.looked_at;
         for (there, [before, after]) in self.destinations.iter().zip(&self.counters) {
@@ -199,7 +197,8 @@ impl Account {
                     .any(|(least, sum, most)| sum < least || sum > most)
             {
                 return Some(format!(
-                    "{name}: {destination} counted {} delivered and {} skipped messages, and {} and {skipped} are there",
+                    "{name}: {destination} counted {} delivered and {} skipped messages, but the records show {} \
+                     and {skipped}",
                     after.0, after.1, there.delivered
                 ));
             }

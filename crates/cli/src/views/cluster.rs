@@ -110,7 +110,7 @@ impl Status {
             .iter()
             .map(|node| {
                 let own = answers.remove(&node.public_address);
-                let own = own.unwrap_or_else(|| Err("it was not asked".to_owned()));
+                let own = own.unwrap_or_else(|| Err("not queried".to_owned()));
                 Member::new(node, own, confirmed.is_some(), &mut problems)
             })
             .collect();
@@ -141,7 +141,7 @@ impl Status {
             let address = match (&node.own, &node.unreachable) {
                 (Some(_), _) => Ok(node.public_address.as_str()),
                 (None, Some(why)) => Err(why.as_str()),
-                (None, None) => Err("another node answers at its address"),
+                (None, None) => Err("a different node responds at its address"),
             };
             (node.node_id, address)
         })
@@ -151,7 +151,7 @@ impl Status {
     fn not_initialized(named: &[String], answers: &Answers) -> Self {
         let silent = named.iter().filter_map(|address| {
             let error = answers.get(address)?.as_ref().err()?;
-            Some(format!("{address} does not answer: {error}"))
+            Some(format!("{address} is unreachable: {error}"))
         });
         Self {
             cluster_id: String::new(),
@@ -186,7 +186,7 @@ impl Member {
             Ok(own) if own.node_id != id => {
                 let other = own.node_id;
                 problems.push(format!(
-                    "at {public}, where node {id} should be, node {other} answers"
+                    "expected node {id} at {public}, but node {other} responded"
                 ));
                 role = "elsewhere".to_owned();
                 (None, None)
@@ -194,9 +194,9 @@ impl Member {
             // A version that does not report its storage id is taken at its word.
             Ok(own) if !own.storage_id.is_empty() && own.storage_id != node.storage_id => {
                 problems.push(format!(
-                    "node {id} was replaced, and takes no part: its data folder is not the one that the membership \
-                     knows. `ordo cluster add {id} --peer {peer} --public {public} --replace` takes it in again, and \
-                     `ordo cluster promote {id}` gives it a vote"
+                    "node {id} is not participating: its data directory is not the one registered in the cluster. \
+                     Run `ordo cluster add {id} --peer {peer} --public {public} --replace` to add it again, then \
+                     `ordo cluster promote {id}` to make it a voter"
                 ));
                 role = "replaced, not taking part".to_owned();
                 (None, None)
@@ -253,7 +253,7 @@ impl Room {
             .filter(|free| *free < self.disk_free_bytes_min)
         {
             return format!(
-                "LACKS DISK: {} left, {} needed",
+                "LOW DISK: {} free, {} required",
                 bytes(free),
                 bytes(self.disk_free_bytes_min)
             );
@@ -263,14 +263,14 @@ impl Room {
             .filter(|used| *used > self.memory_bytes_max)
         {
             return format!(
-                "LACKS MEMORY: {} used, {} allowed",
+                "LOW MEMORY: {} used, {} allowed",
                 bytes(used),
                 bytes(self.memory_bytes_max)
             );
         }
         let disk = self
             .disk_free_bytes
-            .map(|free| format!("disk {} left", bytes(free)));
+            .map(|free| format!("disk {} free", bytes(free)));
         let memory = self
             .memory_bytes
             .map(|used| format!("memory {} used", bytes(used)));
@@ -304,7 +304,7 @@ impl Row for Member {
         "role",
         "public",
         "peer",
-        ">on its disk",
+        ">replicated",
         ">applied",
         ">snapshot",
         "state hash",
@@ -312,7 +312,7 @@ impl Row for Member {
         ">live",
         ">reclaimable",
         ">log",
-        "room",
+        "capacity",
     ];
 
     fn cells(&self) -> Vec<String> {
@@ -366,14 +366,14 @@ impl Card for Status {
             let what = match self.problems.is_empty() {
                 true => "not initialized: run `ordo cluster init` once",
                 false => {
-                    "none of the nodes that answer is a member of one, and not all of them answer"
+                    "unknown: some nodes are unreachable, and the others are not members of a cluster"
                 }
             };
             return vec![("cluster", what.to_owned())];
         }
         let leader = match self.leader_id {
             0 => format!(
-                "none that a quorum knows; what follows is what node {} knew last",
+                "none confirmed by a quorum; showing the last state known to node {}",
                 self.told_by
             ),
             leader => format!("node {leader}, in term {}", self.term),
@@ -476,7 +476,7 @@ mod tests {
             ("n2", Err("refused".to_owned())),
         ]);
         assert!(
-            !text.contains("cluster init") && text.contains("n2 does not answer"),
+            !text.contains("cluster init") && text.contains("n2 is unreachable"),
             "{text}"
         );
     }
@@ -487,7 +487,7 @@ mod tests {
             ("n1", Ok(answer(1, false))),
             ("n2", Err("refused".to_owned())),
         ]);
-        assert!(text.contains("none that a quorum knows"), "{text}");
+        assert!(text.contains("none confirmed by a quorum"), "{text}");
         let json = serde_json::to_value(&status).unwrap();
         assert_eq!(
             (&json["leader_id"], &json["confirmed"]),
@@ -527,7 +527,7 @@ mod tests {
         });
         let (status, text) = status([("n1", Ok(leader)), ("n2", Ok(answer(2, false)))]);
         assert!(
-            text.contains("LACKS DISK: 5.0 MiB left, 256.0 MiB needed"),
+            text.contains("LOW DISK: 5.0 MiB free, 256.0 MiB required"),
             "{text}"
         );
         let sizes = ["1.0 MiB", "2.0 MiB", "3.0 MiB"];
@@ -547,7 +547,7 @@ mod tests {
         let cases = [
             (at(1, 0, 0), at(2, 0, 0), None, "2 at most"),
             (at(1, 0, 0), at(2, 2, 3), Some(2), "once node 1 is upgraded"),
-            (at(1, 2, 3), silent, Some(2), "once node 2 answers"),
+            (at(1, 2, 3), silent, Some(2), "once node 2 is reachable"),
             (at(1, 2, 3), at(2, 2, 3), Some(2), "cluster level raise"),
             (at(1, 3, 3), at(2, 2, 3), Some(3), "feature level  3\n"),
         ];

@@ -80,7 +80,7 @@ impl DeadLetterRow {
     fn failed(&self) -> String {
         let cause = self.cause.replace('_', " ");
         if self.parked {
-            return "no: it waits for the decision about its key".to_owned();
+            return "no: parked because its key is held".to_owned();
         }
         match self.destination.as_str() {
             "" => format!("{cause} in {}", self.stage),
@@ -145,16 +145,16 @@ impl Row for RedriveRow {
     const HEADINGS: &'static [&'static str] = &[
         ">sequence",
         "destination",
-        "goes",
-        ">as",
-        ">behind released",
-        ">of them same key",
+        "position",
+        ">new sequence",
+        ">overtaken by",
+        ">with same key",
     ];
 
     fn cells(&self) -> Vec<String> {
         let goes = match self.in_place {
-            true => "in its own place",
-            false => "to the tail",
+            true => "in place",
+            false => "tail",
         };
         vec![
             self.sequence.to_string(),
@@ -231,7 +231,7 @@ impl Card for DeadLetter {
             ("turn", unless_zero(row.turn.into())),
             ("attempts", unless_zero(row.attempts.into())),
             ("losses", unless_zero(row.losses.into())),
-            ("by its lease", unless_zero(row.timeouts.into())),
+            ("lease timeouts", unless_zero(row.timeouts.into())),
             ("deferred", times(row.deferrals)),
             ("outages", unless_zero(row.outages.into())),
             ("payload", bytes(row.payload_bytes)),

@@ -54,7 +54,7 @@ impl From<proto::DeliveryTry> for Try {
 }
 
 impl Row for Try {
-    const HEADINGS: &'static [&'static str] = &["tried", "what came back", "why"];
+    const HEADINGS: &'static [&'static str] = &["time", "result", "reason"];
 
     fn cells(&self) -> Vec<String> {
         vec![time(self.at_ms), self.kind.clone(), self.reason.clone()]
@@ -111,7 +111,7 @@ impl Destination {
     pub(super) fn sentence(&self) -> String {
         let holder = match self.holder.as_str() {
             "" => "no consumer".to_owned(),
-            holder => format!("held by {holder} (epoch {})", self.epoch),
+            holder => format!("assigned to {holder} (epoch {})", self.epoch),
         };
         let mut text = format!(
             "{}: through {}, {} delivered, {} skipped, {} in flight, {holder}",
@@ -143,9 +143,9 @@ impl Destination {
     /// For how long nothing is sent, as the end of a sentence.
     fn pause(&self) -> String {
         match (self.held, self.suspended_ms) {
-            (true, _) => ", held until a person decides".to_owned(),
+            (true, _) => ", held until an operator resolves it".to_owned(),
             (false, 0) => String::new(),
-            (false, ms) => format!(", suspended for {} more", span(ms)),
+            (false, ms) => format!(", suspended for another {}", span(ms)),
         }
     }
 
@@ -177,7 +177,10 @@ impl Destination {
     /// Formats the last answers to its head as a table.
     fn tries(&self) -> Option<String> {
         let head = self.checkpoint + 1;
-        let title = format!("tries of #{head} at {} (turn {})", self.name, self.turn);
+        let title = format!(
+            "delivery history of #{head} at {} (turn {})",
+            self.name, self.turn
+        );
         (!self.tries.is_empty()).then(|| format!("{title}\n{}", table(&self.tries)))
     }
 
@@ -186,7 +189,7 @@ impl Destination {
         let (name, head, turn) = (&self.name, self.checkpoint + 1, self.turn);
         let held = self.held.then(|| {
             let commands = decisions_about(interface, head, name, turn);
-            format!("{name} is held until a person decides about #{head}; {commands}")
+            format!("{name} is held until an operator resolves #{head}; {commands}")
         });
         held.or_else(|| {
             (self.held_keys > 0).then(|| {
@@ -205,7 +208,7 @@ pub(super) fn decisions_about(
 ) -> String {
     let command = |decision| decide_message(decision, interface, sequence, destination, turn);
     format!(
-        "to try it again, or to give it up:\n  {}\n  {}",
+        "to retry or skip it:\n  {}\n  {}",
         command("retry"),
         command("skip")
     )

@@ -47,9 +47,9 @@ impl Card for Explanation {
             if self.head_waiting_ms > 0 {
                 properties.push(("waiting for", span(self.head_waiting_ms)));
             }
-            properties.push(("workers there", self.workers.to_string()));
+            properties.push(("stage workers", self.workers.to_string()));
             let behind = format!(
-                "{}, of them {} through their stages",
+                "{} messages, {} of them ready",
                 self.behind, self.behind_ready
             );
             properties.push(("behind it", behind));
@@ -121,13 +121,17 @@ mod tests {
             (&2.into(), &4.into())
         );
         let below = explanation.below().unwrap();
-        for said in ["tries of #8 at default (turn 4)", "sent", "no reply"] {
+        for said in [
+            "delivery history of #8 at default (turn 4)",
+            "sent",
+            "no reply",
+        ] {
             assert!(below.contains(said), "{below}");
         }
         let destination = &explanation.interface.destinations[0];
         assert_eq!(
             destination.at_head(),
-            "default, suspended for 2.5 s more, sent again 2 times (turn 4)"
+            "default, suspended for another 2.5 s, sent again 2 times (turn 4)"
         );
     }
 

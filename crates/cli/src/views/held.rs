@@ -102,13 +102,13 @@ impl Row for HeldRow {
         "since",
         "until",
         ">behind",
-        "why",
-        "to decide",
+        "reason",
+        "to resolve",
     ];
 
     fn cells(&self) -> Vec<String> {
         let until = match self.ends_in_ms {
-            0 => "a person decides".to_owned(),
+            0 => "resolved by an operator".to_owned(),
             ms => format!("skipped in {}", span(ms)),
         };
         vec![
@@ -188,25 +188,25 @@ mod tests {
             (
                 refused,
                 "#17 for lab",
-                "a person decides",
+                "resolved by an operator",
                 "ordo resolve rad 17 retry --destination lab --turn 4",
             ),
             (
                 key,
                 "key 4711&A, by #17",
-                "a person decides",
+                "resolved by an operator",
                 "ordo resolve rad retry --key='4711&A' --generation 2",
             ),
             (
                 key_for_lab,
                 "key 4711&A for lab, by #17",
-                "a person decides",
+                "resolved by an operator",
                 "ordo resolve rad retry --key='4711&A' --destination lab --generation 2",
             ),
             (
                 orders,
                 "orders: 2",
-                "a person decides",
+                "resolved by an operator",
                 "ordo order list rad --expired",
             ),
         ];

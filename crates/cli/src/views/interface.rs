@@ -154,14 +154,14 @@ impl Suspension {
     /// Describes it for people.
     pub(super) fn sentence(&self) -> String {
         let next = match (self.probe, self.retry_in_ms) {
-            (0, 0) => "tried with the next message that is ready".to_owned(),
-            (0, ms) => format!("tried again in {}", span(ms)),
-            (probe, _) => format!("tried now with #{probe}"),
+            (0, 0) => "will retry with the next ready message".to_owned(),
+            (0, ms) => format!("next retry in {}", span(ms)),
+            (probe, _) => format!("retrying with #{probe}"),
         };
         let failed = match self.probes {
             0 => String::new(),
-            1 => ", one try failed".to_owned(),
-            probes => format!(", {probes} tries failed"),
+            1 => ", 1 retry failed".to_owned(),
+            probes => format!(", {probes} retries failed"),
         };
         let reason = match self.reason.as_str() {
             "" => String::new(),
@@ -182,7 +182,7 @@ impl Quarantine {
 
     fn sentence(&self) -> String {
         format!(
-            "{}: {} does not hold ({})\n`ordo interface repair` may lift it; see docs/quarantine.md",
+            "{}: {} does not hold ({})\n`ordo interface repair` may lift it; see docs/operating/troubleshooting.md",
             self.since(),
             self.invariant,
             self.sentence
@@ -230,7 +230,7 @@ impl Card for Interface {
             (
                 "paused",
                 if self.paused {
-                    "yes: ingest is refused".to_owned()
+                    "yes: new messages are refused".to_owned()
                 } else {
                     String::new()
                 },
@@ -238,7 +238,7 @@ impl Card for Interface {
             (
                 "draining",
                 if self.draining {
-                    "yes: ingest is refused, and what is there is finished".to_owned()
+                    "yes: new messages are refused, accepted ones are finished".to_owned()
                 } else {
                     String::new()
                 },
@@ -272,7 +272,7 @@ impl Card for Interface {
             (
                 "limits",
                 format!(
-                    "window {}, backlog {}, payload {}, dead letters {} in {}, {} finished ids known",
+                    "window {}, backlog {}, payload {}, dead letters {} in {}, deduplication {} messages",
                     self.window,
                     self.backlog,
                     bytes(self.payload_bytes_max.into()),
@@ -281,8 +281,8 @@ impl Card for Interface {
                     self.dedup_messages
                 ),
             ),
-            ("kept", self.kept()),
-            ("found by", self.found_by()),
+            ("retention", self.kept()),
+            ("indexed", self.found_by()),
         ]
     }
 
@@ -505,10 +505,10 @@ pub(super) mod tests {
             ),
             (
                 "suspended",
-                "tried again in 4.0 s, 2 tries failed: no answer",
+                "next retry in 4.0 s, 2 retries failed: no answer",
             ),
             ("keys held", "3"),
-            ("kept", "records 30d, payloads 36h"),
+            ("retention", "records 30d, payloads 36h"),
         ] {
             assert!(property(name).unwrap().1.ends_with(said), "{properties:?}");
         }
@@ -526,7 +526,7 @@ pub(super) mod tests {
         let interface = Interface::from(wire());
         let sentence = interface.destinations[0].sentence();
         assert!(
-            sentence.ends_with("no consumer, suspended for 2.5 s more: no connection"),
+            sentence.ends_with("no consumer, suspended for another 2.5 s: no connection"),
             "{sentence}"
         );
     }
@@ -540,7 +540,7 @@ pub(super) mod tests {
         assert_eq!(interface.state(), "default held");
         let sentence = interface.destinations[0].sentence();
         assert!(
-            sentence.ends_with("no consumer, held until a person decides: no connection"),
+            sentence.ends_with("no consumer, held until an operator resolves it: no connection"),
             "{sentence}"
         );
         let below = interface.below().unwrap();

@@ -106,7 +106,7 @@ impl Message {
         }
         if !self.worker.is_empty() {
             text.push_str(&format!(
-                ", at worker {} for {}",
+                ", assigned to worker {} for {}",
                 one_line(&self.worker),
                 span(self.worked_on_ms)
             ));
@@ -118,7 +118,7 @@ impl Message {
             }
         }
         if self.retry_in_ms > 0 {
-            text.push_str(&format!(", again in {}", span(self.retry_in_ms)));
+            text.push_str(&format!(", retry in {}", span(self.retry_in_ms)));
         }
         if self.attempts > 0 {
             text.push_str(&format!(", {}", counted(self.attempts, "failed attempt")));
@@ -127,20 +127,17 @@ impl Message {
             text.push_str(&format!(", {} lost", counted(self.losses, "worker")));
         }
         if self.timeouts > 0 {
-            text.push_str(&format!(" ({} by its lease)", self.timeouts));
+            text.push_str(&format!(" ({} by lease timeout)", self.timeouts));
         }
         if self.deferrals > 0 {
             text.push_str(&format!(", deferred {}", counted(self.deferrals, "time")));
         }
         if self.deadline_in_ms > 0 {
-            text.push_str(&format!(
-                " (for {} more at most)",
-                span(self.deadline_in_ms)
-            ));
+            text.push_str(&format!(" (deadline in {})", span(self.deadline_in_ms)));
         }
         if self.outages > 0 {
             let outages = counted(self.outages, "outage");
-            text.push_str(&format!(", {outages} waited through"));
+            text.push_str(&format!(", delayed by {outages}"));
         }
         text
     }
@@ -171,7 +168,7 @@ pub struct MessageRow(pub Message);
 
 impl Row for MessageRow {
     const HEADINGS: &'static [&'static str] =
-        &[">sequence", "accepted", "standing", "key", "message id"];
+        &[">sequence", "accepted", "status", "key", "message id"];
 
     fn cells(&self) -> Vec<String> {
         let Self(message) = self;
@@ -208,7 +205,7 @@ impl HistoryRow {
 }
 
 impl Row for HistoryRow {
-    const HEADINGS: &'static [&'static str] = &[">sequence", "when", "what", "where", "why"];
+    const HEADINGS: &'static [&'static str] = &[">sequence", "time", "event", "where", "reason"];
 
     fn cells(&self) -> Vec<String> {
         let sequence = [self.sequence.to_string()];
@@ -217,7 +214,7 @@ impl Row for HistoryRow {
 }
 
 impl Row for Event {
-    const HEADINGS: &'static [&'static str] = &["when", "what", "where", "why"];
+    const HEADINGS: &'static [&'static str] = &["time", "event", "where", "reason"];
 
     fn cells(&self) -> Vec<String> {
         vec![
@@ -271,7 +268,7 @@ impl Card for Message {
             ("sequence", self.sequence.to_string()),
             ("message id", self.message_id.clone()),
             ("key", self.key.clone()),
-            ("standing", self.standing()),
+            ("status", self.standing()),
             (
                 "released",
                 if self.released {
@@ -286,7 +283,7 @@ impl Card for Message {
             ("corrects", unless_zero(self.corrects)),
             ("resend of", unless_zero(self.resend_of)),
             ("origin", origin(self.origin, self.sequence)),
-            ("waits at", self.waiting_at()),
+            ("waiting at", self.waiting_at()),
             ("headers", header_lines(&self.headers)),
         ]
     }
@@ -334,7 +331,7 @@ mod tests {
         assert_eq!(json["events"][0]["at_ms"], 1_767_600_000_000_u64);
         assert_eq!(
             message.standing(),
-            "#17 pending in enrich, again in 1.5 s, 1 failed attempt"
+            "#17 pending in enrich, retry in 1.5 s, 1 failed attempt"
         );
         let history = message.below().unwrap();
         assert!(
@@ -362,8 +359,8 @@ mod tests {
         });
         assert_eq!(
             message.standing(),
-            "#41 pending in track, 2 workers lost (1 by its lease), deferred 3 times (for 1 d 1 h more at most), \
-             1 outage waited through"
+            "#41 pending in track, 2 workers lost (1 by lease timeout), deferred 3 times (deadline in 1 d 1 h), \
+             delayed by 1 outage"
         );
         let properties = message.properties();
         for property in [

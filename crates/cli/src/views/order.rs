@@ -64,7 +64,7 @@ impl Row for OrderRow {
     fn cells(&self) -> Vec<String> {
         let until = match self.expired_at_ms {
             0 => format!("{} left", span(self.ends_in_ms)),
-            at => format!("left open; kept since {}", time(at)),
+            at => format!("expired at {}", time(at)),
         };
         vec![
             self.order.clone(),

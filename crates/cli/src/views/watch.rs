@@ -61,7 +61,7 @@ impl WatchEvent {
             text.push_str(&format!(", first accepted as #{}", self.origin));
         }
         if self.may_come && self.kind == "skipped" {
-            text.push_str("; it may still come");
+            text.push_str("; it may still be delivered");
         }
         text
     }
@@ -85,7 +85,7 @@ mod tests {
         };
         let skipped = WatchEvent::from(event.clone()).line();
         let expected =
-            "rad #17 skipped for lab: held key, first accepted as #12; it may still come";
+            "rad #17 skipped for lab: held key, first accepted as #12; it may still be delivered";
         assert_eq!(skipped.trim_start(), expected);
         let delivered = proto::WatchEvent {
             kind: proto::WatchEventKind::Delivered.into(),

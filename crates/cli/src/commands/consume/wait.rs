@@ -59,7 +59,7 @@ impl Waiter {
             let limit = self.idle.map(|idle| idle.max(self.grant_timeout));
             if limit.is_some_and(|limit| began.elapsed() >= limit) {
                 bail!(Unavailable(format!(
-                    "stopped waiting for {}; it still {cause}",
+                    "stopped waiting for {}: still {cause}",
                     self.interface
                 )));
             }
@@ -94,7 +94,7 @@ impl Waiter {
             "messages with its key"
         };
         Some(format!(
-            "waits: #{} has failed, and later {what} wait for a decision (`ordo held {}`)",
+            "waiting: #{} has failed, and later {what} are held until an operator resolves it (`ordo held {}`)",
             held.sequence, self.interface
         ))
     }
@@ -102,10 +102,10 @@ impl Waiter {
 
 fn without_grant(state: &GrantState) -> Option<String> {
     match state {
-        GrantState::Connecting => Some("waits: no leader has answered yet".to_owned()),
-        GrantState::Waiting { holder } => {
-            Some(format!("waits in line: consumer {holder} receives now"))
-        }
+        GrantState::Connecting => Some("waiting for a leader to respond".to_owned()),
+        GrantState::Waiting { holder } => Some(format!(
+            "waiting for the destination, which is assigned to {holder}"
+        )),
         GrantState::Granted { .. } | GrantState::Ended => None,
     }
 }

@@ -14,25 +14,25 @@ use crate::values;
 /// Selects dead letters: every option that is given has to fit.
 #[derive(Debug, Default, PartialEq, Eq, clap::Args)]
 pub struct Filter {
-    /// The stage in which the message failed.
+    /// Match messages that failed in this stage.
     #[arg(long, value_name = "NAME")]
     stage: Option<String>,
-    /// The destination whose receiver refused it.
+    /// Match messages that failed at this destination.
     #[arg(long, value_name = "NAME")]
     pub destination: Option<String>,
-    /// Why it failed.
+    /// Match this failure cause.
     #[arg(long, value_enum)]
     cause: Option<Cause>,
-    /// It failed before so long a time, such as 2h.
+    /// Match messages that failed more than this long ago, such as 2h.
     #[arg(long, value_name = "TIME", value_parser = values::span)]
     older_than: Option<Duration>,
-    /// It failed within this time, such as 15m.
+    /// Match messages that failed less than this long ago, such as 15m.
     #[arg(long, value_name = "TIME", value_parser = values::span)]
     newer_than: Option<Duration>,
-    /// The message's key, as text or as hex:…
+    /// Match this message key, given as text or as `hex:` followed by hexadecimal digits.
     #[arg(long, value_parser = values::key)]
     key: Option<Bytes>,
-    /// A part of the reason, in lower or upper case.
+    /// Match reasons that contain this text, ignoring case.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
 }
@@ -43,19 +43,19 @@ pub struct Filter {
 enum Cause {
     /// A worker rejected it.
     Rejected,
-    /// The attempts of a stage were used up.
+    /// It reached the stage's max_attempts.
     Attempts,
-    /// Too many workers were lost with it.
+    /// It reached the stage's max_losses: too many workers were lost while processing it.
     Losses,
-    /// It was deferred until the stage's deadline had passed.
+    /// It was deferred past the stage's deadline.
     Deadline,
-    /// A receiver rejected it, or a person gave it up for a destination.
+    /// A receiver rejected it, or an operator skipped it for a destination.
     DeliveryRejected,
-    /// The attempts at a destination were used up.
+    /// It reached the destination's max_attempts.
     DeliveryAttempts,
-    /// Too many consumers were lost with it.
+    /// It reached the destination's max_losses: too many consumers were lost while it was in flight.
     DeliveryLosses,
-    /// It did not fail: it waits for the decision about its key.
+    /// It did not fail, but is parked because its key is held.
     HeldKey,
 }
 
@@ -124,13 +124,14 @@ pub const OF_MANY: [&str; 7] = [
 pub struct Selection {
     /// The interface's name.
     pub interface: String,
-    /// The message's sequence; without it, all that fit the filters. --destination is only needed if several refused it.
+    /// The message's sequence. If omitted, the command applies to every dead letter that matches all given filters.
+    /// With a sequence, --destination is needed only if several destinations rejected the message.
     #[arg(
         value_parser = clap::value_parser!(u64).range(1..),
         conflicts_with_all = OF_MANY
     )]
     pub sequence: Option<u64>,
-    /// The message's turn, as it was shown.
+    /// Act only if the message is still at this turn, as shown by `ordo dlq show`.
     #[arg(
         long,
         value_parser = clap::value_parser!(u32).range(1..),
@@ -141,7 +142,7 @@ pub struct Selection {
     pub turn: Option<u32>,
     #[command(flatten)]
     pub filter: Filter,
-    /// All of the interface's dead letters.
+    /// Select all dead letters of the interface.
     #[arg(long)]
     all: bool,
 }
@@ -157,7 +158,7 @@ impl Selection {
         let none = self.sequence.is_none() && self.filter == Filter::default();
         match none && !self.all {
             true => Err(UsageError(
-                "name a sequence or a filter, or --all for all dead letters of the interface"
+                "specify a sequence, a filter, or --all for all dead letters of the interface"
                     .to_owned(),
             )),
             false => Ok(()),
@@ -173,7 +174,7 @@ pub struct Name {
     /// The message's sequence.
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     pub sequence: u64,
-    /// The destination that rejected it; only needed if several did.
+    /// The destination that rejected the message. Needed only if several did.
     #[arg(long, value_name = "NAME")]
     pub destination: Option<String>,
 }
@@ -205,7 +206,7 @@ fn only_destination(
         [] => Ok(String::new()),
         [name] => Ok(name.to_owned()),
         _ => Err(UsageError(format!(
-            "several destinations refused #{sequence}: name one of {} with --destination",
+            "several destinations rejected #{sequence}; choose one of {} with --destination",
             names.join(", ")
         ))),
     }

@@ -104,7 +104,7 @@ impl<T: Part> Spec<T> {
         let mut parts = text.split(',');
         let name = parts.next().unwrap_or_default().trim();
         if name.is_empty() || name.contains('=') {
-            return Err("begins with a name: NAME[,KEY=VALUE…]".to_owned());
+            return Err("expected a name first: NAME[,KEY=VALUE…]".to_owned());
         }
         let mut settings: Vec<(String, String)> = Vec::new();
         for part in parts {
@@ -175,7 +175,7 @@ pub fn add_and_remove<T: Part>(
     for spec in added {
         if position(list, &spec.name).is_some() {
             let text = format!(
-                "{kind} {:?} exists already; --{kind} NAME,KEY=VALUE changes it",
+                "{kind} {:?} already exists; use --{kind} NAME,KEY=VALUE to change it",
                 spec.name
             );
             return Err(Conflict(text).into());
@@ -225,14 +225,14 @@ fn milliseconds<T: TryFrom<u64> + Default>(
         return Ok(T::default());
     }
     match units::milliseconds(value).map_err(|error| format!("{key}: {error}"))? {
-        ms if ms < least => Err(format!("{key} is {value:?}; allowed: from {least} ms on")),
+        ms if ms < least => Err(format!("{key} is {value:?}; allowed: at least {least} ms")),
         ms => T::try_from(ms)
             .map_err(|_| format!("{key} is {value:?}; allowed: at most {} ms", u32::MAX)),
     }
 }
 
 fn unknown_key(key: &str, allowed: &str) -> String {
-    format!("{key:?} is not known here; allowed: {allowed}")
+    format!("unknown setting {key:?}; allowed: {allowed}")
 }
 
 #[cfg(test)]
@@ -273,7 +273,7 @@ mod tests {
             ("a,lease_ms=50d", "\"50d\""),
             ("lease_ms=1", "a name"),
             ("a,lease", "KEY=VALUE"),
-            ("a,lease_ms=0", "from 1"),
+            ("a,lease_ms=0", "at least 1"),
             ("a,lease_ms=x", "\"x\""),
             ("a,lease_ms=1s,lease_ms=2s", "twice"),
             ("a,colour=2", "allowed: max_attempts"),

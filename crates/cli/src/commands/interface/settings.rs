@@ -10,56 +10,72 @@ use crate::{args, output, values};
 /// Settings of an interface. Those that are not given get their defaults, or stay as they are.
 #[derive(Debug, Default, clap::Args)]
 pub struct Settings {
-    /// A stage, in order; settings: max_attempts, max_losses, lease_ms, backoff_ms, backoff_ms_max, work_ms_max,
-    /// deadline_ms (how long a message may be deferred), pause_ms_max (the longest pause while something that the stage
-    /// needs is unavailable). Times are milliseconds, or such as 30s, 1.5h, 14d. The value `default` resets a setting.
+    /// A processing stage. Repeat the option for each stage, in order (at most 32).
+    ///
+    /// Keys: `max_attempts` (attempts before the message fails; default 3), `max_losses` (lost workers or expired
+    /// leases before it fails; default 3), `lease_ms` (default 30s), `backoff_ms` (first retry delay, doubled each
+    /// time; default 1s), `backoff_ms_max` (default 60s), `work_ms_max` (how long one worker may keep a message;
+    /// default 0, no limit), `deadline_ms` (how long a message may be deferred; default and maximum 30d),
+    /// `pause_ms_max` (longest pause between retries while a dependency is unavailable; default 5m).
+    ///
+    /// Times are in milliseconds or take a unit, such as 30s, 1.5h or 14d. The value `default` resets a key.
     #[arg(long = "stage", value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<proto::StageConfig>::parse)]
     stages: Vec<Spec<proto::StageConfig>>,
-    /// A destination; settings: max_attempts, max_in_flight, on_failure (for what its receiver refuses: as
-    /// --on-failure, or `hold key`), max_losses (consumers that may vanish with one message before it counts as rejected;
-    /// 0: any number), halt_after_failures (0: never). An interface created without any has one called `default`.
+    /// A destination. Repeat the option for each destination (at most 16). An interface created without any has one
+    /// named `default`.
+    ///
+    /// Keys: `max_attempts` (default 3), `max_in_flight` (unacknowledged deliveries; default 1,000), `on_failure`
+    /// (policy for rejected messages: any --on-failure value, or `hold key`; default `skip`), `max_losses` (consumers
+    /// lost with the same message in flight before it counts as rejected; default 0, no limit), `halt_after_failures`
+    /// (consecutive failures before the destination is held; default 0, never). The value `default` resets a key.
     #[arg(long = "destination", value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<proto::DestinationConfig>::parse)]
     destinations: Vec<Spec<proto::DestinationConfig>>,
-    /// Most unreleased sequences.
+    /// Maximum number of messages that are accepted but not yet released. Default: 100,000.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     window: Option<u32>,
-    /// Most released messages that the slowest destination has not acknowledged.
+    /// Maximum number of released messages that the slowest destination has not acknowledged. Default: 10,000,000.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     backlog: Option<u64>,
-    /// Number of finished messages kept for deduplication. Producers ask for it once: restart them after lowering it.
+    /// Number of finished messages remembered for deduplication. Default: 1,000. Producers read this value once, so
+    /// restart them after lowering it.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     dedup_messages: Option<u32>,
-    /// Largest payload, such as 1M.
+    /// Maximum payload size, up to 16MiB. Default: 1MiB.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     payload_max: Option<u64>,
-    /// Most dead letters kept.
+    /// Maximum number of dead letters. Default: 100,000.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     dead_letters_max: Option<u32>,
-    /// Most bytes of dead letters kept, such as 1G.
+    /// Maximum total payload size of dead letters. Default: 1GiB.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     dead_letter_bytes_max: Option<u64>,
-    /// What a message that failed in a stage does to those behind it: `skip`, nothing; `hold 2h`, they wait for a person,
-    /// for two hours at most; `hold 2h then halt`, for a person who is expected within two hours; `halt`, for a person.
+    /// What happens when a message fails in a stage. Default: `skip`.
+    ///
+    /// `skip`: skip it and continue. `hold 2h`: hold later messages until an operator resolves the failure, and skip it
+    /// after the given time. `hold 2h then halt`: the same, but keep holding after the given time. `halt`: hold later
+    /// messages until an operator resolves the failure.
     #[arg(long, value_name = "POLICY", value_parser = stage_policy)]
     on_failure: Option<proto::FailurePolicy>,
-    /// Halt at the last of so many failures in a row; 0: never.
+    /// Halt the interface after this many consecutive failures. Default: 0 (never).
     #[arg(long, value_name = "COUNT")]
     halt_after_failures: Option<u32>,
-    /// Let a failed message with a key hold back the later ones of that key, and no others. On create it also selects
-    /// `on_failure=hold key` for the destinations that name no policy.
+    /// When a message with a key fails, hold only the later messages with the same key. Default: false. On create, this
+    /// also sets `on_failure=hold key` for destinations that have no policy.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     hold_key: Option<bool>,
-    /// Keep the payloads of finished messages for this time, such as 7d, so that they can be sent once more; 0: not at all.
-    /// The time counts from a message's last delivery.
+    /// How long to keep payloads after their last delivery, for `ordo resend`: whole hours or days up to 90d, such as
+    /// 7d. Default: 0 (not kept).
     #[arg(long, value_name = "TIME", value_parser = args::hours)]
     keep_payload: Option<u32>,
-    /// Keep the records of finished messages for this time, such as 30d.
+    /// How long to keep the records of finished messages: whole hours or days, from 1d to 90d. Default: 7d.
     #[arg(long, value_name = "TIME", value_parser = record_hours)]
     keep_records: Option<u32>,
-    /// A header by whose values `ordo message find` finds what comes from now on; may be given eight times.
+    /// Index this header for `ordo message find`. Applies to messages accepted from now on. Repeat for up to 8 headers;
+    /// on update, the given headers replace the current list.
     #[arg(long = "index-header", value_name = "NAME")]
     indexed_headers: Vec<String>,
-    /// Let `ordo message find` find what comes from now on by its id, for as long as its record is kept.
+    /// Index message ids, so that `ordo message find --id` works for as long as a message's record is kept. Applies to
+    /// messages accepted from now on. Default: false.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     index_ids: Option<bool>,
 }
@@ -107,8 +123,8 @@ impl Settings {
             .is_some_and(|policy| policy.action() != FailureAction::Skip);
         if config.stages.is_empty() && (holds || self.halt_after_failures > Some(0)) {
             output::note(
-                "note: --on-failure and --halt-after-failures apply to stages, and this interface has none; for what a \
-                 receiver refuses, use --destination NAME,on_failure=…",
+                "note: --on-failure and --halt-after-failures apply to stages, and this interface has none; for \
+                 messages that a receiver rejects, use --destination NAME,on_failure=…",
             );
         }
     }

@@ -15,9 +15,11 @@ use crate::views::Interface;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "--stage and --destination that name only existing ones, each with settings, change just those. With a bare \
-                  or a new name they replace the list, in the given order, and what is removed is printed. Either way, a \
-                  stage or destination that stays keeps the settings that are not given."
+    after_help = "If every --stage option names an existing stage and has at least one KEY=VALUE, only those \
+                  stages change. Otherwise the options replace the list of stages, in the given order, and removed \
+                  stages are printed. The same applies to --destination. A stage or destination that remains keeps \
+                  the settings that are not given.\n\n\
+                  The defaults above apply on create. On update, an omitted option keeps its current value."
 )]
 pub struct Update {
     /// The interface's name.
@@ -30,31 +32,32 @@ pub struct Update {
     /// Remove a stage.
     #[arg(long, value_name = "NAME", value_parser = args::not_blank, conflicts_with = "no_stages")]
     remove_stage: Vec<String>,
-    /// Add a destination. It gets the messages that are released from now on.
+    /// Add a destination. It receives the messages that are released from now on.
     #[arg(long, value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<DestinationConfig>::parse)]
     add_destination: Vec<Spec<DestinationConfig>>,
     /// Remove a destination.
     #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
     remove_destination: Vec<String>,
-    /// Remove destinations even if they have unacknowledged messages or dead letters, which they then never receive.
+    /// Remove destinations even if they have unacknowledged messages or dead letters. Those are never delivered to
+    /// them.
     #[arg(long)]
     discard: bool,
-    /// Refuse ingest and assign nothing; released messages still go out.
+    /// Stop accepting messages and assigning work. Released messages are still delivered.
     #[arg(long, conflicts_with = "resume")]
     pause: bool,
-    /// End a pause or a drain.
+    /// Resume a paused or draining interface.
     #[arg(long)]
     resume: bool,
     /// Remove all stages: a message is ready as soon as it is accepted.
     #[arg(long, conflicts_with = "stages")]
     no_stages: bool,
-    /// Index no headers.
+    /// Stop indexing headers.
     #[arg(long, conflicts_with = "indexed_headers")]
     no_index_headers: bool,
-    /// Allow a change that releases messages which wait for a person.
+    /// Allow the change even if it releases messages that are held for an operator.
     #[arg(long)]
     release_held: bool,
-    /// Only change the configuration if it has this version; otherwise the current one is changed.
+    /// Apply the change only if the configuration is still at this version.
     #[arg(long, value_name = "VERSION")]
     config_version: Option<u64>,
 }
@@ -72,7 +75,7 @@ impl Update {
             ));
         }
         if config == before && self.config_version.is_none() {
-            output::note("nothing changed: the interface has these settings already");
+            output::note("nothing changed: the interface already has these settings");
             return output.card(&Interface::from(current));
         }
         let request = UpdateInterfaceRequest {
@@ -94,7 +97,7 @@ impl Update {
         {
             let lost = match self.discard {
                 true => format!(
-                    " with its dead letters; it gets nothing after #{} of {}",
+                    " with its dead letters; it receives nothing after #{} of {}",
                     state.checkpoint, updated.last_sequence
                 ),
                 false => String::new(),
@@ -158,13 +161,17 @@ impl Update {
             ),
             Reason::NotDrained if !stages.is_empty() => {
                 format!(
-                    "this would remove stage {stages}: run `ordo interface drain {name}` and wait until all is delivered"
+                    "this would remove stage {stages}: run `ordo interface drain {name}` and wait until all messages are delivered"
                 )
             }
             Reason::NotDrained => {
-                format!("run `ordo interface drain {name}` and wait until all is delivered")
+                format!(
+                    "run `ordo interface drain {name}` and wait until all messages are delivered"
+                )
             }
-            Reason::Held => format!("decide first (`ordo held {name}`), or add --release-held"),
+            Reason::Held => format!(
+                "resolve the held messages first (`ordo held {name}`), or add --release-held"
+            ),
             _ => return error.into(),
         };
         anyhow::Error::from(error).context(hint)
@@ -183,11 +190,13 @@ impl Update {
                 destination.on_failure.unwrap_or_default().action(),
             ) {
                 (true, FailureAction::Unspecified | FailureAction::Skip) => output::note(&format!(
-                    "note: a refusal by {name} does not hold the key; --destination '{name},on_failure=hold key' changes that"
+                    "note: a rejection by {name} does not hold the key; to change that, use --destination \
+                     '{name},on_failure=hold key'"
                 )),
                 (false, FailureAction::HoldKey) if self.settings.names_hold_key() => {
                     output::note(&format!(
-                        "note: a refusal by {name} still holds the key; --destination {name},on_failure=skip changes that"
+                        "note: a rejection by {name} still holds the key; to change that, use --destination \
+                         {name},on_failure=skip"
                     ))
                 }
                 _ => {}

@@ -23,7 +23,8 @@ pub struct Args {
     /// Print only the payload of the item with this key.
     #[arg(long, value_name = "KEY", conflicts_with = "dir")]
     item: Option<String>,
-    /// Write the items to new files of this directory, 00001 and so on, and print each file's name and its item's key.
+    /// Write the items to new files in this directory, named 00001, 00002 and so on, and print each file name with its
+    /// item key.
     #[arg(long, value_name = "DIRECTORY")]
     dir: Option<PathBuf>,
 }

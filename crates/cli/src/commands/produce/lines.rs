@@ -103,13 +103,14 @@ fn cleaned(line: &[u8]) -> Option<&[u8]> {
 fn check(line: &[u8]) -> Result<(), String> {
     if line.contains(&0) {
         return Err(
-            "it has a zero byte, as UTF-16 and binary data do; --raw sends it as it is".to_owned(),
+            "it contains a zero byte (UTF-16 or binary data?); use --raw to send it unmodified"
+                .to_owned(),
         );
     }
     match hl7_file::count(line) {
         0 | 1 => Ok(()),
         count => Err(format!(
-            "it holds {count} HL7 messages; --hl7-dir splits such files, --raw sends it as one"
+            "it contains {count} HL7 messages; use --hl7-dir to split it, or --raw to send it as one"
         )),
     }
 }
@@ -169,7 +170,7 @@ mod tests {
             read("MSH|^~\\&|A\nMSH|^~\\&|B\n".to_owned()).unwrap().len(),
             2
         );
-        assert!(read(one.repeat(3)).unwrap()[0].starts_with("line 1: it holds 3 HL7 messages"));
+        assert!(read(one.repeat(3)).unwrap()[0].starts_with("line 1: it contains 3 HL7 messages"));
         let error = read(one.replace('\r', "\r\n")).unwrap_err().to_string();
         assert!(error.starts_with("line 2 is a segment"), "{error}");
     }

@@ -113,7 +113,7 @@ fn whole(path: &Path, raw: bool) -> Result<Item> {
     let payload = input::file(path, input::PAYLOAD_BYTES_MAX)?;
     let message = match decoded(&payload).map_or(0, |text| hl7_file::count(&text)) {
         count @ 2.. if !raw => Err(format!(
-            "it holds {count} HL7 messages; --hl7-dir splits such files, --raw sends it as one"
+            "it contains {count} HL7 messages; use --hl7-dir to split it, or --raw to send it as one"
         )),
         _ => Ok((None, payload)),
     };
@@ -130,7 +130,7 @@ fn hl7(path: &Path, raw: bool) -> Result<Vec<Item>> {
         true => match hl7_file::count(&bytes) {
             0 | 1 => Ok(vec![bytes.to_vec()]),
             count => Err(format!(
-                "it holds {count} HL7 messages; without --raw it is split"
+                "it contains {count} HL7 messages; omit --raw to split it"
             )),
         },
     };
@@ -193,7 +193,7 @@ pub fn files_of(folder: &Path) -> Result<VecDeque<PathBuf>> {
     }
     ensure!(
         !files.is_empty(),
-        "{} holds no .hl7 files",
+        "{} contains no .hl7 files",
         folder.display()
     );
     if let Some(first) = others.iter().min() {

@@ -29,7 +29,7 @@ impl Level {
             .filter_map(|node| match (&node.own, node.feature_level_max) {
                 (Some(_), Some(supported)) if supported >= highest => None,
                 (Some(_), _) => Some(format!("node {} is upgraded", node.node_id)),
-                (None, _) => Some(format!("node {} answers", node.node_id)),
+                (None, _) => Some(format!("node {} is reachable", node.node_id)),
             })
             .collect();
         let is_below = level > 0 && level < highest;
@@ -53,7 +53,7 @@ impl Level {
     pub(super) fn sentence(&self) -> String {
         match self.feature_level {
             Some(level) => format!("{level}{}", self.advice),
-            None => format!("{LEVEL_OF_0_1} at most: the nodes that answer run version 0.1"),
+            None => format!("{LEVEL_OF_0_1} at most: the reachable nodes run version 0.1"),
         }
     }
 }
@@ -96,7 +96,7 @@ impl Row for Support {
         let level = self.feature_level_max;
         vec![
             self.node_id.to_string(),
-            self.version.as_deref().unwrap_or("no answer").to_owned(),
+            self.version.as_deref().unwrap_or("unreachable").to_owned(),
             level.map_or_else(|| "–".to_owned(), |level| level.to_string()),
         ]
     }
