@@ -1,23 +1,147 @@
-//! Calls for the cluster's feature level and for the disks of its nodes.
+//! Calls for the cluster's membership, leadership and status, and for the disks of its nodes.
 
-use super::{Admin, Client, Kind, client, final_error};
+use super::Admin;
+use super::call::{Client, Kind, client, final_error};
 use crate::error::CallError;
+use crate::uuid_of;
 use ordo_wire::v1::{
-    RaiseFeatureLevelRequest, RaiseFeatureLevelResponse, ReclaimDiskRequest, ReclaimDiskResponse,
+    AddNodeRequest, GetClusterStatusRequest, GetClusterStatusResponse, InitClusterRequest,
+    MoveNodeRequest, PromoteNodeRequest, ReclaimDiskRequest, ReclaimDiskResponse,
+    RemoveNodeRequest, TransferLeadershipRequest,
 };
+use std::time::Duration;
+use uuid::Uuid;
 
 impl Admin {
-    /// Raises the cluster's feature level to the highest that its leader supports. This cannot be undone; repeating it
-    /// changes nothing.
+    /// Makes the node at `address` and its configured peers a cluster, and returns its id. Works only once.
     ///
     /// # Errors
-    /// See [`CallError`]. Refused until every member, learners included, confirms that it supports that level.
-    pub async fn raise_feature_level(&self) -> Result<RaiseFeatureLevelResponse, CallError> {
-        let request = RaiseFeatureLevelRequest {};
-        self.call(Kind::Repeatable, request, async |mut c, r| {
-            c.raise_feature_level(r).await
+    /// See [`CallError`].
+    pub async fn init_cluster(&self, address: &str) -> Result<Uuid, CallError> {
+        let request = async |mut client: Client| client.init_cluster(InitClusterRequest {}).await;
+        match self
+            .attempt(address, self.timeout, |channel| {
+                request(client(channel, self.operator()))
+            })
+            .await
+        {
+            Ok(response) => Ok(uuid_of(&response.cluster_id)),
+            Err(refusal) => Err(final_error(Box::new(refusal), Kind::Change)),
+        }
+    }
+
+    /// Returns the cluster as one of its nodes sees it: the leader, if one is known. Only an answer with
+    /// `leader_confirmed` is confirmed by a quorum.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn cluster_status(&self) -> Result<GetClusterStatusResponse, CallError> {
+        let request = GetClusterStatusRequest::default();
+        self.call(Kind::ReadAnywhere, request, async |mut c, r| {
+            c.get_cluster_status(r).await
         })
         .await
+    }
+
+    /// Returns the cluster as the node at `address` sees it. One try, of 2 s at most.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn cluster_status_of(
+        &self,
+        address: &str,
+    ) -> Result<GetClusterStatusResponse, CallError> {
+        let limit = self.timeout.min(Duration::from_secs(2));
+        self.status_of(address, limit, false).await
+    }
+
+    /// Like [`Admin::cluster_status_of`], with a hash of the node's whole state, which it has to read in full. One try.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn cluster_status_with_hash(
+        &self,
+        address: &str,
+    ) -> Result<GetClusterStatusResponse, CallError> {
+        self.status_of(address, self.timeout, true).await
+    }
+
+    async fn status_of(
+        &self,
+        address: &str,
+        limit: Duration,
+        with_state_hash: bool,
+    ) -> Result<GetClusterStatusResponse, CallError> {
+        let message = GetClusterStatusRequest { with_state_hash };
+        let request = async |mut client: Client| client.get_cluster_status(message).await;
+        let result = self
+            .attempt(address, limit, |channel| {
+                request(client(channel, self.operator()))
+            })
+            .await;
+        result.map_err(|refusal| final_error(Box::new(refusal), Kind::Read))
+    }
+
+    /// Adds a node as a learner.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn add_node(&self, node: AddNodeRequest) -> Result<(), CallError> {
+        self.call(Kind::Change, node, async |mut c, r| c.add_node(r).await)
+            .await?;
+        Ok(())
+    }
+
+    /// Makes a learner a voter.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn promote_node(&self, node_id: u64) -> Result<(), CallError> {
+        let request = PromoteNodeRequest { node_id };
+        self.call(Kind::Change, request, async |mut c, r| {
+            c.promote_node(r).await
+        })
+        .await?;
+        Ok(())
+    }
+
+    /// Updates the address of a member that was started elsewhere with its own data folder.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn move_node(&self, node: MoveNodeRequest) -> Result<(), CallError> {
+        self.call(Kind::Change, node, async |mut c, r| c.move_node(r).await)
+            .await?;
+        Ok(())
+    }
+
+    /// Removes a node from the cluster.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn remove_node(&self, node_id: u64) -> Result<(), CallError> {
+        let request = RemoveNodeRequest { node_id };
+        self.call(Kind::Change, request, async |mut c, r| {
+            c.remove_node(r).await
+        })
+        .await?;
+        Ok(())
+    }
+
+    /// Hands leadership to a node, or to any other voter for `None`; returns the new leader.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn transfer_leadership(&self, node_id: Option<u64>) -> Result<u64, CallError> {
+        let request = TransferLeadershipRequest {
+            node_id: node_id.unwrap_or(0),
+        };
+        let response = self
+            .call(Kind::Change, request, async |mut c, r| {
+                c.transfer_leadership(r).await
+            })
+            .await?;
+        Ok(response.leader_id)
     }
 
     /// Has the node at `address` free the disk space that it no longer needs. One try. It can take minutes, so set

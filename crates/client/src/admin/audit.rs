@@ -1,0 +1,67 @@
+//! Calls that read and verify the audit trail.
+
+use super::Admin;
+use super::call::Kind;
+use crate::error::CallError;
+use ordo_wire::convert::{AuditHash, audit_hash};
+use ordo_wire::v1::{ListAuditRowsRequest, ListAuditRowsResponse};
+
+/// Result of a check of the audit rows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AuditCheck {
+    /// Number of rows that were checked.
+    pub rows: u64,
+    /// The first row that is missing, or is not as it was written.
+    pub broken: Option<u64>,
+}
+
+impl Admin {
+    /// Returns a page of what operators did, oldest first.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn audit_rows(
+        &self,
+        request: ListAuditRowsRequest,
+    ) -> Result<ListAuditRowsResponse, CallError> {
+        self.call(Kind::Read, request, async |mut c, r| {
+            c.list_audit_rows(r).await
+        })
+        .await
+    }
+
+    /// Checks that each audit row follows the one before it, from the last one that is no longer kept on.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn verify_audit_rows(&self) -> Result<AuditCheck, CallError> {
+        let mut check = AuditCheck::default();
+        let mut before: Option<(u64, AuditHash)> = None;
+        loop {
+            let request = ListAuditRowsRequest {
+                after_number: before.map_or(0, |(number, _)| number),
+                ..ListAuditRowsRequest::default()
+            };
+            let page = self.audit_rows(request).await?;
+            let hash = |bytes: &[u8]| AuditHash::try_from(bytes).unwrap_or_default();
+            let (mut number, mut last) =
+                before.unwrap_or((page.anchor_number, hash(&page.anchor_hash)));
+            for row in page.rows {
+                number += 1;
+                check.rows += 1;
+                let given = hash(&row.hash);
+                if row.number != number || audit_hash(row, &last) != given {
+                    check.broken = Some(number);
+                    return Ok(check);
+                }
+                last = given;
+            }
+            before = Some((number, last));
+            if !page.more {
+                let is_last = (number, last) == (page.last_number, hash(&page.last_hash));
+                check.broken = (!is_last).then_some(number + 1);
+                return Ok(check);
+            }
+        }
+    }
+}

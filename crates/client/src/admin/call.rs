@@ -1,0 +1,151 @@
+//! Sends a call to the leader and decides whether to retry it.
+
+use super::Admin;
+use crate::error::{CallError, Refusal};
+use crate::leader_finder::LeaderFinder;
+use crate::operator::Operator;
+use ordo_wire::limits::RESPONSE_BYTES_MAX;
+use ordo_wire::v1::admin_service_client::AdminServiceClient;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::Channel;
+use tonic::{Code, Response, Status};
+
+pub(super) type Client = AdminServiceClient<InterceptedService<Channel, Operator>>;
+
+/// Kind of call: decides when it is repeated, and what an answer says about the node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    /// Answered by the leader; a repeat does no harm.
+    Read,
+    /// Answered by any node.
+    ReadAnywhere,
+    /// Repeated only if the previous try was certainly not executed.
+    Change,
+    /// A change that may be repeated: the second time it does nothing.
+    Repeatable,
+}
+
+impl Kind {
+    const fn is_read(self) -> bool {
+        matches!(self, Self::Read | Self::ReadAnywhere)
+    }
+}
+
+impl Admin {
+    /// Calls the leader, and repeats the call while that makes sense and time is left.
+    pub(super) async fn call<Q, R, F>(
+        &self,
+        kind: Kind,
+        request: Q,
+        call: impl Fn(Client, Q) -> F,
+    ) -> Result<R, CallError>
+    where
+        Q: Clone,
+        F: Future<Output = Result<Response<R>, Status>>,
+    {
+        let call = |channel, request| call(client(channel, self.operator()), request);
+        self.call_service(kind, request, call).await
+    }
+
+    /// The same for any service.
+    pub(crate) async fn call_service<Q, R, F>(
+        &self,
+        kind: Kind,
+        request: Q,
+        call: impl Fn(Channel, Q) -> F,
+    ) -> Result<R, CallError>
+    where
+        Q: Clone,
+        F: Future<Output = Result<Response<R>, Status>>,
+    {
+        let deadline = Instant::now() + self.timeout;
+        let mut leader_finder = LeaderFinder::new(self.cluster.clone());
+        let mut last = Box::new(Refusal::local(
+            Code::DeadlineExceeded,
+            "no node was reached",
+        ));
+        loop {
+            let Ok(address) = tokio::time::timeout_at(deadline, leader_finder.next()).await else {
+                return Err(CallError::Unsent(last));
+            };
+            let left = deadline.saturating_duration_since(Instant::now());
+            // A read that hangs leaves time for another node; a change is waited for.
+            let limit = if kind.is_read() {
+                left.min(self.timeout / 3)
+            } else {
+                left
+            };
+            match self
+                .attempt(&address, limit, |channel| call(channel, request.clone()))
+                .await
+            {
+                Ok(response) => {
+                    if kind != Kind::ReadAnywhere {
+                        leader_finder.succeeded(&address);
+                    }
+                    return Ok(response);
+                }
+                Err(refusal) => {
+                    let again = refusal.is_transient()
+                        && (kind != Kind::Change || refusal.is_certainly_unexecuted());
+                    if !again {
+                        return Err(final_error(Box::new(refusal), kind));
+                    }
+                    leader_finder.failed(&address, &refusal);
+                    *last = refusal;
+                }
+            }
+        }
+    }
+
+    pub(super) async fn attempt<R, F>(
+        &self,
+        address: &str,
+        limit: Duration,
+        call: impl FnOnce(Channel) -> F,
+    ) -> Result<R, Refusal>
+    where
+        F: Future<Output = Result<Response<R>, Status>>,
+    {
+        let channel = self.cluster.shared_channel(address);
+        let channel =
+            channel.map_err(|error| Refusal::local(Code::InvalidArgument, error.to_string()))?;
+        match timeout(limit, call(channel)).await {
+            Ok(result) => Ok(result?.into_inner()),
+            Err(_) => {
+                self.cluster.gave_no_answer(address);
+                let text = format!("{address} did not answer in {} ms", limit.as_millis());
+                Err(Refusal::local(Code::DeadlineExceeded, text))
+            }
+        }
+    }
+}
+
+pub(super) fn client(channel: Channel, operator: Operator) -> Client {
+    AdminServiceClient::with_interceptor(channel, operator)
+        .max_decoding_message_size(RESPONSE_BYTES_MAX)
+        .max_encoding_message_size(RESPONSE_BYTES_MAX)
+}
+
+/// Error of a call whose refusal is not retried.
+pub(super) fn final_error(refusal: Box<Refusal>, kind: Kind) -> CallError {
+    use ordo_wire::v1::Reason::{OutcomeUnknown, Unspecified};
+    if !refusal.is_transient() {
+        CallError::Refused(refusal)
+    } else if kind.is_read() || refusal.is_certainly_unexecuted() {
+        CallError::Unsent(refusal)
+    } else if matches!(refusal.reason, Unspecified | OutcomeUnknown) {
+        CallError::OutcomeUnknown(refusal)
+    } else {
+        // A node that gives another reason has refused it, if only for now.
+        CallError::Refused(refusal)
+    }
+}
+
+/// Unwraps a field that the protocol guarantees to be present.
+pub(super) fn present<T>(field: Option<T>) -> Result<T, CallError> {
+    let missing = || Refusal::local(Code::Internal, "the node's answer lacks what was asked for");
+    field.ok_or_else(|| CallError::OutcomeUnknown(Box::new(missing())))
+}

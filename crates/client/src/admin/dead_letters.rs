@@ -1,0 +1,178 @@
+//! Calls that list, redrive and discard dead letters.
+
+use super::Admin;
+use super::call::Kind;
+use crate::error::CallError;
+use ordo_wire::v1::{
+    DiscardDeadLetterRequest, DiscardDeadLettersRequest, DiscardDeadLettersResponse,
+    GetDeadLetterRequest, GetDeadLetterResponse, ListDeadLettersRequest, ListDeadLettersResponse,
+    RedriveDeadLetterRequest, RedriveDeadLetterResponse, RedriveDeadLettersRequest,
+    RedriveDeadLettersResponse,
+};
+
+impl Admin {
+    /// Returns one page of an interface's dead letters, ordered by sequence. With a `limit` of 0 the node chooses.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn list_dead_letters(
+        &self,
+        interface: &str,
+        after_sequence: u64,
+        limit: u32,
+    ) -> Result<ListDeadLettersResponse, CallError> {
+        self.list_dead_letters_with(ListDeadLettersRequest {
+            interface: interface.to_owned(),
+            after_sequence,
+            limit,
+            filter: None,
+        })
+        .await
+    }
+
+    /// Like [`Admin::list_dead_letters`], with a filter.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn list_dead_letters_with(
+        &self,
+        request: ListDeadLettersRequest,
+    ) -> Result<ListDeadLettersResponse, CallError> {
+        self.call(Kind::Read, request, async |mut c, r| {
+            c.list_dead_letters(r).await
+        })
+        .await
+    }
+
+    /// Returns a dead letter with its payload and history. `destination` is empty for one that failed in a stage.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn get_dead_letter(
+        &self,
+        interface: &str,
+        sequence: u64,
+        destination: &str,
+    ) -> Result<GetDeadLetterResponse, CallError> {
+        let (interface, destination) = (interface.to_owned(), destination.to_owned());
+        let request = GetDeadLetterRequest {
+            interface,
+            sequence,
+            destination,
+        };
+        self.call(Kind::Read, request, async |mut c, r| {
+            c.get_dead_letter(r).await
+        })
+        .await
+    }
+
+    /// Resolves a dead letter by discarding it.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn discard_dead_letter(
+        &self,
+        interface: &str,
+        sequence: u64,
+        destination: &str,
+    ) -> Result<(), CallError> {
+        self.discard_dead_letter_with(DiscardDeadLetterRequest {
+            interface: interface.to_owned(),
+            sequence,
+            destination: destination.to_owned(),
+            turn: 0,
+        })
+        .await
+    }
+
+    /// Like [`Admin::discard_dead_letter`]. With a `turn`, that of an unreleased message as it was read, it is refused
+    /// where another decision came first.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn discard_dead_letter_with(
+        &self,
+        request: DiscardDeadLetterRequest,
+    ) -> Result<(), CallError> {
+        self.call(Kind::Change, request, async |mut c, r| {
+            c.discard_dead_letter(r).await
+        })
+        .await?;
+        Ok(())
+    }
+
+    /// Redrives a dead letter: in place, or at the tail unless `in_place_only`.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn redrive_dead_letter(
+        &self,
+        interface: &str,
+        sequence: u64,
+        destination: &str,
+        in_place_only: bool,
+    ) -> Result<RedriveDeadLetterResponse, CallError> {
+        self.redrive_dead_letter_with(RedriveDeadLetterRequest {
+            interface: interface.to_owned(),
+            sequence,
+            destination: destination.to_owned(),
+            in_place_only,
+            edit: None,
+            turn: 0,
+        })
+        .await
+    }
+
+    /// Like [`Admin::redrive_dead_letter`], with other contents if the request has an `edit`. With a `turn`, that of an
+    /// unreleased message as it was read, it is refused where another decision came first.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn redrive_dead_letter_with(
+        &self,
+        request: RedriveDeadLetterRequest,
+    ) -> Result<RedriveDeadLetterResponse, CallError> {
+        self.call(Kind::Change, request, async |mut c, r| {
+            c.redrive_dead_letter(r).await
+        })
+        .await
+    }
+
+    /// Redrives the dead letters that fit a filter: those that are not released in place, the others as one block at the
+    /// tail, in their old order. With `dry_run` nothing changes, and the answer says what would be done.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn redrive_dead_letters(
+        &self,
+        request: RedriveDeadLettersRequest,
+    ) -> Result<RedriveDeadLettersResponse, CallError> {
+        let kind = match request.dry_run {
+            true => Kind::Read,
+            false => Kind::Change,
+        };
+        self.call(kind, request, async |mut c, r| {
+            c.redrive_dead_letters(r).await
+        })
+        .await
+    }
+
+    /// Discards the dead letters that fit a filter, all or none of them. With `dry_run` nothing changes, and the answer says
+    /// which ones they are.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn discard_dead_letters(
+        &self,
+        request: DiscardDeadLettersRequest,
+    ) -> Result<DiscardDeadLettersResponse, CallError> {
+        let kind = match request.dry_run {
+            true => Kind::Read,
+            false => Kind::Change,
+        };
+        self.call(kind, request, async |mut c, r| {
+            c.discard_dead_letters(r).await
+        })
+        .await
+    }
+}

@@ -1,0 +1,79 @@
+//! Calls that skip, resume and annotate a destination's deliveries.
+
+use super::Admin;
+use super::call::Kind;
+use crate::bounded_reason;
+use crate::error::CallError;
+use ordo_wire::v1::{NoteDeliveryRequest, ResumeDeliveryRequest, SkipDeliveryRequest};
+
+impl Admin {
+    /// Gives up checkpoint + 1 for one destination: it becomes a dead letter for it, as if the receiver had rejected
+    /// it. `turn` is the destination's turn as it was read: if another answer or decision came first, the call is
+    /// refused ([`Reason::Stale`](ordo_wire::v1::Reason::Stale)) and nothing changes. Returns the destination's new
+    /// turn.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn skip_delivery(
+        &self,
+        interface: &str,
+        destination: &str,
+        sequence: u64,
+        turn: u32,
+    ) -> Result<u32, CallError> {
+        let (interface, destination) = (interface.to_owned(), destination.to_owned());
+        let request = SkipDeliveryRequest {
+            interface,
+            destination,
+            sequence,
+            turn,
+        };
+        let response = self
+            .call(Kind::Change, request, async |mut c, r| {
+                c.skip_delivery(r).await
+            })
+            .await?;
+        Ok(response.turn)
+    }
+
+    /// Ends a destination's pause or hold, so that checkpoint + 1 is sent now; one that is not paused stays as it is.
+    /// With a `turn` it is refused where another answer or decision came first. The destination's turn then.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn resume_delivery(
+        &self,
+        interface: &str,
+        destination: &str,
+        turn: Option<u32>,
+    ) -> Result<u32, CallError> {
+        let (interface, destination) = (interface.to_owned(), destination.to_owned());
+        let request = ResumeDeliveryRequest {
+            interface,
+            destination,
+            turn: turn.unwrap_or(0),
+        };
+        let response = self
+            .call(Kind::Change, request, async |mut c, r| {
+                c.resume_delivery(r).await
+            })
+            .await?;
+        Ok(response.turn)
+    }
+
+    /// Stores a receiver's remark about a message, made after its delivery was settled, with the message's history: at
+    /// most eight notes per message, of 1,024 bytes each; longer ones are cut. A repeated note is stored once.
+    ///
+    /// # Errors
+    /// See [`CallError`]. [`Reason::NotAcknowledged`](ordo_wire::v1::Reason::NotAcknowledged) as long as the
+    /// destination has not acknowledged the message, [`Reason::CapReached`](ordo_wire::v1::Reason::CapReached) after
+    /// eight notes.
+    pub async fn note_delivery(&self, mut note: NoteDeliveryRequest) -> Result<(), CallError> {
+        note.text = bounded_reason(note.text);
+        self.call(Kind::Change, note, async |mut c, r| {
+            c.note_delivery(r).await
+        })
+        .await?;
+        Ok(())
+    }
+}

@@ -1,0 +1,188 @@
+//! Calls that create, change and inspect interfaces.
+
+use super::Admin;
+use super::call::{Kind, present};
+use super::levels::destination_policy;
+use crate::error::CallError;
+use ordo_wire::v1::{
+    CreateInterfaceRequest, DeleteInterfaceRequest, ExplainInterfaceRequest,
+    ExplainInterfaceResponse, GetInterfaceRequest, Interface, InterfaceConfig,
+    ListInterfacesRequest, ListInterfacesResponse, RepairInterfaceRequest, UpdateInterfaceRequest,
+};
+
+impl Admin {
+    /// Creates an interface. Values that are 0 or empty in `config` get their defaults.
+    ///
+    /// # Errors
+    /// See [`CallError`]; the same goes for all calls below.
+    pub async fn create_interface(
+        &self,
+        name: &str,
+        config: InterfaceConfig,
+    ) -> Result<Interface, CallError> {
+        if let Some(setting) = destination_policy(&config) {
+            self.check_level(setting).await?;
+        }
+        let request = CreateInterfaceRequest {
+            name: name.to_owned(),
+            config: Some(config),
+        };
+        let response = self
+            .call(Kind::Change, request, async |mut c, r| {
+                c.create_interface(r).await
+            })
+            .await?;
+        present(response.interface)
+    }
+
+    /// Replaces an interface's whole configuration; `config_version` is the version that the change is based on.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn update_interface(
+        &self,
+        name: &str,
+        config_version: u64,
+        config: InterfaceConfig,
+    ) -> Result<Interface, CallError> {
+        self.update_interface_with(UpdateInterfaceRequest {
+            name: name.to_owned(),
+            config_version,
+            config: Some(config),
+            release_held: false,
+            discard: false,
+        })
+        .await
+    }
+
+    /// Like [`Admin::update_interface`], with everything that the request may say: a change that releases what is held is
+    /// refused ([`Reason::Held`](ordo_wire::v1::Reason::Held)) unless it says `release_held`.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn update_interface_with(
+        &self,
+        request: UpdateInterfaceRequest,
+    ) -> Result<Interface, CallError> {
+        if let Some(setting) = request.config.as_ref().and_then(destination_policy) {
+            self.check_level(setting).await?;
+        }
+        let response = self
+            .call(Kind::Change, request, async |mut c, r| {
+                c.update_interface(r).await
+            })
+            .await?;
+        present(response.interface)
+    }
+
+    /// Removes an interface. It has to be drained and without dead letters, unless `discard` says that what is there may be
+    /// lost. Its name is free afterwards.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn delete_interface(&self, name: &str, discard: bool) -> Result<(), CallError> {
+        let request = DeleteInterfaceRequest {
+            name: name.to_owned(),
+            discard,
+        };
+        self.call(Kind::Change, request, async |mut c, r| {
+            c.delete_interface(r).await
+        })
+        .await?;
+        Ok(())
+    }
+
+    /// Returns an interface: its configuration and its state.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn get_interface(&self, name: &str) -> Result<Interface, CallError> {
+        let request = GetInterfaceRequest {
+            name: name.to_owned(),
+        };
+        let response = self
+            .call(Kind::Read, request, async |mut c, r| {
+                c.get_interface(r).await
+            })
+            .await?;
+        present(response.interface)
+    }
+
+    /// Asks for a repair of a quarantined interface: everything that can be derived is derived afresh, and the
+    /// quarantine is lifted if all invariants hold then. An interface that is not quarantined stays as it is.
+    ///
+    /// # Errors
+    /// See [`CallError`]. [`Reason::Quarantined`](ordo_wire::v1::Reason::Quarantined) if an invariant still does not
+    /// hold; the text names it.
+    pub async fn repair_interface(&self, name: &str) -> Result<Interface, CallError> {
+        let request = RepairInterfaceRequest {
+            name: name.to_owned(),
+        };
+        let response = self
+            .call(Kind::Change, request, async |mut c, r| {
+                c.repair_interface(r).await
+            })
+            .await?;
+        present(response.interface)
+    }
+
+    /// Returns one page of the interfaces, ordered by name.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn list_interfaces(
+        &self,
+        request: ListInterfacesRequest,
+    ) -> Result<ListInterfacesResponse, CallError> {
+        let kind = if request.stale_ok {
+            Kind::ReadAnywhere
+        } else {
+            Kind::Read
+        };
+        self.call(kind, request, async |mut c, r| c.list_interfaces(r).await)
+            .await
+    }
+
+    /// Returns every interface whose name begins with `prefix`, ordered by name.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn all_interfaces(&self, prefix: &str) -> Result<Vec<Interface>, CallError> {
+        let mut all: Vec<Interface> = Vec::new();
+        loop {
+            let after = all
+                .last()
+                .map(|interface| interface.name.clone())
+                .unwrap_or_default();
+            let request = ListInterfacesRequest {
+                prefix: prefix.to_owned(),
+                after,
+                limit: 0,
+                stale_ok: false,
+            };
+            let page = self.list_interfaces(request).await?;
+            let more = page.more && !page.interfaces.is_empty();
+            all.extend(page.interfaces);
+            if !more {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Explains what the head of an interface is waiting for.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn explain_interface(
+        &self,
+        interface: &str,
+    ) -> Result<ExplainInterfaceResponse, CallError> {
+        let request = ExplainInterfaceRequest {
+            interface: interface.to_owned(),
+        };
+        self.call(Kind::Read, request, async |mut c, r| {
+            c.explain_interface(r).await
+        })
+        .await
+    }
+}

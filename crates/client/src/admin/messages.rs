@@ -1,0 +1,104 @@
+//! Calls that look up, cancel and resend messages.
+
+use super::Admin;
+use super::call::{Kind, present};
+use crate::bytes_of;
+use crate::error::CallError;
+use ordo_wire::v1::{
+    AccountForMessagesRequest, AccountForMessagesResponse, CancelMessageRequest,
+    CancelMessageResponse, FindMessagesRequest, FindMessagesResponse, GetMessageRequest, Message,
+    ResendMessagesRequest, ResendMessagesResponse,
+};
+use uuid::Uuid;
+
+/// Selects a message of an interface.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MessageSelector {
+    /// By its sequence.
+    Sequence(u64),
+    /// By its id.
+    Id(Uuid),
+}
+
+impl Admin {
+    /// Returns a message with its whole history.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn get_message(
+        &self,
+        interface: &str,
+        message: MessageSelector,
+    ) -> Result<Message, CallError> {
+        let mut request = GetMessageRequest {
+            interface: interface.to_owned(),
+            ..Default::default()
+        };
+        match message {
+            MessageSelector::Sequence(sequence) => request.sequence = sequence,
+            MessageSelector::Id(message_id) => request.message_id = bytes_of(message_id),
+        }
+        let response = self
+            .call(Kind::Read, request, async |mut c, r| c.get_message(r).await)
+            .await?;
+        present(response.message)
+    }
+
+    /// Finds messages by what they have, or by when they came, in order of their sequences.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn find_messages(
+        &self,
+        request: FindMessagesRequest,
+    ) -> Result<FindMessagesResponse, CallError> {
+        self.call(Kind::Read, request, async |mut c, r| {
+            c.find_messages(r).await
+        })
+        .await
+    }
+
+    /// Accounts for some sequences of an interface: what became of them for each destination.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn account_for_messages(
+        &self,
+        request: AccountForMessagesRequest,
+    ) -> Result<AccountForMessagesResponse, CallError> {
+        self.call(Kind::Read, request, async |mut c, r| {
+            c.account_for_messages(r).await
+        })
+        .await
+    }
+
+    /// Stops a message that is not released or waits for its key; or, with a destination, a released one that this
+    /// destination has not acknowledged. A skip marker takes its place.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn cancel_message(
+        &self,
+        request: CancelMessageRequest,
+    ) -> Result<CancelMessageResponse, CallError> {
+        self.call(Kind::Change, request, async |mut c, r| {
+            c.cancel_message(r).await
+        })
+        .await
+    }
+
+    /// Sends delivered messages to one destination once more, as new sequences at the tail in their old order. Their
+    /// payloads have to be kept: see `keep_payload_hours` of the interface.
+    ///
+    /// # Errors
+    /// See [`CallError`]. [`Reason::Trimmed`](ordo_wire::v1::Reason::Trimmed) if a payload or record is no longer kept.
+    pub async fn resend_messages(
+        &self,
+        request: ResendMessagesRequest,
+    ) -> Result<ResendMessagesResponse, CallError> {
+        self.call(Kind::Change, request, async |mut c, r| {
+            c.resend_messages(r).await
+        })
+        .await
+    }
+}
