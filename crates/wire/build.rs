@@ -1,5 +1,6 @@
-//! Compiles the protos without protoc.
+//! Compiles the protos without protoc, and generates a constant for each field number.
 
+use protox::prost_reflect::prost_types::FileDescriptorSet;
 use std::path::PathBuf;
 use tonic_prost_build::manual;
 
@@ -23,6 +24,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         out.join("ordo.bin"),
         prost::Message::encode_to_vec(&descriptors),
     )?;
+    for (package, file) in [
+        ("ordo.v1", "tags_v1.rs"),
+        ("ordo.internal.v1", "tags_internal.rs"),
+    ] {
+        std::fs::write(out.join(file), tags(&descriptors, package))?;
+    }
     tonic_prost_build::configure()
         .bytes(".")
         .codec_path("crate::codec::FrameCodec")
@@ -45,6 +52,38 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .out_dir(clients)
         .compile(&[client]);
     Ok(())
+}
+
+/// Generates a module for each top-level message of `package`: see `src/tags.rs`.
+fn tags(descriptors: &FileDescriptorSet, package: &str) -> String {
+    let files = descriptors
+        .file
+        .iter()
+        .filter(|file| file.package() == package);
+    let mut code = String::new();
+    for message in files.flat_map(|file| &file.message_type) {
+        // A raw identifier, because `Continue` becomes a keyword.
+        code += &format!("pub mod r#{} {{\n", snake_case(message.name()));
+        let mut highest = 0;
+        for field in &message.field {
+            let (name, tag) = (field.name().to_uppercase(), field.number());
+            code += &format!("    pub const {name}: u32 = {tag};\n");
+            highest = highest.max(tag);
+        }
+        code += &format!("    pub const HIGHEST_TAG: u32 = {highest};\n}}\n");
+    }
+    code
+}
+
+fn snake_case(name: &str) -> String {
+    let mut snake = String::new();
+    for letter in name.chars() {
+        if letter.is_ascii_uppercase() && !snake.is_empty() {
+            snake.push('_');
+        }
+        snake.push(letter.to_ascii_lowercase());
+    }
+    snake
 }
 
 /// What a node or a client encodes itself: see `src/encoded.rs`.

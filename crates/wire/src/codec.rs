@@ -7,6 +7,7 @@
 //! prost looks up each field as if any could come.
 
 use crate::fields::Fields;
+use crate::tags::v1 as tags;
 use crate::v1::{self, work_report};
 use bytes::{Buf, Bytes};
 use prost::{DecodeError, Message};
@@ -83,94 +84,106 @@ pub fn decode<M: Message + Default + 'static>(mut frame: Bytes) -> Result<M, Dec
 fn begin(message: &mut dyn Any, frame: &Bytes) -> usize {
     let mut fields = Fields(frame);
     if let Some(response) = message.downcast_mut::<v1::WorkResponse>() {
-        response.assignments = fields.messages(2, |of| assignment(of, frame));
+        response.assignments =
+            fields.messages(tags::work_response::ASSIGNMENTS, |of| assignment(of, frame));
     } else if let Some(request) = message.downcast_mut::<v1::WorkRequest>() {
-        request.reports = fields.messages(3, |of| report(of, frame));
+        request.reports = fields.messages(tags::work_request::REPORTS, |of| report(of, frame));
     } else if let Some(request) = message.downcast_mut::<v1::IngestRequest>() {
-        request.batches = fields.messages(1, |of| batch(of, frame));
+        request.batches = fields.messages(tags::ingest_request::BATCHES, |of| batch(of, frame));
     }
     frame.len() - fields.0.len()
 }
 
 fn assignment(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkAssignment> {
+    use tags::work_assignment as tag;
     Some(v1::WorkAssignment {
-        interface_id: of.slice(1, frame),
-        interface: of.text(2).to_owned(),
-        incarnation: of.number(3).try_into().ok()?,
-        sequence: of.number(4),
-        stage: of.text(5).to_owned(),
-        turn: of.number(6).try_into().ok()?,
-        attempts: of.number(7).try_into().ok()?,
-        message_id: of.slice(8, frame),
-        headers: of.messages(9, header),
-        payload: of.slice(10, frame),
-        lease_ms: of.number(11).try_into().ok()?,
-        origin: of.number(12),
-        edits: of.number(13).try_into().ok()?,
-        deferrals: of.number(14).try_into().ok()?,
-        defer_state: of.slice(15, frame),
-        stage_generation: of.number(16).try_into().ok()?,
-        key: of.slice(17, frame),
+        interface_id: of.slice(tag::INTERFACE_ID, frame),
+        interface: of.text(tag::INTERFACE).to_owned(),
+        incarnation: of.number(tag::INCARNATION).try_into().ok()?,
+        sequence: of.number(tag::SEQUENCE),
+        stage: of.text(tag::STAGE).to_owned(),
+        turn: of.number(tag::TURN).try_into().ok()?,
+        attempts: of.number(tag::ATTEMPTS).try_into().ok()?,
+        message_id: of.slice(tag::MESSAGE_ID, frame),
+        headers: of.messages(tag::HEADERS, header),
+        payload: of.slice(tag::PAYLOAD, frame),
+        lease_ms: of.number(tag::LEASE_MS).try_into().ok()?,
+        origin: of.number(tag::ORIGIN),
+        edits: of.number(tag::EDITS).try_into().ok()?,
+        deferrals: of.number(tag::DEFERRALS).try_into().ok()?,
+        defer_state: of.slice(tag::DEFER_STATE, frame),
+        stage_generation: of.number(tag::STAGE_GENERATION).try_into().ok()?,
+        key: of.slice(tag::KEY, frame),
     })
 }
 
 /// Reads a report that a stage is done, or that a message is not wanted.
 fn report(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkReport> {
+    use tags::work_report as tag;
     Some(v1::WorkReport {
-        interface_id: of.slice(1, frame),
-        sequence: of.number(2),
-        stage: of.text(3).to_owned(),
-        turn: of.number(4).try_into().ok()?,
-        outcome: match of.message(5, |of| complete(of, frame)) {
+        interface_id: of.slice(tag::INTERFACE_ID, frame),
+        sequence: of.number(tag::SEQUENCE),
+        stage: of.text(tag::STAGE).to_owned(),
+        turn: of.number(tag::TURN).try_into().ok()?,
+        outcome: match of.message(tag::COMPLETE, |of| complete(of, frame)) {
             Some(complete) => Some(work_report::Outcome::Complete(complete)),
-            None => of.message(8, filter).map(work_report::Outcome::Filter),
+            None => of
+                .message(tag::FILTER, filter)
+                .map(work_report::Outcome::Filter),
         },
     })
 }
 
 fn complete(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkComplete> {
+    use tags::work_complete as tag;
     Some(v1::WorkComplete {
-        payload: of.bytes(1).map(|payload| frame.slice_ref(payload)),
-        headers: of.messages(2, header),
-        destinations: iter::from_fn(|| of.bytes(3))
+        payload: of
+            .bytes(tag::PAYLOAD)
+            .map(|payload| frame.slice_ref(payload)),
+        headers: of.messages(tag::HEADERS, header),
+        destinations: iter::from_fn(|| of.bytes(tag::DESTINATIONS))
             .map(|name| String::from_utf8(name.to_vec()).ok())
             .collect::<Option<_>>()?,
-        key: of.slice(4, frame),
+        key: of.slice(tag::KEY, frame),
     })
 }
 
 fn filter(of: &mut Fields<'_>) -> Option<v1::WorkFilter> {
+    use tags::work_filter as tag;
     Some(v1::WorkFilter {
-        reason: of.text(1).to_owned(),
+        reason: of.text(tag::REASON).to_owned(),
     })
 }
 
 fn batch(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::IngestBatch> {
+    use tags::ingest_batch as tag;
     Some(v1::IngestBatch {
-        interface: of.text(1).to_owned(),
-        messages: of.messages(2, |of| ingested(of, frame)),
-        producer: of.text(3).to_owned(),
-        after_refusal: of.number(4),
-        session: of.fixed(5),
-        heard_sequence: of.number(6),
+        interface: of.text(tag::INTERFACE).to_owned(),
+        messages: of.messages(tag::MESSAGES, |of| ingested(of, frame)),
+        producer: of.text(tag::PRODUCER).to_owned(),
+        after_refusal: of.number(tag::AFTER_REFUSAL),
+        session: of.fixed(tag::SESSION),
+        heard_sequence: of.number(tag::HEARD_SEQUENCE),
     })
 }
 
 fn ingested(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::IngestMessage> {
+    use tags::ingest_message as tag;
     Some(v1::IngestMessage {
-        message_id: of.slice(1, frame),
-        payload: of.slice(2, frame),
-        headers: of.messages(3, header),
-        producer_sequence: of.number(4),
-        digest: of.slice(5, frame),
-        key: of.slice(6, frame),
+        message_id: of.slice(tag::MESSAGE_ID, frame),
+        payload: of.slice(tag::PAYLOAD, frame),
+        headers: of.messages(tag::HEADERS, header),
+        producer_sequence: of.number(tag::PRODUCER_SEQUENCE),
+        digest: of.slice(tag::DIGEST, frame),
+        key: of.slice(tag::KEY, frame),
     })
 }
 
 fn header(of: &mut Fields<'_>) -> Option<v1::Header> {
+    use tags::header as tag;
     Some(v1::Header {
-        name: of.text(1).to_owned(),
-        value: of.text(2).to_owned(),
+        name: of.text(tag::NAME).to_owned(),
+        value: of.text(tag::VALUE).to_owned(),
     })
 }
 

@@ -3,7 +3,11 @@
 //! The generated types take an allocation for every id and name, and count all lengths several times. That is most of the
 //! work for what is sent tens of thousands of times a second.
 
+pub mod delivery;
+pub mod work;
+
 use crate::codec::FrameDecoder;
+use crate::tags::v1 as tags;
 use bytes::BufMut;
 use ordo_core::Header;
 use prost::{Message, encode_length_delimiter, length_delimiter_len};
@@ -19,7 +23,7 @@ pub struct Encoded(pub Vec<u8>);
 impl Encoded {
     /// Adds a number.
     #[inline]
-    pub fn number(&mut self, field: u32, value: impl Into<u64>) {
+    pub(crate) fn number(&mut self, field: u32, value: impl Into<u64>) {
         let value = value.into();
         if value != 0 {
             self.varint(u64::from(field << 3));
@@ -28,7 +32,7 @@ impl Encoded {
     }
 
     /// Adds a number of a `fixed64` field.
-    pub fn fixed(&mut self, field: u32, value: u64) {
+    pub(crate) fn fixed(&mut self, field: u32, value: u64) {
         if value != 0 {
             self.varint(u64::from(field << 3 | 1));
             self.0.extend_from_slice(&value.to_le_bytes());
@@ -37,7 +41,7 @@ impl Encoded {
 
     /// Adds bytes, or a text's.
     #[inline]
-    pub fn bytes(&mut self, field: u32, value: &[u8]) {
+    pub(crate) fn bytes(&mut self, field: u32, value: &[u8]) {
         if !value.is_empty() {
             self.bytes_or_none(field, value);
         }
@@ -45,7 +49,7 @@ impl Encoded {
 
     /// Adds bytes, even if there are none, of a field that may be absent.
     #[inline]
-    pub fn bytes_or_none(&mut self, field: u32, value: &[u8]) {
+    pub(crate) fn bytes_or_none(&mut self, field: u32, value: &[u8]) {
         self.varint(u64::from(field << 3 | 2));
         self.varint(value.len() as u64);
         self.0.extend_from_slice(value);
@@ -53,7 +57,7 @@ impl Encoded {
 
     /// Adds a message with the fields that `write` adds, a payload of `payload_bytes` among them.
     #[inline]
-    pub fn message<T>(
+    pub(crate) fn message<T>(
         &mut self,
         field: u32,
         payload_bytes: usize,
@@ -78,11 +82,11 @@ impl Encoded {
     }
 
     /// Adds headers.
-    pub fn headers(&mut self, field: u32, headers: &[Header]) {
+    pub(crate) fn headers(&mut self, field: u32, headers: &[Header]) {
         for header in headers {
             self.message(field, 0, |to| {
-                to.bytes(1, header.name.as_bytes());
-                to.bytes(2, header.value.as_bytes());
+                to.bytes(tags::header::NAME, header.name.as_bytes());
+                to.bytes(tags::header::VALUE, header.value.as_bytes());
             });
         }
     }
@@ -94,7 +98,7 @@ impl Encoded {
 
     /// Adds a number without its field, as one of several.
     #[inline]
-    pub fn varint(&mut self, mut value: u64) {
+    pub(crate) fn varint(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.0.push(value as u8 | 0x80);
             value >>= 7;

@@ -16,7 +16,7 @@ impl<'a> Fields<'a> {
     #[inline]
     fn field<T>(
         &mut self,
-        tag: u8,
+        tag: u32,
         wire_type: WireType,
         read: impl FnOnce(&mut &'a [u8]) -> Option<T>,
     ) -> Option<T> {
@@ -33,13 +33,13 @@ impl<'a> Fields<'a> {
     }
 
     #[inline]
-    pub(crate) fn number(&mut self, tag: u8) -> u64 {
+    pub(crate) fn number(&mut self, tag: u32) -> u64 {
         self.field(tag, WireType::Varint, varint)
             .unwrap_or_default()
     }
 
     #[inline]
-    pub(crate) fn fixed(&mut self, tag: u8) -> u64 {
+    pub(crate) fn fixed(&mut self, tag: u32) -> u64 {
         self.field(tag, WireType::SixtyFourBit, |rest| {
             rest.try_get_u64_le().ok()
         })
@@ -47,12 +47,12 @@ impl<'a> Fields<'a> {
     }
 
     #[inline]
-    pub(crate) fn bytes(&mut self, tag: u8) -> Option<&'a [u8]> {
+    pub(crate) fn bytes(&mut self, tag: u32) -> Option<&'a [u8]> {
         self.field(tag, WireType::LengthDelimited, delimited)
     }
 
     #[inline]
-    pub(crate) fn text(&mut self, tag: u8) -> &'a str {
+    pub(crate) fn text(&mut self, tag: u32) -> &'a str {
         self.field(tag, WireType::LengthDelimited, |rest| {
             str::from_utf8(delimited(rest)?).ok()
         })
@@ -61,7 +61,7 @@ impl<'a> Fields<'a> {
 
     /// Bytes, as a slice of the frame that they are in.
     #[inline]
-    pub(crate) fn slice(&mut self, tag: u8, frame: &Bytes) -> Bytes {
+    pub(crate) fn slice(&mut self, tag: u32, frame: &Bytes) -> Bytes {
         self.bytes(tag)
             .map_or_else(Bytes::new, |bytes| frame.slice_ref(bytes))
     }
@@ -70,7 +70,7 @@ impl<'a> Fields<'a> {
     #[inline]
     pub(crate) fn messages<M>(
         &mut self,
-        tag: u8,
+        tag: u32,
         read: impl Fn(&mut Fields<'a>) -> Option<M>,
     ) -> Vec<M> {
         let count = Fields(self.0).count(tag);
@@ -86,7 +86,7 @@ impl<'a> Fields<'a> {
     #[inline]
     pub(crate) fn message<M>(
         &mut self,
-        tag: u8,
+        tag: u32,
         read: impl FnOnce(&mut Fields<'a>) -> Option<M>,
     ) -> Option<M> {
         self.field(tag, WireType::LengthDelimited, |rest| {
@@ -99,7 +99,7 @@ impl<'a> Fields<'a> {
 
     /// Number of fields with this tag that come next.
     #[inline]
-    pub(crate) fn count(mut self, tag: u8) -> usize {
+    pub(crate) fn count(mut self, tag: u32) -> usize {
         iter::from_fn(|| self.bytes(tag)).count()
     }
 
@@ -136,6 +136,8 @@ fn long_varint(mut bytes: &[u8]) -> Option<(u64, &[u8])> {
 }
 
 /// The first byte of a field's key. All tags here are below 32: from 16 on a 1 follows.
-const fn key(tag: u8, wire_type: WireType) -> u8 {
-    (tag << 3) | wire_type as u8
+#[inline]
+const fn key(tag: u32, wire_type: WireType) -> u8 {
+    debug_assert!(tag < 32);
+    (tag << 3) as u8 | wire_type as u8
 }

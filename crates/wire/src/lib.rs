@@ -9,7 +9,9 @@ mod fields;
 pub mod lease;
 pub mod limits;
 pub mod request;
+pub mod shape;
 pub mod status;
+mod tags;
 pub mod text;
 pub mod units;
 

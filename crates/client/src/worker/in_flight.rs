@@ -5,7 +5,7 @@ use crate::budget::poll_budget;
 use crate::{bytes_of, uuid_of};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use ordo_wire::encoded::Encoded;
+use ordo_wire::encoded::{self, Encoded};
 use ordo_wire::limits::{
     BODY_BYTES_MAX, FRAME_BYTES_TARGET, FRAME_EXTENDS_MAX, FRAME_ITEMS_MAX, FRAME_PARTS_MAX,
 };
@@ -269,14 +269,15 @@ impl InFlightWork {
             if full && reports > 0 {
                 break;
             }
-            let stage = &self.stages[held.stage].name;
-            frame.message(3, outcome.body_bytes(), |to| {
-                to.bytes(1, held.interface_id.as_bytes());
-                to.number(2, held.sequence);
-                to.bytes(3, stage.as_bytes());
-                to.number(4, held.turn);
-                outcome.write(to, held.stage_generation);
-            });
+            encoded::work::Report {
+                interface_id: held.interface_id,
+                sequence: held.sequence,
+                stage: &self.stages[held.stage].name,
+                turn: held.turn,
+                outcome: outcome.kind(),
+                stage_generation: held.stage_generation,
+            }
+            .write(frame);
             self.unanswered.extend(self.outbox.pop_front());
             reports += 1;
         }

@@ -2,7 +2,7 @@
 
 use crate::{bounded_reason, pause_ms};
 use bytes::Bytes;
-use ordo_wire::encoded::Encoded;
+use ordo_wire::encoded::work::body_bytes;
 use ordo_wire::v1::work_report::Outcome as Kind;
 use ordo_wire::v1::{
     Header, WorkComplete, WorkDefer, WorkFilter, WorkReject, WorkRetry, WorkUnavailable,
@@ -141,11 +141,7 @@ impl Outcome {
 
     /// Bytes of its payload, or of the state that a deferral leaves.
     pub(super) fn body_bytes(&self) -> usize {
-        match self.kind.as_deref() {
-            Some(Kind::Complete(complete)) => complete.payload.as_ref().map_or(0, Bytes::len),
-            Some(Kind::Defer(defer)) => defer.state.len(),
-            _ => 0,
-        }
+        self.kind().map_or(0, body_bytes)
     }
 
     /// Number of headers and destinations.
@@ -156,19 +152,9 @@ impl Outcome {
         }
     }
 
-    /// Adds it to the report on an assignment with this generation of its stage.
-    pub(super) fn write(&self, report: &mut Encoded, stage_generation: u32) {
-        match self.kind.as_deref() {
-            None => report.message(5, 0, |_| {}),
-            Some(Kind::Unavailable(unavailable)) => {
-                let unavailable = WorkUnavailable {
-                    stage_generation,
-                    ..unavailable.clone()
-                };
-                Kind::Unavailable(unavailable).encode(&mut report.0);
-            }
-            Some(kind) => kind.encode(&mut report.0),
-        }
+    /// The outcome as the protocol carries it; `None` for a completion that changes nothing.
+    pub(super) fn kind(&self) -> Option<&Kind> {
+        self.kind.as_deref()
     }
 }
 

@@ -20,7 +20,8 @@ use answer::{Answers, Granted};
 use heartbeats::Heartbeats;
 use ordo_core::{Epoch, Header, InterfaceId, PayloadRow};
 use ordo_storage::BodyLocation;
-use ordo_wire::encoded::Encoded;
+use ordo_wire::encoded::delivery::write_deliveries;
+use ordo_wire::encoded::{self, Encoded};
 use ordo_wire::request::subscription_of;
 use ordo_wire::servers::delivery_service_server::DeliveryService;
 use ordo_wire::status::Failure;
@@ -316,9 +317,7 @@ impl Pump {
                     deliveries,
                 } => {
                     let begin = frame.0.len();
-                    let (sent, rest) = frame.message(2, 0, |to| {
-                        to.number(1, number);
-                        to.number(2, epoch.0);
+                    let (sent, rest) = write_deliveries(&mut frame, number, epoch, |to| {
                         self.write(number, epoch, deliveries, &mut size, to)
                     })?;
                     if sent == 0 {
@@ -481,44 +480,44 @@ fn write_delivery(
 
 /// Adds a `Delivery` to `Deliveries`.
 fn encode(to: &mut Encoded, delivery: &Delivery, payload: &[u8], headers: &[Header]) {
-    let message_id = delivery.message_id.0.as_bytes();
-    to.message(3, payload.len(), |to| {
-        to.number(1, delivery.sequence.0);
-        to.number(2, delivery.attempts);
-        match &delivery.content {
-            Content::Message {
-                body,
-                accepted_at,
-                redrive_of,
-                corrects,
-                resend_of,
-                key,
-                ..
-            } => to.message(3, payload.len(), |to| {
-                to.bytes(1, message_id);
-                to.headers(2, headers);
-                to.bytes(3, payload);
-                to.number(4, accepted_at.0);
-                to.number(5, redrive_of.0);
-                to.number(6, corrects.0);
-                to.number(7, body.origin().0);
-                to.number(8, resend_of.0);
-                to.number(9, body.edits());
-                if let Some(key) = key {
-                    to.bytes(10, key.bytes());
-                }
-            }),
-            Content::Skip {
-                reason,
-                dead_letter,
-            } => to.message(4, 0, |to| {
-                to.number(1, *reason as u64);
-                to.bytes(2, message_id);
-                to.number(3, *dead_letter);
-            }),
-        }
-        to.number(5, delivery.repeats);
-    });
+    let message_id = delivery.message_id.0;
+    let content = match &delivery.content {
+        Content::Message {
+            body,
+            accepted_at,
+            redrive_of,
+            corrects,
+            resend_of,
+            key,
+            ..
+        } => encoded::delivery::Content::Message {
+            message_id,
+            headers,
+            payload,
+            accepted_at_ms: accepted_at.0,
+            redrive_of: redrive_of.0,
+            corrects: corrects.0,
+            origin: body.origin().0,
+            resend_of: resend_of.0,
+            edits: body.edits().into(),
+            key: key.as_ref().map_or(&[], |key| key.bytes()),
+        },
+        Content::Skip {
+            reason,
+            dead_letter,
+        } => encoded::delivery::Content::Skip {
+            reason: *reason,
+            message_id,
+            dead_letter: *dead_letter,
+        },
+    };
+    encoded::delivery::Delivery {
+        sequence: delivery.sequence.0,
+        attempts: delivery.attempts,
+        content,
+        repeats: delivery.repeats,
+    }
+    .write(to);
 }
 
 fn check_subscribe(

@@ -13,7 +13,7 @@ use crate::leader::{
 use crate::proposer::Proposed;
 use ordo_core::{Header, InterfaceId, PayloadRow, Sequence, Turn};
 use ordo_storage::BodyLocation;
-use ordo_wire::encoded::Encoded;
+use ordo_wire::encoded::{self, Encoded};
 use ordo_wire::request::{name_of, stages_of, uuid_of};
 use ordo_wire::servers::work_service_server::WorkService;
 use ordo_wire::status::Failure;
@@ -351,7 +351,7 @@ const fn body_of(assignment: &Assignment) -> BodyLocation {
     }
 }
 
-/// Adds a `WorkAssignment` to a `WorkResponse`. Clients read one whose fields come in order faster.
+/// Adds a `WorkAssignment` to a `WorkResponse`.
 fn assign(
     frame: &mut Encoded,
     assignment: &Assignment,
@@ -359,30 +359,28 @@ fn assign(
     payload: &[u8],
     headers: &[Header],
 ) {
-    frame.message(2, payload.len(), |to| {
-        to.bytes(1, assignment.message.interface.0.as_bytes());
-        to.bytes(2, assignment.interface.as_bytes());
-        to.number(3, assignment.incarnation.0);
-        to.number(4, assignment.message.sequence.0);
-        to.bytes(5, assignment.stage.as_bytes());
-        to.number(6, assignment.turn.0);
-        to.number(7, assignment.attempts);
-        to.bytes(8, assignment.message_id.0.as_bytes());
-        to.headers(9, headers);
-        to.bytes(10, payload);
-        to.number(11, assignment.lease_ms);
-        to.number(12, origin.0);
-        to.number(13, assignment.body.edits());
-        let details = assignment.details.as_deref();
-        if let Some(details) = details {
-            to.number(14, details.deferrals);
-            to.bytes(15, &details.defer_state);
-        }
-        to.number(16, assignment.stage_generation);
-        if let Some(key) = details.and_then(|details| details.key.as_ref()) {
-            to.bytes(17, key.bytes());
-        }
-    });
+    let details = assignment.details.as_deref();
+    let key = details.and_then(|details| details.key.as_ref());
+    encoded::work::Assignment {
+        interface_id: assignment.message.interface.0,
+        interface: &assignment.interface,
+        incarnation: assignment.incarnation.0,
+        sequence: assignment.message.sequence.0,
+        stage: &assignment.stage,
+        turn: assignment.turn.0,
+        attempts: assignment.attempts,
+        message_id: assignment.message_id.0,
+        headers,
+        payload,
+        lease_ms: assignment.lease_ms,
+        origin: origin.0,
+        edits: assignment.body.edits().into(),
+        deferrals: details.map_or(0, |details| details.deferrals),
+        defer_state: details.map_or(&[], |details| &details.defer_state),
+        stage_generation: assignment.stage_generation,
+        key: key.map_or(&[], |key| key.bytes()),
+    }
+    .write(frame);
 }
 
 fn hold_of(extend: v1::WorkExtend) -> Result<HeldAssignment, Failure> {

@@ -4,22 +4,18 @@
 //! By way of prost each of them is first a struct of several hundred bytes, with a reference count for every id. What
 //! is written here is what prost would write.
 
-use super::{destination, digest, interface, message_key, uuid};
+use super::from_proto::{destination, digest, interface, message_key, uuid};
 use crate::encoded::Encoded;
 use crate::fields::{Fields, varint};
+use crate::tags::internal as tags;
+use crate::tags::internal::command::{ANSWER, INGEST, REPORT};
+use crate::tags::internal::entry::COMMANDS;
 use bytes::{Buf, Bytes};
 use ordo_core::{
     Answer, AnswerKind, Command, Epoch, Header, Ingest, MessageId, Outcome, ProducerSession,
     Report, Sequence, StageNumber, Turn,
 };
 use std::num::NonZeroU64;
-
-/// The tag of an entry's commands.
-const COMMANDS: u8 = 6;
-/// The tags of the kinds of commands.
-const INGEST: u8 = 1;
-const REPORT: u8 = 2;
-const ANSWER: u8 = 6;
 
 /// Number of commands, of any kind, that come next in an entry.
 pub(super) fn count(entry: &[u8]) -> usize {
@@ -61,26 +57,27 @@ pub(super) fn write(to: &mut Encoded, command: &Command) -> bool {
 /// Writes a command of this kind with a payload of so many bytes.
 fn write_command(
     to: &mut Encoded,
-    kind: u8,
+    kind: u32,
     payload_bytes: usize,
     write: impl FnOnce(&mut Encoded),
 ) {
-    to.message(COMMANDS.into(), payload_bytes, |to| {
-        to.message(kind.into(), payload_bytes, write);
+    to.message(COMMANDS, payload_bytes, |to| {
+        to.message(kind, payload_bytes, write);
     });
 }
 
 fn read_ingest(mut fields: Fields<'_>, entry: &Bytes) -> Option<Command> {
-    let interface = interface(fields.bytes(1)?).ok()?;
-    let message_id = uuid(fields.bytes(2)?, "message_id").ok()?;
-    let digest = digest(fields.bytes(3)?).ok()?;
-    let payload = fields.bytes(4).unwrap_or_default();
-    let headers = fields.messages(5, header);
-    let producer = fields.text(6);
-    let producer_sequence = fields.number(7);
-    let session = NonZeroU64::new(fields.fixed(8));
-    let heard = Sequence(fields.number(9));
-    let key = message_key(fields.bytes(10).unwrap_or_default()).ok()?;
+    use tags::ingest as tag;
+    let interface = interface(fields.bytes(tag::INTERFACE_ID)?).ok()?;
+    let message_id = uuid(fields.bytes(tag::MESSAGE_ID)?, "message_id").ok()?;
+    let digest = digest(fields.bytes(tag::DIGEST)?).ok()?;
+    let payload = fields.bytes(tag::PAYLOAD).unwrap_or_default();
+    let headers = fields.messages(tag::HEADERS, header);
+    let producer = fields.text(tag::PRODUCER);
+    let producer_sequence = fields.number(tag::PRODUCER_SEQUENCE);
+    let session = NonZeroU64::new(fields.fixed(tag::SESSION));
+    let heard = Sequence(fields.number(tag::HEARD_SEQUENCE));
+    let key = message_key(fields.bytes(tag::KEY).unwrap_or_default()).ok()?;
     fields.end()?;
     Some(Command::Ingest(Ingest {
         interface,
@@ -95,38 +92,42 @@ fn read_ingest(mut fields: Fields<'_>, entry: &Bytes) -> Option<Command> {
 }
 
 fn write_ingest(to: &mut Encoded, c: &Ingest) -> bool {
+    use tags::ingest as tag;
     write_command(to, INGEST, c.payload.len(), |to| {
-        to.bytes(1, c.interface.0.as_bytes());
-        to.bytes(2, c.message_id.0.as_bytes());
-        to.bytes(3, &c.digest.0);
-        to.bytes(4, &c.payload);
-        to.headers(5, &c.headers);
+        to.bytes(tag::INTERFACE_ID, c.interface.0.as_bytes());
+        to.bytes(tag::MESSAGE_ID, c.message_id.0.as_bytes());
+        to.bytes(tag::DIGEST, &c.digest.0);
+        to.bytes(tag::PAYLOAD, &c.payload);
+        to.headers(tag::HEADERS, &c.headers);
         if let Some((producer, producer_sequence)) = &c.numbered {
-            to.bytes(6, producer.as_bytes());
-            to.number(7, *producer_sequence);
+            to.bytes(tag::PRODUCER, producer.as_bytes());
+            to.number(tag::PRODUCER_SEQUENCE, *producer_sequence);
         }
         if let Some((session, heard)) = c.session {
-            to.fixed(8, session.0.get());
-            to.number(9, heard.0);
+            to.fixed(tag::SESSION, session.0.get());
+            to.number(tag::HEARD_SEQUENCE, heard.0);
         }
         if let Some(key) = &c.key {
-            to.bytes(10, key.bytes());
+            to.bytes(tag::KEY, key.bytes());
         }
     });
     true
 }
 
 fn read_report(mut fields: Fields<'_>, entry: &Bytes) -> Option<Command> {
-    let interface = interface(fields.bytes(1)?).ok()?;
-    let sequence = Sequence(fields.number(2));
-    let stage = StageNumber(fields.number(3).try_into().ok()?);
-    let turn = Turn(fields.number(4).try_into().ok()?);
-    let mut complete = Fields(fields.bytes(5)?);
+    use tags::report as tag;
+    let interface = interface(fields.bytes(tag::INTERFACE_ID)?).ok()?;
+    let sequence = Sequence(fields.number(tag::SEQUENCE));
+    let stage = StageNumber(fields.number(tag::STAGE).try_into().ok()?);
+    let turn = Turn(fields.number(tag::TURN).try_into().ok()?);
+    let mut complete = Fields(fields.bytes(tag::COMPLETE)?);
     fields.end()?;
-    let payload = complete.bytes(1);
-    let headers = complete.messages(2, header);
-    let mut numbers = complete.bytes(3).unwrap_or_default();
-    let key = message_key(complete.bytes(4).unwrap_or_default()).ok()?;
+    let payload = complete.bytes(tags::complete::PAYLOAD);
+    let headers = complete.messages(tags::complete::HEADERS, header);
+    let mut numbers = complete
+        .bytes(tags::complete::DESTINATIONS)
+        .unwrap_or_default();
+    let key = message_key(complete.bytes(tags::complete::KEY).unwrap_or_default()).ok()?;
     complete.end()?;
     let mut destinations = Vec::new();
     while !numbers.is_empty() {
@@ -148,13 +149,15 @@ fn read_report(mut fields: Fields<'_>, entry: &Bytes) -> Option<Command> {
 }
 
 fn header(of: &mut Fields<'_>) -> Option<Header> {
+    use crate::tags::v1::header as tag;
     Some(Header {
-        name: of.text(1).to_owned(),
-        value: of.text(2).to_owned(),
+        name: of.text(tag::NAME).to_owned(),
+        value: of.text(tag::VALUE).to_owned(),
     })
 }
 
 fn write_report(to: &mut Encoded, c: &Report) -> bool {
+    use tags::report as tag;
     let Outcome::Complete {
         payload,
         headers,
@@ -166,24 +169,24 @@ fn write_report(to: &mut Encoded, c: &Report) -> bool {
     };
     let payload_bytes = payload.as_ref().map_or(0, Bytes::len);
     write_command(to, REPORT, payload_bytes, |to| {
-        to.bytes(1, c.interface.0.as_bytes());
-        to.number(2, c.sequence.0);
-        to.number(3, c.stage.0);
-        to.number(4, c.turn.0);
-        to.message(5, payload_bytes, |to| {
+        to.bytes(tag::INTERFACE_ID, c.interface.0.as_bytes());
+        to.number(tag::SEQUENCE, c.sequence.0);
+        to.number(tag::STAGE, c.stage.0);
+        to.number(tag::TURN, c.turn.0);
+        to.message(tag::COMPLETE, payload_bytes, |to| {
             if let Some(payload) = payload {
-                to.bytes_or_none(1, payload);
+                to.bytes_or_none(tags::complete::PAYLOAD, payload);
             }
-            to.headers(2, headers);
+            to.headers(tags::complete::HEADERS, headers);
             if !destinations.is_empty() {
-                to.message(3, 0, |to| {
+                to.message(tags::complete::DESTINATIONS, 0, |to| {
                     for destination in destinations {
                         to.varint(destination.0.into());
                     }
                 });
             }
             if let Some(key) = key {
-                to.bytes(4, key.bytes());
+                to.bytes(tags::complete::KEY, key.bytes());
             }
         });
     });
@@ -191,11 +194,12 @@ fn write_report(to: &mut Encoded, c: &Report) -> bool {
 }
 
 fn read_answer(mut fields: Fields<'_>) -> Option<Command> {
-    let interface = interface(fields.bytes(1)?).ok()?;
-    let destination = destination(fields.number(2).try_into().ok()?).ok()?;
-    let epoch = Epoch(fields.number(3));
-    let sequence = Sequence(fields.number(4));
-    Fields(fields.bytes(5)?).end()?;
+    use tags::answer as tag;
+    let interface = interface(fields.bytes(tag::INTERFACE_ID)?).ok()?;
+    let destination = destination(fields.number(tag::DESTINATION).try_into().ok()?).ok()?;
+    let epoch = Epoch(fields.number(tag::EPOCH));
+    let sequence = Sequence(fields.number(tag::SEQUENCE));
+    Fields(fields.bytes(tag::ACK)?).end()?;
     fields.end()?;
     Some(Command::Answer(Answer {
         interface,
@@ -207,15 +211,16 @@ fn read_answer(mut fields: Fields<'_>) -> Option<Command> {
 }
 
 fn write_answer(to: &mut Encoded, c: &Answer) -> bool {
+    use tags::answer as tag;
     if !matches!(c.kind, AnswerKind::Ack) {
         return false;
     }
     write_command(to, ANSWER, 0, |to| {
-        to.bytes(1, c.interface.0.as_bytes());
-        to.number(2, c.destination.0);
-        to.number(3, c.epoch.0);
-        to.number(4, c.sequence.0);
-        to.message(5, 0, |_| {});
+        to.bytes(tag::INTERFACE_ID, c.interface.0.as_bytes());
+        to.number(tag::DESTINATION, c.destination.0);
+        to.number(tag::EPOCH, c.epoch.0);
+        to.number(tag::SEQUENCE, c.sequence.0);
+        to.message(tag::ACK, 0, |_| {});
     });
     true
 }

@@ -1,0 +1,110 @@
+//! Encoders for the Work stream: the node's assignments and the worker's reports.
+//!
+//! Fields are written in the order of their numbers, which the fast path of [`codec`](crate::codec) expects.
+
+use super::Encoded;
+use crate::tags::v1 as tags;
+use crate::v1::WorkUnavailable;
+use crate::v1::work_report::Outcome;
+use bytes::Bytes;
+use ordo_core::Header;
+use uuid::Uuid;
+
+/// A [`WorkAssignment`](crate::v1::WorkAssignment) that borrows its fields.
+#[allow(missing_docs, reason = "the fields are documented in proto/")]
+pub struct Assignment<'a> {
+    pub interface_id: Uuid,
+    pub interface: &'a str,
+    pub incarnation: u32,
+    pub sequence: u64,
+    pub stage: &'a str,
+    pub turn: u32,
+    pub attempts: u32,
+    pub message_id: Uuid,
+    pub headers: &'a [Header],
+    pub payload: &'a [u8],
+    pub lease_ms: u32,
+    pub origin: u64,
+    pub edits: u32,
+    pub deferrals: u32,
+    pub defer_state: &'a [u8],
+    pub stage_generation: u32,
+    pub key: &'a [u8],
+}
+
+impl Assignment<'_> {
+    /// Appends the assignment to a `WorkResponse`.
+    #[inline]
+    pub fn write(&self, response: &mut Encoded) {
+        use tags::work_assignment as tag;
+        response.message(tags::work_response::ASSIGNMENTS, self.payload.len(), |to| {
+            to.bytes(tag::INTERFACE_ID, self.interface_id.as_bytes());
+            to.bytes(tag::INTERFACE, self.interface.as_bytes());
+            to.number(tag::INCARNATION, self.incarnation);
+            to.number(tag::SEQUENCE, self.sequence);
+            to.bytes(tag::STAGE, self.stage.as_bytes());
+            to.number(tag::TURN, self.turn);
+            to.number(tag::ATTEMPTS, self.attempts);
+            to.bytes(tag::MESSAGE_ID, self.message_id.as_bytes());
+            to.headers(tag::HEADERS, self.headers);
+            to.bytes(tag::PAYLOAD, self.payload);
+            to.number(tag::LEASE_MS, self.lease_ms);
+            to.number(tag::ORIGIN, self.origin);
+            to.number(tag::EDITS, self.edits);
+            to.number(tag::DEFERRALS, self.deferrals);
+            to.bytes(tag::DEFER_STATE, self.defer_state);
+            to.number(tag::STAGE_GENERATION, self.stage_generation);
+            to.bytes(tag::KEY, self.key);
+        });
+    }
+}
+
+/// A [`WorkReport`](crate::v1::WorkReport) that borrows its fields.
+#[allow(missing_docs, reason = "the fields are documented in proto/")]
+pub struct Report<'a> {
+    pub interface_id: Uuid,
+    pub sequence: u64,
+    pub stage: &'a str,
+    pub turn: u32,
+    /// `None` is a completion that changes nothing.
+    pub outcome: Option<&'a Outcome>,
+    /// The assignment's stage generation. It replaces the one in an `unavailable` outcome.
+    pub stage_generation: u32,
+}
+
+impl Report<'_> {
+    /// Appends the report to a `WorkRequest`.
+    #[inline]
+    pub fn write(&self, request: &mut Encoded) {
+        use tags::work_report as tag;
+        let body_bytes = self.outcome.map_or(0, body_bytes);
+        request.message(tags::work_request::REPORTS, body_bytes, |to| {
+            to.bytes(tag::INTERFACE_ID, self.interface_id.as_bytes());
+            to.number(tag::SEQUENCE, self.sequence);
+            to.bytes(tag::STAGE, self.stage.as_bytes());
+            to.number(tag::TURN, self.turn);
+            match self.outcome {
+                None => to.message(tag::COMPLETE, 0, |_| {}),
+                Some(Outcome::Unavailable(unavailable)) => {
+                    let unavailable = WorkUnavailable {
+                        stage_generation: self.stage_generation,
+                        ..unavailable.clone()
+                    };
+                    Outcome::Unavailable(unavailable).encode(&mut to.0);
+                }
+                Some(outcome) => outcome.encode(&mut to.0),
+            }
+        });
+    }
+}
+
+/// Size of a completion's payload or of a deferral's state; 0 for any other outcome.
+#[inline]
+#[must_use]
+pub fn body_bytes(outcome: &Outcome) -> usize {
+    match outcome {
+        Outcome::Complete(complete) => complete.payload.as_ref().map_or(0, Bytes::len),
+        Outcome::Defer(defer) => defer.state.len(),
+        _ => 0,
+    }
+}

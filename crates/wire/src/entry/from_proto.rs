@@ -1,0 +1,399 @@
+//! Converts protobuf messages to the state machine's commands, and checks their fields.
+
+use super::DecodeError;
+use crate::convert::{header_from_proto, interface_config_from_entry};
+use crate::internal::v1 as proto;
+use ordo_core::{
+    AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, BodyId, Cancel, Command, ConsumerId,
+    Continue, CreateInterface, DeadLetterKey, Decision, DeleteInterface, DestinationNumber, Digest,
+    DiscardDeadLetter, DiscardDeadLetters, Edit, Epoch, ExpireDeadline, ExpireOrder, FeatureLevel,
+    FinishOrder, ForgetFinished, Grant, GrantEnd, Header, Incarnation, Ingest, InterfaceId, Loss,
+    MessageId, MessageKey, NewItem, NoteDelivery, Operate, Outcome, ProbeStage, ProducerSession,
+    QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter, RedriveDeadLetters,
+    RefuseIngest, RepairInterface, Report, Resend, ResendMessage, Resolve, ResolveKey,
+    ResumeDelivery, Sequence, SetProducerSequence, SkipDelivery, StageNumber, Turn,
+    UpdateInterface, WallTime,
+};
+use std::num::NonZeroU64;
+use uuid::Uuid;
+
+/// Converts a command from the protocol.
+///
+/// # Errors
+/// If a field is missing or has an impossible value.
+pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeError> {
+    use proto::command::Command as From;
+    Ok(
+        match command.command.ok_or(DecodeError::Field("command"))? {
+            From::Ingest(c) => Command::Ingest(ingest_from_proto(c)?),
+            From::RefuseIngest(c) => Command::RefuseIngest(RefuseIngest {
+                interface: interface(&c.interface_id)?,
+                message_id: MessageId(uuid(&c.message_id, "message_id")?),
+                numbered: (c.producer, c.producer_sequence),
+            }),
+            From::Report(c) => Command::Report(report_from_proto(c)?),
+            From::Loss(c) => Command::Loss(Loss {
+                interface: interface(&c.interface_id)?,
+                sequence: Sequence(c.sequence),
+                stage: StageNumber(small(c.stage, "stage")?),
+                turn: Turn(c.turn),
+                reason: c.worker,
+                timed_out: c.timed_out,
+            }),
+            From::Grant(c) => Command::Grant(Grant {
+                interface: interface(&c.interface_id)?,
+                destination: destination(c.destination)?,
+                consumer: ConsumerId(uuid(&c.consumer_id, "consumer_id")?),
+                name: c.name,
+                position: c
+                    .has_position
+                    .then_some((Incarnation(c.incarnation), Sequence(c.sequence))),
+            }),
+            From::GrantEnd(c) => Command::GrantEnd(GrantEnd {
+                interface: interface(&c.interface_id)?,
+                destination: destination(c.destination)?,
+                epoch: Epoch(c.epoch),
+                lost: (c.lost != 0).then_some(Sequence(c.lost)),
+            }),
+            From::Answer(c) => Command::Answer(answer_from_proto(c)?),
+            From::CreateInterface(c) => Command::CreateInterface(CreateInterface {
+                interface: interface(&c.interface_id)?,
+                name: c.name,
+                config: interface_config_from_entry(c.config.ok_or(DecodeError::Field("config"))?)?,
+            }),
+            From::UpdateInterface(c) => Command::UpdateInterface(UpdateInterface {
+                interface: interface(&c.interface_id)?,
+                config_version: c.config_version,
+                config: interface_config_from_entry(c.config.ok_or(DecodeError::Field("config"))?)?,
+                release_held: c.release_held,
+                discard: c.discard,
+            }),
+            From::DiscardDeadLetter(c) => Command::DiscardDeadLetter(DiscardDeadLetter {
+                interface: interface(&c.interface_id)?,
+                key: dead_letter_key(c.sequence, c.destination)?,
+                turn: (c.turn != 0).then_some(Turn(c.turn)),
+            }),
+            From::RedriveDeadLetter(c) => Command::RedriveDeadLetter(RedriveDeadLetter {
+                interface: interface(&c.interface_id)?,
+                key: dead_letter_key(c.sequence, c.destination)?,
+                in_place_only: c.in_place_only,
+                edit: c.edit.map(edit_from_proto),
+                turn: (c.turn != 0).then_some(Turn(c.turn)),
+            }),
+            From::ForgetFinished(c) => Command::ForgetFinished(ForgetFinished {
+                interface: interface(&c.interface_id)?,
+                through: Sequence(c.through),
+            }),
+            From::QuarantineInterface(c) => Command::QuarantineInterface(QuarantineInterface {
+                interface: interface(&c.interface_id)?,
+                invariant: c.invariant,
+            }),
+            From::RepairInterface(c) => Command::RepairInterface(RepairInterface {
+                interface: interface(&c.interface_id)?,
+            }),
+            From::SkipDelivery(c) => Command::SkipDelivery(SkipDelivery {
+                interface: interface(&c.interface_id)?,
+                destination: destination(c.destination)?,
+                sequence: Sequence(c.sequence),
+                turn: Turn(c.turn),
+            }),
+            From::ResumeDelivery(c) => Command::ResumeDelivery(ResumeDelivery {
+                interface: interface(&c.interface_id)?,
+                destination: destination(c.destination)?,
+                turn: (c.turn != 0).then_some(Turn(c.turn)),
+            }),
+            From::NoteDelivery(c) => Command::NoteDelivery(NoteDelivery {
+                interface: interface(&c.interface_id)?,
+                destination: destination(c.destination)?,
+                sequence: Sequence(c.sequence),
+                epoch: Epoch(c.epoch),
+                code: c.code,
+                text: c.text,
+            }),
+            From::SetProducerSequence(c) => Command::SetProducerSequence(SetProducerSequence {
+                interface: interface(&c.interface_id)?,
+                producer: c.producer,
+                from: c.from,
+                to: c.to,
+            }),
+            From::ProbeStage(c) => Command::ProbeStage(ProbeStage {
+                interface: interface(&c.interface_id)?,
+                stage: StageNumber(small(c.stage, "stage")?),
+                generation: c.generation,
+                sequence: Sequence(c.sequence),
+            }),
+            From::ExpireDeadline(c) => Command::ExpireDeadline(ExpireDeadline {
+                interface: interface(&c.interface_id)?,
+                sequence: Sequence(c.sequence),
+                stage: StageNumber(small(c.stage, "stage")?),
+                turn: Turn(c.turn),
+            }),
+            From::Resolve(c) => Command::Resolve(Resolve {
+                interface: interface(&c.interface_id)?,
+                sequence: Sequence(c.sequence),
+                destination: c.destination.checked_sub(1).map(destination).transpose()?,
+                turn: (c.turn != 0).then_some(Turn(c.turn)),
+                decision: decision_from_proto(c.decision)?,
+            }),
+            From::Cancel(c) => Command::Cancel(Cancel {
+                interface: interface(&c.interface_id)?,
+                sequence: Sequence(c.sequence),
+                destination: c.destination.checked_sub(1).map(destination).transpose()?,
+            }),
+            From::DeleteInterface(c) => Command::DeleteInterface(DeleteInterface {
+                interface: interface(&c.interface_id)?,
+                discard: c.discard,
+            }),
+            From::ResolveKey(c) => Command::ResolveKey(ResolveKey {
+                interface: interface(&c.interface_id)?,
+                key: message_key(&c.key)?.ok_or(DecodeError::Field("key"))?,
+                destination: c.destination.checked_sub(1).map(destination).transpose()?,
+                generation: c.generation,
+                decision: decision_from_proto(c.decision)?,
+            }),
+            From::RedriveDeadLetters(c) => Command::RedriveDeadLetters(RedriveDeadLetters {
+                interface: interface(&c.interface_id)?,
+                keys: dead_letter_keys(&c.dead_letters)?,
+            }),
+            From::Resend(c) => Command::Resend(Resend {
+                interface: interface(&c.interface_id)?,
+                destination: destination(c.destination)?,
+                messages: c
+                    .messages
+                    .iter()
+                    .map(resend_from_proto)
+                    .collect::<Result<_, _>>()?,
+            }),
+            From::DiscardDeadLetters(c) => Command::DiscardDeadLetters(DiscardDeadLetters {
+                interface: interface(&c.interface_id)?,
+                keys: dead_letter_keys(&c.dead_letters)?,
+            }),
+            From::BeginOrder(c) => Command::BeginOrder(BeginOrder {
+                interface: interface(&c.interface_id)?,
+                order: order(&c.order_id)?,
+                ttl_ms: c.ttl_ms,
+                key: message_key(&c.key)?,
+            }),
+            From::AddItems(c) => Command::AddItems(AddItems {
+                interface: interface(&c.interface_id)?,
+                order: order(&c.order_id)?,
+                items: c
+                    .items
+                    .into_iter()
+                    .map(item_from_proto)
+                    .collect::<Result<_, _>>()?,
+            }),
+            From::FinishOrder(c) => Command::FinishOrder(FinishOrder {
+                interface: interface(&c.interface_id)?,
+                order: order(&c.order_id)?,
+                items: c.items,
+                digest: digest(&c.digest)?,
+                payload: c.payload,
+                headers: headers(c.headers),
+                by_hand: c.by_hand,
+                fingerprint: c.fingerprint,
+            }),
+            From::AbandonOrder(c) => Command::AbandonOrder(AbandonOrder {
+                interface: interface(&c.interface_id)?,
+                order: order(&c.order_id)?,
+                by_hand: c.by_hand,
+            }),
+            From::ExpireOrder(c) => Command::ExpireOrder(ExpireOrder {
+                interface: interface(&c.interface_id)?,
+                order: order(&c.order_id)?,
+            }),
+            From::Operate(c) => Command::Operate(Operate {
+                actor: c.actor,
+                why: c.why,
+                command: Box::new(command_from_proto(
+                    *c.command.ok_or(DecodeError::Field("command"))?,
+                )?),
+            }),
+            From::RaiseLevel(c) if c.level > FeatureLevel::LATEST.0 => {
+                return Err(DecodeError::Level(c.level));
+            }
+            From::RaiseLevel(c) => Command::RaiseLevel(RaiseLevel {
+                level: FeatureLevel(c.level),
+            }),
+            From::ContinueWork(c) => Command::Continue(Continue {
+                interface: interface(&c.interface_id)?,
+            }),
+            From::RecordAction(c) => Command::RecordAction(RecordAction {
+                actor: c.actor,
+                why: c.why,
+                action: c.action,
+                detail: c.detail,
+            }),
+        },
+    )
+}
+
+fn decision_from_proto(decision: Option<proto::Decision>) -> Result<Decision, DecodeError> {
+    use proto::decision::Decision as From;
+    let decision = decision.and_then(|decision| decision.decision);
+    Ok(match decision.ok_or(DecodeError::Field("decision"))? {
+        From::Retry(proto::DecisionRetry {}) => Decision::Retry,
+        From::Skip(proto::DecisionSkip {}) => Decision::Skip,
+        From::Edit(edit) => Decision::Edit(edit_from_proto(edit)),
+        From::TimeUp(proto::DecisionTimeUp {}) => Decision::TimeUp,
+    })
+}
+
+fn edit_from_proto(edit: crate::v1::MessageEdit) -> Edit {
+    Edit {
+        payload: edit.payload,
+        headers: headers(edit.headers),
+    }
+}
+
+fn dead_letter_keys(keys: &[proto::DeadLetterKey]) -> Result<Vec<DeadLetterKey>, DecodeError> {
+    let keys = keys.iter();
+    keys.map(|key| dead_letter_key(key.sequence, key.destination))
+        .collect()
+}
+
+fn resend_from_proto(message: &proto::ResendMessage) -> Result<ResendMessage, DecodeError> {
+    let edits = u16::try_from(message.edits).map_err(|_| DecodeError::Field("edits"))?;
+    Ok(ResendMessage {
+        sequence: Sequence(message.sequence),
+        message_id: MessageId(uuid(&message.message_id, "message_id")?),
+        digest: digest(&message.digest)?,
+        accepted_at: WallTime(message.accepted_at_ms),
+        body: BodyId::of(Sequence(message.origin)).edited(edits),
+        payload_bytes: message.payload_bytes,
+        header_rows: message.header_rows,
+        key: message_key(&message.key)?,
+    })
+}
+
+fn order(bytes: &[u8]) -> Result<MessageId, DecodeError> {
+    uuid(bytes, "order_id").map(MessageId)
+}
+
+fn item_from_proto(item: proto::NewItem) -> Result<NewItem, DecodeError> {
+    Ok(NewItem {
+        key: item.key,
+        digest: digest(&item.digest)?,
+        payload: item.payload,
+    })
+}
+
+pub(super) fn digest(bytes: &[u8]) -> Result<Digest, DecodeError> {
+    let bytes = bytes.try_into();
+    bytes.map(Digest).map_err(|_| DecodeError::Field("digest"))
+}
+
+fn ingest_from_proto(c: proto::Ingest) -> Result<Ingest, DecodeError> {
+    Ok(Ingest {
+        interface: interface(&c.interface_id)?,
+        message_id: MessageId(uuid(&c.message_id, "message_id")?),
+        digest: digest(&c.digest)?,
+        key: message_key(&c.key)?,
+        payload: c.payload,
+        headers: headers(c.headers),
+        numbered: (c.producer_sequence != 0).then_some((c.producer, c.producer_sequence)),
+        session: NonZeroU64::new(c.session)
+            .map(|session| (ProducerSession(session), Sequence(c.heard_sequence))),
+    })
+}
+
+fn report_from_proto(c: proto::Report) -> Result<Report, DecodeError> {
+    use proto::report::Outcome as From;
+    let outcome = match c.outcome.ok_or(DecodeError::Field("outcome"))? {
+        From::Complete(complete) => Outcome::Complete {
+            payload: complete.payload,
+            headers: headers(complete.headers),
+            destinations: complete
+                .destinations
+                .into_iter()
+                .map(destination)
+                .collect::<Result<_, _>>()?,
+            key: message_key(&complete.key)?,
+        },
+        From::Retry(retry) => Outcome::Retry {
+            reason: retry.reason,
+            jitter: u16::try_from(retry.jitter).map_err(|_| DecodeError::Field("jitter"))?,
+        },
+        From::Reject(reason) => Outcome::Reject { reason },
+        From::Filter(reason) => Outcome::Filter { reason },
+        From::Defer(defer) => Outcome::Defer {
+            after_ms: defer.after_ms,
+            state: defer.state,
+        },
+        From::Unavailable(unavailable) => Outcome::Unavailable {
+            after_ms: unavailable.after_ms,
+            generation: unavailable.generation,
+            reason: unavailable.reason,
+        },
+    };
+    Ok(Report {
+        interface: interface(&c.interface_id)?,
+        sequence: Sequence(c.sequence),
+        stage: StageNumber(small(c.stage, "stage")?),
+        turn: Turn(c.turn),
+        outcome,
+    })
+}
+
+fn answer_from_proto(c: proto::Answer) -> Result<Answer, DecodeError> {
+    use proto::answer::Answer as From;
+    let kind = match c.answer.ok_or(DecodeError::Field("answer"))? {
+        From::Ack(proto::Ack {}) => AnswerKind::Ack,
+        From::Retry(p) => AnswerKind::Retry {
+            after_ms: p.after_ms,
+            reason: p.reason,
+        },
+        From::Reject(reason) => AnswerKind::Reject { reason },
+        From::Unavailable(p) => AnswerKind::Unavailable {
+            after_ms: p.after_ms,
+            sent: p.sent,
+            reason: p.reason,
+        },
+    };
+    Ok(Answer {
+        interface: interface(&c.interface_id)?,
+        destination: destination(c.destination)?,
+        epoch: Epoch(c.epoch),
+        sequence: Sequence(c.sequence),
+        kind,
+    })
+}
+
+pub(super) fn uuid(bytes: &[u8], field: &'static str) -> Result<Uuid, DecodeError> {
+    Uuid::from_slice(bytes).map_err(|_| DecodeError::Field(field))
+}
+
+pub(super) fn interface(bytes: &[u8]) -> Result<InterfaceId, DecodeError> {
+    uuid(bytes, "interface_id").map(InterfaceId)
+}
+
+fn small(number: u32, field: &'static str) -> Result<u8, DecodeError> {
+    u8::try_from(number).map_err(|_| DecodeError::Field(field))
+}
+
+pub(super) fn destination(number: u32) -> Result<DestinationNumber, DecodeError> {
+    let number = small(number, "destination")?;
+    match usize::from(number) < ordo_core::limits::DESTINATIONS_MAX {
+        true => Ok(DestinationNumber(number)),
+        false => Err(DecodeError::Field("destination")),
+    }
+}
+
+fn dead_letter_key(sequence: u64, number: u32) -> Result<DeadLetterKey, DecodeError> {
+    let destination = number.checked_sub(1).map(destination).transpose()?;
+    Ok(DeadLetterKey {
+        sequence: Sequence(sequence),
+        destination,
+    })
+}
+
+pub(super) fn message_key(bytes: &[u8]) -> Result<Option<MessageKey>, DecodeError> {
+    match MessageKey::new(bytes) {
+        None if !bytes.is_empty() => Err(DecodeError::Field("key")),
+        key => Ok(key),
+    }
+}
+
+fn headers(headers: Vec<crate::v1::Header>) -> Vec<Header> {
+    headers.into_iter().map(header_from_proto).collect()
+}

@@ -1,0 +1,357 @@
+//! Converts the state machine's commands to their protobuf messages.
+
+use crate::convert::{headers_to_proto, interface_config_to_proto, key_to_proto};
+use crate::internal::v1 as proto;
+use bytes::Bytes;
+use ordo_core::{
+    Answer, AnswerKind, Command, DeadLetterKey, Decision, DestinationNumber, Edit, Ingest, NewItem,
+    Outcome, Report, ResendMessage,
+};
+use uuid::Uuid;
+
+/// Converts a command to the protocol.
+#[must_use]
+pub fn command_to_proto(command: &Command) -> proto::Command {
+    use proto::command::Command as To;
+    let command = match command {
+        Command::Ingest(c) => To::Ingest(ingest_to_proto(c)),
+        Command::RefuseIngest(c) => To::RefuseIngest(proto::RefuseIngest {
+            interface_id: id(c.interface.0),
+            message_id: id(c.message_id.0),
+            producer: c.numbered.0.clone(),
+            producer_sequence: c.numbered.1,
+        }),
+        Command::Report(c) => To::Report(report_to_proto(c)),
+        Command::Loss(c) => To::Loss(proto::Loss {
+            interface_id: id(c.interface.0),
+            sequence: c.sequence.0,
+            stage: c.stage.0.into(),
+            turn: c.turn.0,
+            worker: c.reason.clone(),
+            timed_out: c.timed_out,
+        }),
+        Command::Grant(c) => To::Grant(proto::Grant {
+            interface_id: id(c.interface.0),
+            destination: c.destination.0.into(),
+            consumer_id: id(c.consumer.0),
+            name: c.name.clone(),
+            has_position: c.position.is_some(),
+            incarnation: c.position.map_or(0, |(incarnation, _)| incarnation.0),
+            sequence: c.position.map_or(0, |(_, sequence)| sequence.0),
+        }),
+        Command::GrantEnd(c) => To::GrantEnd(proto::GrantEnd {
+            interface_id: id(c.interface.0),
+            destination: c.destination.0.into(),
+            epoch: c.epoch.0,
+            lost: c.lost.map_or(0, |sequence| sequence.0),
+        }),
+        Command::Answer(c) => To::Answer(answer_to_proto(c)),
+        Command::CreateInterface(c) => To::CreateInterface(proto::CreateInterface {
+            interface_id: id(c.interface.0),
+            name: c.name.clone(),
+            config: Some(interface_config_to_proto(&c.config)),
+        }),
+        Command::UpdateInterface(c) => To::UpdateInterface(proto::UpdateInterface {
+            interface_id: id(c.interface.0),
+            config_version: c.config_version,
+            config: Some(interface_config_to_proto(&c.config)),
+            release_held: c.release_held,
+            discard: c.discard,
+        }),
+        Command::DiscardDeadLetter(c) => To::DiscardDeadLetter(proto::DiscardDeadLetter {
+            interface_id: id(c.interface.0),
+            sequence: c.key.sequence.0,
+            destination: destination_number(c.key.destination),
+            turn: c.turn.map_or(0, |turn| turn.0),
+        }),
+        Command::RedriveDeadLetter(c) => To::RedriveDeadLetter(proto::RedriveDeadLetter {
+            interface_id: id(c.interface.0),
+            sequence: c.key.sequence.0,
+            destination: destination_number(c.key.destination),
+            in_place_only: c.in_place_only,
+            edit: c.edit.as_ref().map(edit_to_proto),
+            turn: c.turn.map_or(0, |turn| turn.0),
+        }),
+        Command::ForgetFinished(c) => To::ForgetFinished(proto::ForgetFinished {
+            interface_id: id(c.interface.0),
+            through: c.through.0,
+        }),
+        Command::QuarantineInterface(c) => To::QuarantineInterface(proto::QuarantineInterface {
+            interface_id: id(c.interface.0),
+            invariant: c.invariant.clone(),
+        }),
+        Command::RepairInterface(c) => To::RepairInterface(proto::RepairInterface {
+            interface_id: id(c.interface.0),
+        }),
+        Command::SkipDelivery(c) => To::SkipDelivery(proto::SkipDelivery {
+            interface_id: id(c.interface.0),
+            destination: c.destination.0.into(),
+            sequence: c.sequence.0,
+            turn: c.turn.0,
+        }),
+        Command::ResumeDelivery(c) => To::ResumeDelivery(proto::ResumeDelivery {
+            interface_id: id(c.interface.0),
+            destination: c.destination.0.into(),
+            turn: c.turn.map_or(0, |turn| turn.0),
+        }),
+        Command::NoteDelivery(c) => To::NoteDelivery(proto::NoteDelivery {
+            interface_id: id(c.interface.0),
+            destination: c.destination.0.into(),
+            sequence: c.sequence.0,
+            epoch: c.epoch.0,
+            code: c.code.clone(),
+            text: c.text.clone(),
+        }),
+        Command::SetProducerSequence(c) => To::SetProducerSequence(proto::SetProducerSequence {
+            interface_id: id(c.interface.0),
+            producer: c.producer.clone(),
+            from: c.from,
+            to: c.to,
+        }),
+        Command::ProbeStage(c) => To::ProbeStage(proto::ProbeStage {
+            interface_id: id(c.interface.0),
+            stage: c.stage.0.into(),
+            generation: c.generation,
+            sequence: c.sequence.0,
+        }),
+        Command::ExpireDeadline(c) => To::ExpireDeadline(proto::ExpireDeadline {
+            interface_id: id(c.interface.0),
+            sequence: c.sequence.0,
+            stage: c.stage.0.into(),
+            turn: c.turn.0,
+        }),
+        Command::Resolve(c) => To::Resolve(proto::Resolve {
+            interface_id: id(c.interface.0),
+            sequence: c.sequence.0,
+            destination: destination_number(c.destination),
+            turn: c.turn.map_or(0, |turn| turn.0),
+            decision: Some(decision_to_proto(&c.decision)),
+        }),
+        Command::Cancel(c) => To::Cancel(proto::Cancel {
+            interface_id: id(c.interface.0),
+            sequence: c.sequence.0,
+            destination: destination_number(c.destination),
+        }),
+        Command::DeleteInterface(c) => To::DeleteInterface(proto::DeleteInterface {
+            interface_id: id(c.interface.0),
+            discard: c.discard,
+        }),
+        Command::ResolveKey(c) => To::ResolveKey(proto::ResolveKey {
+            interface_id: id(c.interface.0),
+            key: Bytes::copy_from_slice(c.key.bytes()),
+            destination: destination_number(c.destination),
+            generation: c.generation,
+            decision: Some(decision_to_proto(&c.decision)),
+        }),
+        Command::RedriveDeadLetters(c) => To::RedriveDeadLetters(proto::RedriveDeadLetters {
+            interface_id: id(c.interface.0),
+            dead_letters: c.keys.iter().copied().map(dead_letter_to_proto).collect(),
+        }),
+        Command::Resend(c) => To::Resend(proto::Resend {
+            interface_id: id(c.interface.0),
+            destination: c.destination.0.into(),
+            messages: c.messages.iter().map(resend_to_proto).collect(),
+        }),
+        Command::DiscardDeadLetters(c) => To::DiscardDeadLetters(proto::DiscardDeadLetters {
+            interface_id: id(c.interface.0),
+            dead_letters: c.keys.iter().copied().map(dead_letter_to_proto).collect(),
+        }),
+        Command::BeginOrder(c) => To::BeginOrder(proto::BeginOrder {
+            interface_id: id(c.interface.0),
+            order_id: id(c.order.0),
+            ttl_ms: c.ttl_ms,
+            key: key_to_proto(c.key.as_ref()),
+        }),
+        Command::AddItems(c) => To::AddItems(proto::AddItems {
+            interface_id: id(c.interface.0),
+            order_id: id(c.order.0),
+            items: c.items.iter().map(item_to_proto).collect(),
+        }),
+        Command::FinishOrder(c) => To::FinishOrder(proto::FinishOrder {
+            interface_id: id(c.interface.0),
+            order_id: id(c.order.0),
+            items: c.items,
+            digest: Bytes::copy_from_slice(&c.digest.0),
+            payload: c.payload.clone(),
+            headers: headers_to_proto(&c.headers),
+            by_hand: c.by_hand,
+            fingerprint: c.fingerprint.clone(),
+        }),
+        Command::AbandonOrder(c) => To::AbandonOrder(proto::AbandonOrder {
+            interface_id: id(c.interface.0),
+            order_id: id(c.order.0),
+            by_hand: c.by_hand,
+        }),
+        Command::ExpireOrder(c) => To::ExpireOrder(proto::ExpireOrder {
+            interface_id: id(c.interface.0),
+            order_id: id(c.order.0),
+        }),
+        Command::Operate(c) => To::Operate(Box::new(proto::Operate {
+            actor: c.actor.clone(),
+            why: c.why.clone(),
+            command: Some(Box::new(command_to_proto(&c.command))),
+        })),
+        Command::Continue(c) => To::ContinueWork(proto::Continue {
+            interface_id: id(c.interface.0),
+        }),
+        Command::RaiseLevel(c) => To::RaiseLevel(proto::RaiseLevel { level: c.level.0 }),
+        Command::RecordAction(c) => To::RecordAction(proto::RecordAction {
+            actor: c.actor.clone(),
+            why: c.why.clone(),
+            action: c.action.clone(),
+            detail: c.detail.clone(),
+        }),
+    };
+    proto::Command {
+        command: Some(command),
+    }
+}
+
+fn decision_to_proto(decision: &Decision) -> proto::Decision {
+    use proto::decision::Decision as To;
+    let decision = match decision {
+        Decision::Retry => To::Retry(proto::DecisionRetry {}),
+        Decision::Skip => To::Skip(proto::DecisionSkip {}),
+        Decision::Edit(edit) => To::Edit(edit_to_proto(edit)),
+        Decision::TimeUp => To::TimeUp(proto::DecisionTimeUp {}),
+    };
+    proto::Decision {
+        decision: Some(decision),
+    }
+}
+
+fn edit_to_proto(edit: &Edit) -> crate::v1::MessageEdit {
+    crate::v1::MessageEdit {
+        payload: edit.payload.clone(),
+        headers: headers_to_proto(&edit.headers),
+    }
+}
+
+fn dead_letter_to_proto(key: DeadLetterKey) -> proto::DeadLetterKey {
+    proto::DeadLetterKey {
+        sequence: key.sequence.0,
+        destination: destination_number(key.destination),
+    }
+}
+
+fn resend_to_proto(message: &ResendMessage) -> proto::ResendMessage {
+    proto::ResendMessage {
+        sequence: message.sequence.0,
+        message_id: id(message.message_id.0),
+        digest: Bytes::copy_from_slice(&message.digest.0),
+        accepted_at_ms: message.accepted_at.0,
+        origin: message.body.origin().0,
+        edits: message.body.edits().into(),
+        payload_bytes: message.payload_bytes,
+        header_rows: message.header_rows,
+        key: key_to_proto(message.key.as_ref()),
+    }
+}
+
+fn item_to_proto(item: &NewItem) -> proto::NewItem {
+    proto::NewItem {
+        key: item.key.clone(),
+        digest: Bytes::copy_from_slice(&item.digest.0),
+        payload: item.payload.clone(),
+    }
+}
+
+fn ingest_to_proto(c: &Ingest) -> proto::Ingest {
+    let (producer, producer_sequence) = c.numbered.clone().unwrap_or_default();
+    let (session, heard) = c
+        .session
+        .map_or((0, 0), |(session, heard)| (session.0.get(), heard.0));
+    proto::Ingest {
+        interface_id: id(c.interface.0),
+        message_id: id(c.message_id.0),
+        digest: Bytes::copy_from_slice(&c.digest.0),
+        payload: c.payload.clone(),
+        headers: headers_to_proto(&c.headers),
+        producer,
+        producer_sequence,
+        session,
+        heard_sequence: heard,
+        key: key_to_proto(c.key.as_ref()),
+    }
+}
+
+fn report_to_proto(c: &Report) -> proto::Report {
+    use proto::report::Outcome as To;
+    let outcome = match &c.outcome {
+        Outcome::Complete {
+            payload,
+            headers,
+            destinations,
+            key,
+        } => To::Complete(proto::Complete {
+            payload: payload.clone(),
+            headers: headers_to_proto(headers),
+            destinations: destinations
+                .iter()
+                .map(|destination| destination.0.into())
+                .collect(),
+            key: key_to_proto(key.as_ref()),
+        }),
+        Outcome::Retry { reason, jitter } => To::Retry(proto::Retry {
+            reason: reason.clone(),
+            jitter: u32::from(*jitter),
+        }),
+        Outcome::Reject { reason } => To::Reject(reason.clone()),
+        Outcome::Filter { reason } => To::Filter(reason.clone()),
+        Outcome::Defer { after_ms, state } => To::Defer(proto::Defer {
+            after_ms: *after_ms,
+            state: state.clone(),
+        }),
+        Outcome::Unavailable {
+            after_ms,
+            generation,
+            reason,
+        } => To::Unavailable(proto::Unavailable {
+            after_ms: *after_ms,
+            generation: *generation,
+            reason: reason.clone(),
+        }),
+    };
+    proto::Report {
+        interface_id: id(c.interface.0),
+        sequence: c.sequence.0,
+        stage: c.stage.0.into(),
+        turn: c.turn.0,
+        outcome: Some(outcome),
+    }
+}
+
+fn answer_to_proto(c: &Answer) -> proto::Answer {
+    use proto::answer::Answer as To;
+    let postpone = |after_ms: u64, sent: bool, reason: &String| proto::Postpone {
+        after_ms,
+        reason: reason.clone(),
+        sent,
+    };
+    let answer = match &c.kind {
+        AnswerKind::Ack => To::Ack(proto::Ack {}),
+        AnswerKind::Retry { after_ms, reason } => To::Retry(postpone(*after_ms, false, reason)),
+        AnswerKind::Reject { reason } => To::Reject(reason.clone()),
+        AnswerKind::Unavailable {
+            after_ms,
+            sent,
+            reason,
+        } => To::Unavailable(postpone(*after_ms, *sent, reason)),
+    };
+    proto::Answer {
+        interface_id: id(c.interface.0),
+        destination: c.destination.0.into(),
+        epoch: c.epoch.0,
+        sequence: c.sequence.0,
+        answer: Some(answer),
+    }
+}
+
+fn id(id: Uuid) -> Bytes {
+    Bytes::copy_from_slice(id.as_bytes())
+}
+
+/// A destination's number + 1; 0 for none.
+fn destination_number(destination: Option<DestinationNumber>) -> u32 {
+    destination.map_or(0, |destination| u32::from(destination.0) + 1)
+}

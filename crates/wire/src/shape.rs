@@ -1,0 +1,273 @@
+//! Scans an encoded request for its repeated fields, to estimate its decoded size without decoding it: two bytes of
+//! protobuf can become a struct of a hundred. The caller sets the weights and limits.
+
+use crate::tags::v1 as tags;
+use std::ops::Range;
+
+/// Headers decoded of one message: one more than it may have, so that this message alone is refused for them.
+const HEADERS_DECODED: u32 = crate::request::HEADERS_MAX as u32 + 1;
+/// The key of an `IngestMessage`'s headers, and below it one of the same wire type for a field that does not exist.
+/// Excess headers get the latter, so that the decoder skips them in place.
+const HEADERS_KEY: u8 = (tags::ingest_message::HEADERS << 3 | 2) as u8;
+const UNKNOWN_KEY: u8 = (UNKNOWN_TAG << 3 | 2) as u8;
+/// The highest field number whose key is one byte.
+const UNKNOWN_TAG: u32 = 15;
+const _: () = assert!(
+    tags::ingest_message::HIGHEST_TAG < UNKNOWN_TAG,
+    "IngestMessage must leave a one-byte key unused"
+);
+
+/// Repeated fields of a message: number, kind of element, and the element's own repeated fields.
+pub struct Shape {
+    parts: &'static [(u32, Part, &'static Shape)],
+    /// True for a message type of whose headers only [`HEADERS_DECODED`] are decoded.
+    caps_headers: bool,
+}
+
+impl Shape {
+    const fn of(parts: &'static [(u32, Part, &'static Shape)]) -> Self {
+        Self {
+            parts,
+            caps_headers: false,
+        }
+    }
+}
+
+/// Kind of an element, which decides its weight.
+#[derive(Clone, Copy)]
+enum Part {
+    Item,
+    Lease,
+    Header,
+    /// A field that is not repeated, but contains repeated fields. It weighs 1.
+    Nested,
+}
+
+/// Has no repeated field worth counting, since the message is small.
+pub const FLAT: Shape = Shape::of(&[]);
+
+/// `IngestRequest`: batches, of messages, of headers.
+pub const INGEST: Shape = Shape::of(&[(tags::ingest_request::BATCHES, Part::Item, &BATCH)]);
+const BATCH: Shape = Shape::of(&[(tags::ingest_batch::MESSAGES, Part::Item, &MESSAGE)]);
+const MESSAGE: Shape = Shape {
+    parts: &[(tags::ingest_message::HEADERS, Part::Header, &FLAT)],
+    caps_headers: true,
+};
+
+/// `WorkRequest`: the hello's stages and holds, reports, extends.
+pub const WORK: Shape = Shape::of(&[
+    (tags::work_request::HELLO, Part::Nested, &HELLO),
+    (tags::work_request::REPORTS, Part::Item, &REPORT),
+    (tags::work_request::EXTENDS, Part::Lease, &FLAT),
+]);
+const HELLO: Shape = Shape::of(&[
+    (tags::work_hello::STAGES, Part::Lease, &FLAT),
+    (tags::work_hello::HOLDS, Part::Lease, &FLAT),
+]);
+const REPORT: Shape = Shape::of(&[(tags::work_report::COMPLETE, Part::Nested, &COMPLETE)]);
+const COMPLETE: Shape = Shape::of(&[
+    (tags::work_complete::HEADERS, Part::Header, &FLAT),
+    (tags::work_complete::DESTINATIONS, Part::Header, &FLAT),
+]);
+
+/// `DeliverRequest`: subscriptions and answers.
+pub const DELIVER: Shape = Shape::of(&[
+    (tags::deliver_request::SUBSCRIBE, Part::Item, &FLAT),
+    (tags::deliver_request::ANSWERS, Part::Item, &FLAT),
+]);
+
+/// `ResolveMessageRequest`: the headers of an edit.
+pub const RESOLVE_MESSAGE: Shape =
+    Shape::of(&[(tags::resolve_message_request::EDIT, Part::Nested, &EDIT)]);
+/// `ResolveKeyRequest`: the headers of an edit.
+pub const RESOLVE_KEY: Shape = Shape::of(&[(tags::resolve_key_request::EDIT, Part::Nested, &EDIT)]);
+/// `RedriveDeadLetterRequest`: the headers of an edit.
+pub const REDRIVE: Shape =
+    Shape::of(&[(tags::redrive_dead_letter_request::EDIT, Part::Nested, &EDIT)]);
+const EDIT: Shape = Shape::of(&[(tags::message_edit::HEADERS, Part::Header, &FLAT)]);
+
+/// `AddItemsRequest`: its items.
+pub const ADD_ITEMS: Shape = Shape::of(&[(tags::add_items_request::ITEMS, Part::Item, &FLAT)]);
+
+/// The weight of each kind of element, and the limits of one request.
+#[derive(Clone, Copy, Debug)]
+pub struct Limits {
+    /// Weight of a batch, a message, a report, a subscription, an answer or an order item.
+    pub item_weight: u32,
+    /// Weight of a lease, or of a stage name in a hello.
+    pub lease_weight: u32,
+    /// Weight of a header or a destination name.
+    pub header_weight: u32,
+    /// Highest total weight.
+    pub weight_max: u32,
+    /// Most excess headers, which are scanned and not decoded.
+    pub excess_headers_max: u32,
+}
+
+impl Limits {
+    const fn weight(&self, part: Part) -> u32 {
+        match part {
+            Part::Item => self.item_weight,
+            Part::Lease => self.lease_weight,
+            Part::Header => self.header_weight,
+            Part::Nested => 1,
+        }
+    }
+}
+
+/// Why a request must not be decoded.
+#[derive(Debug, PartialEq, Eq)]
+pub enum ScanError {
+    /// It exceeds one of the [`Limits`].
+    TooLarge,
+    /// It is not valid protobuf.
+    Malformed,
+}
+
+/// Checks a request against `limits`. Returns true if it has excess headers: those weigh nothing and must not be
+/// decoded, see [`void_excess`].
+///
+/// # Errors
+/// If it weighs too much or is malformed.
+pub fn check(message: &[u8], shape: &Shape, limits: &Limits) -> Result<bool, ScanError> {
+    if shape.parts.is_empty() {
+        return Ok(false);
+    }
+    let mut left = Left {
+        decoded_bytes: limits.weight_max,
+        excess: limits.excess_headers_max,
+    };
+    estimate(message, shape, limits, &mut left)?;
+    Ok(left.excess < limits.excess_headers_max)
+}
+
+/// Budget that a frame has left.
+struct Left {
+    decoded_bytes: u32,
+    excess: u32,
+}
+
+/// Turns a frame's excess headers into unknown fields. The frame has passed [`check`].
+pub fn void_excess(frame: &mut [u8]) {
+    each_field(frame, tags::ingest_request::BATCHES, &mut |batch| {
+        each_field(batch, tags::ingest_batch::MESSAGES, &mut |message| {
+            let mut headers = 0_u32;
+            walk(message, &mut |message, at, _| {
+                if message[at] == HEADERS_KEY {
+                    headers += 1;
+                    if headers > HEADERS_DECODED {
+                        message[at] = UNKNOWN_KEY;
+                    }
+                }
+            });
+        });
+    });
+}
+
+/// Calls `each` with the content of every length-delimited field of that number.
+fn each_field(bytes: &mut [u8], number: u32, each: &mut dyn FnMut(&mut [u8])) {
+    walk(bytes, &mut |bytes, at, content| {
+        let mut from = &bytes[at..];
+        if varint(&mut from) == Ok(u64::from(number << 3 | 2)) {
+            each(&mut bytes[content]);
+        }
+    });
+}
+
+/// Visitor of a field: gets its message's bytes, the position of its key, and the range of its content.
+type Each<'a> = dyn FnMut(&mut [u8], usize, Range<usize>) + 'a;
+
+/// Visits every field, up to the first malformed one.
+fn walk(bytes: &mut [u8], each: &mut Each<'_>) {
+    let mut at = 0;
+    while at < bytes.len() {
+        let mut rest = &bytes[at..];
+        let Ok(length) = length_of(&mut rest) else {
+            return;
+        };
+        let begin = bytes.len() - rest.len();
+        let Some(end) = begin.checked_add(length).filter(|end| *end <= bytes.len()) else {
+            return;
+        };
+        each(bytes, at, begin..end);
+        at = end;
+    }
+}
+
+/// Reads a field's key, and its length where it has one; gives the length of what follows.
+fn length_of(bytes: &mut &[u8]) -> Result<usize, ScanError> {
+    let length = match varint(bytes)? & 7 {
+        0 => {
+            varint(bytes)?;
+            0
+        }
+        1 => 8,
+        2 => varint(bytes)?,
+        5 => 4,
+        _ => return Err(ScanError::Malformed),
+    };
+    usize::try_from(length).map_err(|_| ScanError::Malformed)
+}
+
+fn estimate(
+    mut bytes: &[u8],
+    shape: &Shape,
+    limits: &Limits,
+    left: &mut Left,
+) -> Result<(), ScanError> {
+    let mut headers = 0_u32;
+    while !bytes.is_empty() {
+        let first = bytes[0];
+        let key = varint(&mut bytes)?;
+        let skip = match key & 7 {
+            0 => {
+                varint(&mut bytes)?;
+                continue;
+            }
+            1 => 8,
+            2 => varint(&mut bytes)?,
+            5 => 4,
+            // Groups are no part of this protocol.
+            _ => return Err(ScanError::Malformed),
+        };
+        let skip = usize::try_from(skip).map_err(|_| ScanError::Malformed)?;
+        let (field, rest) = bytes.split_at_checked(skip).ok_or(ScanError::Malformed)?;
+        bytes = rest;
+        let known = shape
+            .parts
+            .iter()
+            .find(|(number, ..)| u64::from(*number) == key >> 3);
+        if let Some((_, part, inner)) = known {
+            // A key in another than the usual encoding can't be turned into an unknown one in place, so such headers
+            // weigh.
+            if shape.caps_headers && first == HEADERS_KEY {
+                headers += 1;
+                if headers > HEADERS_DECODED {
+                    left.excess = left.excess.checked_sub(1).ok_or(ScanError::TooLarge)?;
+                    continue;
+                }
+            }
+            left.decoded_bytes = left
+                .decoded_bytes
+                .checked_sub(limits.weight(*part))
+                .ok_or(ScanError::TooLarge)?;
+            if !inner.parts.is_empty() {
+                estimate(field, inner, limits, left)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn varint(bytes: &mut &[u8]) -> Result<u64, ScanError> {
+    let mut value = 0;
+    for shift in (0..70).step_by(7) {
+        let (byte, rest) = bytes.split_first().ok_or(ScanError::Malformed)?;
+        *bytes = rest;
+        value |= u64::from(byte & 0x7f).checked_shl(shift).unwrap_or(0);
+        if byte & 0x80 == 0 {
+            return Ok(value);
+        }
+    }
+    Err(ScanError::Malformed)
+}

@@ -1,0 +1,270 @@
+//! The hand-written encoders produce the same bytes as prost.
+
+use bytes::Bytes;
+use ordo_core::{Epoch, Header};
+use ordo_wire::convert::header_from_proto;
+use ordo_wire::encoded::Encoded;
+use ordo_wire::encoded::delivery::{Content, Delivery, write_deliveries};
+use ordo_wire::encoded::work::{Assignment, Report};
+use ordo_wire::v1::work_report::Outcome;
+use ordo_wire::{entry, internal, v1};
+use proptest::collection::vec;
+use proptest::prelude::*;
+use prost::Message;
+use uuid::Uuid;
+
+/// Zero, which is omitted, and varints of every length.
+fn number() -> impl Strategy<Value = u64> {
+    (any::<u64>(), 0..72_u32).prop_map(|(bits, shift)| bits.checked_shr(shift).unwrap_or(0))
+}
+
+fn small() -> impl Strategy<Value = u32> {
+    number().prop_map(|number| number as u32)
+}
+
+/// Lengths around those at which a length prefix grows by a byte.
+fn data() -> impl Strategy<Value = Bytes> {
+    let length = prop_oneof![Just(0_usize), 0..200_usize, 16_200..16_400_usize];
+    (any::<u8>(), length).prop_map(|(byte, length)| vec![byte; length].into())
+}
+
+fn text() -> impl Strategy<Value = String> {
+    vec(any::<char>(), 0..4).prop_map(String::from_iter)
+}
+
+fn id() -> impl Strategy<Value = Bytes> {
+    any::<[u8; 16]>().prop_map(|id| Bytes::copy_from_slice(&id))
+}
+
+fn headers() -> impl Strategy<Value = Vec<v1::Header>> {
+    let header = (text(), text()).prop_map(|(name, value)| v1::Header { name, value });
+    vec(header, 0..3)
+}
+
+fn uuid(id: &[u8]) -> Uuid {
+    Uuid::from_slice(id).expect("ids have 16 bytes")
+}
+
+fn core_headers(headers: &[v1::Header]) -> Vec<Header> {
+    headers.iter().cloned().map(header_from_proto).collect()
+}
+
+// The structs below name every field, so that a new one in a proto does not compile until it is tested.
+
+fn assignment() -> impl Strategy<Value = v1::WorkAssignment> {
+    let names = (id(), text(), text(), id());
+    let body = (headers(), data(), data(), data());
+    (names, body, vec(small(), 7), number(), number()).prop_map(
+        |(names, body, small, sequence, origin)| v1::WorkAssignment {
+            interface_id: names.0,
+            interface: names.1,
+            incarnation: small[0],
+            sequence,
+            stage: names.2,
+            turn: small[1],
+            attempts: small[2],
+            message_id: names.3,
+            headers: body.0,
+            payload: body.1,
+            lease_ms: small[3],
+            origin,
+            edits: small[4],
+            deferrals: small[5],
+            defer_state: body.2,
+            stage_generation: small[6],
+            key: body.3,
+        },
+    )
+}
+
+fn outcome() -> impl Strategy<Value = Outcome> {
+    let complete = (
+        proptest::option::of(data()),
+        headers(),
+        vec(text(), 0..3),
+        data(),
+    );
+    let complete = complete.prop_map(|(payload, headers, destinations, key)| {
+        Outcome::Complete(v1::WorkComplete {
+            payload,
+            headers,
+            destinations,
+            key,
+        })
+    });
+    let defer = (number(), data())
+        .prop_map(|(after_ms, state)| Outcome::Defer(v1::WorkDefer { after_ms, state }));
+    let unavailable =
+        (number(), text(), small()).prop_map(|(after_ms, reason, stage_generation)| {
+            Outcome::Unavailable(v1::WorkUnavailable {
+                after_ms,
+                reason,
+                stage_generation,
+            })
+        });
+    prop_oneof![
+        complete,
+        defer,
+        unavailable,
+        text().prop_map(|reason| Outcome::Retry(v1::WorkRetry { reason })),
+        text().prop_map(|reason| Outcome::Reject(v1::WorkReject { reason })),
+        text().prop_map(|reason| Outcome::Filter(v1::WorkFilter { reason })),
+    ]
+}
+
+fn delivery() -> impl Strategy<Value = v1::Delivery> {
+    let message = (id(), headers(), data(), vec(number(), 5), small(), data());
+    let message = message.prop_map(|(message_id, headers, payload, numbers, edits, key)| {
+        v1::delivery::Content::Message(v1::DeliveredMessage {
+            message_id,
+            headers,
+            payload,
+            accepted_at_ms: numbers[0],
+            redrive_of: numbers[1],
+            corrects: numbers[2],
+            origin: numbers[3],
+            resend_of: numbers[4],
+            edits,
+            key,
+        })
+    });
+    let reasons = 0..=v1::SkipReason::Refused as i32;
+    let skip = (reasons, id(), any::<bool>()).prop_map(|(reason, message_id, dead_letter)| {
+        v1::delivery::Content::Skip(v1::SkipMarker {
+            reason,
+            message_id,
+            dead_letter,
+        })
+    });
+    (number(), small(), prop_oneof![message, skip], small()).prop_map(
+        |(sequence, attempts, content, repeats)| v1::Delivery {
+            sequence,
+            attempts,
+            content: Some(content),
+            repeats,
+        },
+    )
+}
+
+fn write_assignment(of: &v1::WorkAssignment, to: &mut Encoded) {
+    Assignment {
+        interface_id: uuid(&of.interface_id),
+        interface: &of.interface,
+        incarnation: of.incarnation,
+        sequence: of.sequence,
+        stage: &of.stage,
+        turn: of.turn,
+        attempts: of.attempts,
+        message_id: uuid(&of.message_id),
+        headers: &core_headers(&of.headers),
+        payload: &of.payload,
+        lease_ms: of.lease_ms,
+        origin: of.origin,
+        edits: of.edits,
+        deferrals: of.deferrals,
+        defer_state: &of.defer_state,
+        stage_generation: of.stage_generation,
+        key: &of.key,
+    }
+    .write(to);
+}
+
+fn write_delivery(of: &v1::Delivery, to: &mut Encoded) {
+    let headers;
+    let content = match of.content.as_ref().expect("deliveries have content") {
+        v1::delivery::Content::Message(message) => {
+            headers = core_headers(&message.headers);
+            Content::Message {
+                message_id: uuid(&message.message_id),
+                headers: &headers,
+                payload: &message.payload,
+                accepted_at_ms: message.accepted_at_ms,
+                redrive_of: message.redrive_of,
+                corrects: message.corrects,
+                origin: message.origin,
+                resend_of: message.resend_of,
+                edits: message.edits,
+                key: &message.key,
+            }
+        }
+        v1::delivery::Content::Skip(skip) => Content::Skip {
+            reason: skip.reason(),
+            message_id: uuid(&skip.message_id),
+            dead_letter: skip.dead_letter,
+        },
+    };
+    Delivery {
+        sequence: of.sequence,
+        attempts: of.attempts,
+        content,
+        repeats: of.repeats,
+    }
+    .write(to);
+}
+
+proptest! {
+    #[test]
+    fn assignments_are_written_as_by_prost(assignments in vec(assignment(), 1..3)) {
+        let mut encoded = Encoded::default();
+        for assignment in &assignments {
+            write_assignment(assignment, &mut encoded);
+        }
+        let response = v1::WorkResponse { assignments, ..Default::default() };
+        prop_assert_eq!(encoded.0, response.encode_to_vec());
+    }
+
+    #[test]
+    fn reports_are_written_as_by_prost(
+        (interface_id, sequence, stage, turn) in (id(), number(), text(), small()),
+        outcome in proptest::option::of(outcome()),
+        stage_generation in small(),
+    ) {
+        let mut encoded = Encoded::default();
+        let report = Report {
+            interface_id: uuid(&interface_id),
+            sequence,
+            stage: &stage,
+            turn,
+            outcome: outcome.as_ref(),
+            stage_generation,
+        };
+        report.write(&mut encoded);
+
+        let mut outcome = outcome.unwrap_or(Outcome::Complete(v1::WorkComplete::default()));
+        if let Outcome::Unavailable(unavailable) = &mut outcome {
+            unavailable.stage_generation = stage_generation;
+        }
+        let report = v1::WorkReport { interface_id, sequence, stage, turn, outcome: Some(outcome) };
+        let request = v1::WorkRequest { reports: vec![report], ..Default::default() };
+        prop_assert_eq!(encoded.0, request.encode_to_vec());
+    }
+
+    #[test]
+    fn deliveries_are_written_as_by_prost(
+        subscription in small(),
+        epoch in number(),
+        deliveries in vec(delivery(), 0..3),
+    ) {
+        let mut encoded = Encoded::default();
+        write_deliveries(&mut encoded, subscription, Epoch(epoch), |to| {
+            for delivery in &deliveries {
+                write_delivery(delivery, to);
+            }
+        });
+        let deliveries = vec![v1::Deliveries { subscription, epoch, deliveries }];
+        let response = v1::DeliverResponse { deliveries, ..Default::default() };
+        prop_assert_eq!(encoded.0, response.encode_to_vec());
+    }
+
+    #[test]
+    fn the_rules_of_an_entry_are_read_as_by_prost(term in number(), rules in small(), commands in 0..3_usize) {
+        let commands = vec![internal::v1::Command::default(); commands];
+        let fields = internal::v1::Entry { term, rules, commands, ..Default::default() };
+        let mut bytes = vec![entry::ENTRY_VERSION];
+        bytes.extend(fields.encode_to_vec());
+        prop_assert_eq!(entry::rules_of(&bytes), rules);
+        // A truncated key makes the entry malformed.
+        bytes.push(0x80);
+        prop_assert_eq!(entry::rules_of(&bytes), 0);
+    }
+}
