@@ -230,7 +230,7 @@ impl ConsumerBuilder {
     /// A setting has an invalid value.
     pub fn start(self) -> Result<Consumer, ConfigError> {
         if self.name.len() > 255 {
-            let text = format!("has {} bytes, past the 255", self.name.len());
+            let text = format!("has {} bytes; at most 255 are allowed", self.name.len());
             return Err(ConfigError::Field {
                 field: "name",
                 text,

@@ -144,7 +144,7 @@ impl From<Status> for Refusal {
     fn from(status: Status) -> Self {
         let text = match (status.code(), status.message()) {
             (Code::Unimplemented, "") => {
-                "this address does not know the call: is it a node's `peer` address, or a node of an earlier version?"
+                "the server does not implement this call; check that the address is not a node's `peer` address and that the node does not run an older version"
             }
             (_, text) => text,
         };
@@ -193,10 +193,10 @@ fn failed_to_connect(status: &Status) -> bool {
 #[non_exhaustive]
 pub enum ConnectError {
     /// No node's address was given.
-    #[error("no address of a node was given")]
+    #[error("no node address was given")]
     NoAddress,
     /// An address is invalid.
-    #[error("the address {address:?} can't be used: {text}")]
+    #[error("the address {address:?} is invalid: {text}")]
     Address {
         /// The address as given.
         address: String,
@@ -235,7 +235,9 @@ pub enum SendError {
         text: String,
     },
     /// Not sent: the producer's queue is full. `enqueue` waits for room.
-    #[error("not sent: the producer's queue holds its {limit_bytes} bytes already")]
+    #[error(
+        "not sent: the producer's queue is full (limit {limit_bytes} bytes); retry later, or use `enqueue` to wait for capacity"
+    )]
     QueueFull {
         /// Configured limit, in bytes.
         limit_bytes: usize,
@@ -244,7 +246,7 @@ pub enum SendError {
     #[error("not sent: the producer is closed")]
     Closed,
     /// Not sent: no leader was found in the time allowed.
-    #[error("not sent: no leader was found in time; last: {0}")]
+    #[error("not sent: no leader was found before the timeout; last error: {0}")]
     Unsent(Box<Refusal>),
     /// Sent, but not answered. If it is sent again under the same `message_id`, it gets the answer that the first try
     /// would have had.
@@ -260,10 +262,10 @@ pub enum CallError {
     #[error("{0}")]
     Refused(Box<Refusal>),
     /// Not executed: no node could do so in the time allowed.
-    #[error("not executed: no node could do it in time; last: {0}")]
+    #[error("not executed: no node could serve the request before the timeout; last error: {0}")]
     Unsent(Box<Refusal>),
     /// Unknown whether it was executed.
-    #[error("outcome unknown, it may have been done: {0}")]
+    #[error("outcome unknown, the request may have been executed: {0}")]
     OutcomeUnknown(Box<Refusal>),
 }
 
@@ -290,7 +292,7 @@ pub enum WorkError {
     #[error("refused: {0}")]
     Refused(Box<Refusal>),
     /// The drain ended without a node that took the last reports; those messages will be worked on again.
-    #[error("drained, but {count} reports found no leader; last: {last}")]
+    #[error("drained, but no leader acknowledged {count} reports; last error: {last}")]
     ReportsUnanswered {
         /// Number of unanswered reports.
         count: usize,
@@ -335,7 +337,7 @@ pub enum AnswerError {
         sequence: u64,
     },
     /// The grant under which it was delivered has ended; it will be delivered again to the next holder.
-    #[error("epoch {epoch} is over: the delivery will be made again")]
+    #[error("epoch {epoch} has ended; the message will be delivered again")]
     EpochOver {
         /// Epoch of the delivery.
         epoch: u64,

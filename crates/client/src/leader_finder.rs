@@ -90,7 +90,7 @@ impl LeaderFinder {
 
     /// Records the end of a try at `address`, or of a stream to it.
     pub(crate) fn failed(&mut self, address: &str, refusal: &Refusal) {
-        tracing::debug!(address, %refusal, "no leader there");
+        tracing::debug!(address, %refusal, "no leader at this address");
         let lived = self.succeeded_at.take();
         if lived.is_some_and(|at| at.elapsed() >= LIVED) {
             self.failures = 0;

@@ -214,7 +214,7 @@ impl ProducerBuilder {
         let range = 1024..=(u32::MAX as usize).min(Semaphore::MAX_PERMITS);
         if !range.contains(&self.queue_bytes_max) {
             let text = format!(
-                "{} is not within {} to {}",
+                "{} is out of range; allowed: {} to {}",
                 self.queue_bytes_max,
                 range.start(),
                 range.end()
@@ -377,20 +377,21 @@ impl Producer {
             })
         };
         if interface.is_empty() || interface.len() > 255 {
-            return invalid("interface", "a name has 1 to 255 bytes");
+            return invalid("interface", "a name must have 1 to 255 bytes");
         }
         let numbered = message.producer_sequence.is_some();
         let own_name = &self.handle.settings.name;
         if numbered == message.producer.as_ref().unwrap_or(own_name).is_empty() {
-            let text = "messages are numbered when, and only when, the producer has a name";
+            let text = "must be set if the producer has a name, and unset otherwise";
             return invalid("producer_sequence", text);
         }
         if message.producer_sequence == Some(0) {
-            return invalid("producer_sequence", "numbers begin at 1");
+            return invalid("producer_sequence", "is 0; producer sequences start at 1");
         }
         let count = message.headers.len();
         if count > FRAME_PARTS_MAX {
-            let text = format!("there are {count}, past the {FRAME_PARTS_MAX} of a frame");
+            let text =
+                format!("there are {count} headers; a request allows at most {FRAME_PARTS_MAX}");
             return Err(SendError::Invalid {
                 field: "headers",
                 text,
@@ -403,8 +404,9 @@ impl Producer {
             .sum();
         let bytes = message.payload.len() + headers;
         if bytes > BODY_BYTES_MAX {
-            let text =
-                format!("{bytes} bytes with its headers, past the {BODY_BYTES_MAX} of a frame");
+            let text = format!(
+                "has {bytes} bytes including headers; a request allows at most {BODY_BYTES_MAX}"
+            );
             return Err(SendError::Invalid {
                 field: "payload",
                 text,
@@ -500,7 +502,7 @@ impl fmt::Debug for Producer {
 
 /// A pending answer to one message. Dropping it does not take the message back.
 #[derive(Debug)]
-#[must_use = "without its answer nothing is known of the message"]
+#[must_use = "await the receipt to learn whether the message was accepted"]
 pub struct Receipt {
     answer: oneshot::Receiver<Result<Accepted, SendError>>,
 }

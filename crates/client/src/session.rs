@@ -49,7 +49,7 @@ impl<Q, A> Connection<Q, A> {
             .channel(address)
             .map_err(|error| Refusal::local(Code::Unavailable, error.to_string()))?;
         let Ok(opened) = timeout(OPEN_MAX, call(channel, ReceiverStream::new(frames))).await else {
-            let text = format!("{address} did not answer in {OPEN_MAX:?}");
+            let text = format!("{address} did not respond within {OPEN_MAX:?}");
             return Err(Refusal::local(Code::DeadlineExceeded, text));
         };
         Ok(Self {
@@ -118,7 +118,7 @@ impl Patience {
             true => (2 * silent).min(SILENCE_LONGEST).max(self.shortest),
             false => self.shortest,
         };
-        let text = format!("{address} gave no answer for {silent:?}");
+        let text = format!("{address} did not respond for {silent:?}");
         Refusal::local(Code::DeadlineExceeded, text)
     }
 }

@@ -98,7 +98,7 @@ impl Watch {
             }
         };
         let silent = || {
-            let text = format!("{address} said nothing for {} s", SILENCE_MAX.as_secs());
+            let text = format!("{address} sent nothing for {} s", SILENCE_MAX.as_secs());
             Refusal::local(Code::Unavailable, text)
         };
         let response = timeout(SILENCE_MAX, stream.message()).await;
@@ -131,7 +131,10 @@ async fn open(
     match timeout(SILENCE_MAX, client.watch(request)).await {
         Ok(stream) => Ok(stream?.into_inner()),
         Err(_) => {
-            let text = format!("{address} did not answer in {} s", SILENCE_MAX.as_secs());
+            let text = format!(
+                "{address} did not respond within {} s",
+                SILENCE_MAX.as_secs()
+            );
             Err(Refusal::local(Code::Unavailable, text))
         }
     }

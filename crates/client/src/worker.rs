@@ -435,32 +435,41 @@ impl WorkerBuilder {
     fn check(&self) -> Result<(), ConfigError> {
         let fail = |field, text: String| Err(ConfigError::Field { field, text });
         if self.stages.is_empty() {
-            return fail("stages", "a worker needs at least one".to_owned());
+            return fail("stages", "a worker needs at least one stage".to_owned());
         }
         for (index, stage) in self.stages.iter().enumerate() {
             if stage.name.is_empty() || stage.name.len() > NAME_BYTES_MAX {
                 return fail(
                     "stages",
-                    format!("{:?}: a name has 1 to {NAME_BYTES_MAX} bytes", stage.name),
+                    format!(
+                        "{:?}: a name must have 1 to {NAME_BYTES_MAX} bytes",
+                        stage.name
+                    ),
                 );
             }
             if self.stages[..index]
                 .iter()
                 .any(|other| other.name == stage.name)
             {
-                return fail("stages", format!("{:?} is named twice", stage.name));
+                return fail("stages", format!("{:?} is registered twice", stage.name));
             }
         }
         if self.name.len() > NAME_BYTES_MAX {
             return fail(
                 "name",
-                format!("has {} bytes, past the {NAME_BYTES_MAX}", self.name.len()),
+                format!(
+                    "has {} bytes; at most {NAME_BYTES_MAX} are allowed",
+                    self.name.len()
+                ),
             );
         }
         if !(1..=CREDITS_MAX).contains(&self.concurrency) {
             return fail(
                 "concurrency",
-                format!("{} is not within 1 to {CREDITS_MAX}", self.concurrency),
+                format!(
+                    "{} is out of range; allowed: 1 to {CREDITS_MAX}",
+                    self.concurrency
+                ),
             );
         }
         Ok(())

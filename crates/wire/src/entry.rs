@@ -25,12 +25,12 @@ const VERSION_WITHOUT_RULES: u8 = 1;
 pub enum DecodeError {
     /// The version is unknown.
     #[error(
-        "a later version of Ordo wrote it (format {0}, this one knows {ENTRY_VERSION}): upgrade this node"
+        "it was written by a newer version of Ordo (format {0}; this version supports up to {ENTRY_VERSION}); upgrade this node"
     )]
     Version(u8),
     /// Its feature level is not supported.
     #[error(
-        "a later version of Ordo wrote it (feature level {0}, this one supports up to {latest}): upgrade this node",
+        "it was written by a newer version of Ordo (feature level {0}; this version supports up to {latest}); upgrade this node",
         latest = FeatureLevel::LATEST
     )]
     Level(u32),
@@ -38,7 +38,7 @@ pub enum DecodeError {
     #[error("log entry: {0}")]
     Protobuf(#[from] prost::DecodeError),
     /// A field is missing or has an impossible value.
-    #[error("log entry: {0} is missing or impossible")]
+    #[error("log entry: {0} is missing or invalid")]
     Field(&'static str),
 }
 

@@ -134,7 +134,7 @@ pub fn check_headers(headers: &[v1::Header]) -> Result<(), Failure> {
     if headers.iter().any(|header| header.name.is_empty()) {
         return Err(Failure::field(
             "headers.name",
-            "headers.name is empty; a header has a name",
+            "headers.name is empty; give every header a name",
         ));
     }
     Ok(())
@@ -238,7 +238,7 @@ fn digest_of(message: &v1::IngestMessage) -> Result<Option<Digest>, Failure> {
         Err(_) if message.digest.is_empty() => Ok(None),
         Err(_) => {
             let bytes = message.digest.len();
-            let text = format!("digest has {bytes} bytes; allowed are none, or 16");
+            let text = format!("digest has {bytes} bytes; it must be empty or have 16 bytes");
             Err(Failure::field("digest", text))
         }
     }
@@ -261,7 +261,7 @@ fn identity_of(producer: &str, message: &v1::IngestMessage) -> Result<Uuid, Fail
         )),
         (false, 0) => Err(Failure::field(
             "producer_sequence",
-            "producer_sequence is 0; a producer that is named numbers its messages from 1",
+            "producer_sequence is 0; a named producer must number its messages from 1",
         )),
     }
 }
@@ -424,7 +424,7 @@ pub fn answer_of(answer: Option<answer::Answer>) -> Result<AnswerKind, Failure> 
         None => {
             return Err(Failure::field(
                 "answer",
-                "the answer is none of ack, retry, reject and unavailable",
+                "the answer is empty; set one of ack, retry, reject or unavailable",
             ));
         }
     })

@@ -157,8 +157,8 @@ impl Failure {
     #[must_use]
     pub fn not_leader(leader: Option<String>) -> Self {
         let text = match &leader {
-            Some(leader) => format!("this node does not lead; {leader} does"),
-            None => "this node does not lead, and it is not known which one does".to_owned(),
+            Some(leader) => format!("this node is not the leader; the leader is {leader}"),
+            None => "this node is not the leader, and no leader is known; retry shortly".to_owned(),
         };
         Self {
             leader,

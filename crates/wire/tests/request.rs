@@ -84,7 +84,10 @@ fn a_producer_may_say_by_what_a_repetition_is_known() {
     assert_eq!(ingest(&[9; 16]).unwrap().0, [9; 16]);
     let error = ingest(&[9; 15]).unwrap_err();
     assert_eq!(error.reason, Reason::InvalidField);
-    assert_eq!(error.text, "digest has 15 bytes; allowed are none, or 16");
+    assert_eq!(
+        error.text,
+        "digest has 15 bytes; it must be empty or have 16 bytes"
+    );
 }
 
 #[test]

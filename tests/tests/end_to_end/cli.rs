@@ -275,7 +275,7 @@ async fn what_may_have_been_done_is_not_unavailable() {
     let resend = ["resend", "RAD", "1", "500", "--timeout", "1"];
     let (status, _, errors) = run(&nodes, &resend).await;
     assert!(
-        status == 1 && errors.contains("may have been done"),
+        status == 1 && errors.contains("may have been executed"),
         "{status} {errors}"
     );
 }

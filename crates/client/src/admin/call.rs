@@ -116,7 +116,7 @@ impl Admin {
             Ok(result) => Ok(result?.into_inner()),
             Err(_) => {
                 self.cluster.gave_no_answer(address);
-                let text = format!("{address} did not answer in {} ms", limit.as_millis());
+                let text = format!("{address} did not respond within {} ms", limit.as_millis());
                 Err(Refusal::local(Code::DeadlineExceeded, text))
             }
         }
@@ -146,6 +146,11 @@ pub(super) fn final_error(refusal: Box<Refusal>, kind: Kind) -> CallError {
 
 /// Unwraps a field that the protocol guarantees to be present.
 pub(super) fn present<T>(field: Option<T>) -> Result<T, CallError> {
-    let missing = || Refusal::local(Code::Internal, "the node's answer lacks what was asked for");
+    let missing = || {
+        Refusal::local(
+            Code::Internal,
+            "the node's response is missing a required field",
+        )
+    };
     field.ok_or_else(|| CallError::OutcomeUnknown(Box::new(missing())))
 }

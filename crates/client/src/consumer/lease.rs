@@ -104,7 +104,7 @@ impl Lease {
             if suspended > before + LOOK_EVERY {
                 before = suspended;
                 tracing::info!(
-                    "the machine was suspended: what is in hand may be another's by now"
+                    "the machine was suspended; deliveries in flight may have been reassigned to another consumer"
                 );
                 self.wake_all();
             }

@@ -110,7 +110,7 @@ impl Outbox {
             if in_hand {
                 tracing::warn!(
                     interface = subscription.to.interface,
-                    "a delivery is in hand while closing: its grant is left to end by itself"
+                    "closing with a delivery in flight; its grant is left to expire"
                 );
             } else {
                 self.unsubscribe.push(subscription.number);

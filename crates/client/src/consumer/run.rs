@@ -344,7 +344,10 @@ impl ConsumerTask {
                 .iter()
                 .any(|delivery| delivery.content.is_none())
             {
-                return Err(Refusal::local(Code::Internal, "a delivery without content"));
+                return Err(Refusal::local(
+                    Code::Internal,
+                    "the node sent a delivery without content",
+                ));
             }
             let hint = subscription.received(deliveries.epoch, deliveries.deliveries);
             self.shared.answers(subscription, hint);
@@ -399,7 +402,7 @@ impl ConsumerTask {
         let Some(answered) = self.outbox.answered() else {
             return Err(Refusal::local(
                 Code::Internal,
-                "more results than answers given",
+                "the node sent more results than there were answers",
             ));
         };
         let reason = result.reason();
@@ -464,7 +467,7 @@ impl ConsumerTask {
         if timeout_at(by, said).await.is_err() {
             tracing::debug!(
                 address = connection.address,
-                "left without the last answers' results"
+                "closed before the results of the last answers arrived"
             );
         }
     }

@@ -105,7 +105,7 @@ impl Subscription {
                     biased;
                     answer = handler(&delivery) => answer,
                     () = delivery.revoked() => {
-                        tracing::warn!(?delivery, "aborted: the grant may be another's soon");
+                        tracing::warn!(?delivery, "handler aborted: the grant may soon pass to another consumer");
                         delivery.put_back();
                         break;
                     }
@@ -123,7 +123,7 @@ impl Subscription {
                     _ => {
                         if let Err(error) = delivery.answer(answer) {
                             // The delivery comes again, under the next grant.
-                            tracing::debug!(?delivery, %error, "answer not given");
+                            tracing::debug!(?delivery, %error, "the answer was not sent");
                         }
                         break;
                     }

@@ -192,7 +192,10 @@ impl ProducerTask {
         for result in response.results {
             let handled = self.queues.on_result(result, now);
             handled.map_err(|UnexpectedResult| {
-                Refusal::local(Code::Internal, "more results than messages sent")
+                Refusal::local(
+                    Code::Internal,
+                    "the node sent more results than there were messages",
+                )
             })?;
         }
         self.warn_of_refusal(now);
@@ -215,7 +218,7 @@ impl ProducerTask {
                 .is_none_or(|warned_at| now - warned_at >= WARN_EVERY)
         {
             self.warned_at = Some(now);
-            tracing::warn!(%interface, "ingest is refused for now, and tried again: {}", refusal.text);
+            tracing::warn!(%interface, "ingest is refused temporarily and will be retried: {}", refusal.text);
         }
     }
 
@@ -264,7 +267,7 @@ async fn dedup_messages(admin: Admin, interface: &str) -> Option<u32> {
             tracing::debug!(
                 interface,
                 %error,
-                "the interface's dedup_messages is not known; one message at a time is sent"
+                "the interface's dedup_messages is unknown; sending one message at a time"
             );
             return None;
         }

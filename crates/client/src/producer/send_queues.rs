@@ -328,7 +328,7 @@ impl SendQueues {
             None => {
                 let refusal = Refusal::local(
                     tonic::Code::Internal,
-                    "the node sent a result without a kind",
+                    "the node sent a result that is neither accepted nor refused",
                 );
                 self.answer(entry, Err(SendError::OutcomeUnknown(Box::new(refusal))));
             }

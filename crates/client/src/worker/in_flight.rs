@@ -175,7 +175,7 @@ impl InFlightWork {
                 interface = assignment.interface,
                 sequence = assignment.sequence,
                 stage = assignment.stage,
-                "an assignment for a stage that this worker did not name"
+                "ignoring an assignment for a stage that this worker did not register"
             );
             return;
         };

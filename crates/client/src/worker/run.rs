@@ -205,7 +205,7 @@ impl WorkerTask {
             if !self.in_flight.on_result(result) {
                 return Err(Refusal::local(
                     Code::Internal,
-                    "more results than reports sent",
+                    "the node sent more results than there were reports",
                 ));
             }
         }

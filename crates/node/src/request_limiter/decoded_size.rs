@@ -30,15 +30,15 @@ pub(crate) fn check(message: &[u8], shape: &Shape) -> Result<bool, Failure> {
         Ok(excess) => Ok(excess),
         Err(ScanError::TooLarge) => {
             let text = format!(
-                "a frame holds too much: its items weigh more than {DECODED_BYTES_MAX} together, where a batch, a message, \
-                 a report, an answer or a subscription weighs {ITEM}, a lease {LEASE} and a header {HEADER}; or there \
-                 are more than {EXCESS_MAX} headers beyond those that messages may have"
+                "the request has too many items: their total weight exceeds {DECODED_BYTES_MAX} (a batch, message, \
+                 report, answer or subscription counts {ITEM}, a lease {LEASE}, a header {HEADER}), or more than \
+                 {EXCESS_MAX} headers exceed the limit per message; split it into smaller requests"
             );
             Err(Failure::new(Reason::TooLarge, text))
         }
         Err(ScanError::Malformed) => Err(Failure::new(
             Reason::InvalidField,
-            "a frame is not the protobuf message that it should be",
+            "the request is not a valid protobuf message of the expected type",
         )),
     }
 }

@@ -224,7 +224,7 @@ impl Pump {
         let refused = match event {
             Ok(_) if self.subscriptions.contains_key(&number) => Failure::field(
                 "subscription",
-                format!("subscription {number} is open already on this stream"),
+                format!("subscription {number} is already open on this stream"),
             ),
             Ok(event) => match self.permits.take() {
                 Ok(()) => {
@@ -374,7 +374,7 @@ impl Pump {
                 Written::NextFrame => break,
                 Written::Gone => {
                     // Acknowledged under another epoch in the meantime: nothing behind it may be sent under this one.
-                    tracing::debug!(interface = %granted.interface, %sequence, %epoch, "a delivery was overtaken");
+                    tracing::debug!(interface = %granted.interface, %sequence, %epoch, "a delivery was already acknowledged under another epoch");
                     granted.broken = true;
                     return Ok((sent, Vec::new()));
                 }

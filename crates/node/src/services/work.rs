@@ -129,7 +129,7 @@ impl Pump {
                     }
                     Some(WorkPush::Assignments(mut assignments)) => self.assignments.extend(assignments.drain(..)),
                     Some(WorkPush::Replaced) => {
-                        let text = "a newer stream of the same worker took this one's place";
+                        let text = "this stream was replaced by a newer stream with the same worker_id";
                         return Err(Failure::new(Reason::Replaced, text));
                     }
                     // The loops drop their streams when this node no longer leads.
@@ -160,8 +160,12 @@ impl Pump {
         responses: &Responses<Encoded>,
     ) -> Result<(), Failure> {
         let first = tokio::time::timeout(HELLO_WITHIN, incoming.message()).await;
-        let no_hello =
-            || Failure::field("hello", "the first request of a Work stream carries hello");
+        let no_hello = || {
+            Failure::field(
+                "hello",
+                "the first request of a Work stream must contain hello",
+            )
+        };
         let mut frame = match first {
             Ok(Ok(Some(frame))) => frame,
             Ok(Err(status)) => return Err(Failure::from_status(&status)),
@@ -197,7 +201,10 @@ impl Pump {
         let bytes = frame.encoded_len();
         let session = self.stream.session;
         if frame.hello.is_some() {
-            return Err(Failure::field("hello", "hello came twice on one stream"));
+            return Err(Failure::field(
+                "hello",
+                "hello was sent twice; send it only in the first request of a stream",
+            ));
         }
         if self.silent.swap(false, Ordering::Relaxed) {
             self.stream.tell(Event::WorkerSpoke { session }, 1).await?;
@@ -251,7 +258,7 @@ impl Pump {
             () = context.resources.disk.wait_for_payloads(bytes) => Ok(()),
             failure = self.stream.lost() => Err(failure),
             // A worker that has reconnected sends these reports again.
-            () = responses.closed() => Err(Failure::new(Reason::Superseded, "the worker has left")),
+            () = responses.closed() => Err(Failure::new(Reason::Superseded, "the worker disconnected")),
         }
     }
 

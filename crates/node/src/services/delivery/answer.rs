@@ -89,7 +89,7 @@ impl Answers {
                     }
                     _ => (
                         Reason::OutcomeUnknown,
-                        "the answer got no reply".to_owned(),
+                        "the outcome of the answer is unknown".to_owned(),
                         0,
                     ),
                 },
@@ -120,7 +120,7 @@ fn command_of(
     let (given, sequence) = (Epoch(answer.epoch), Sequence(answer.sequence));
     let Some(granted) = granted else {
         let text = format!(
-            "subscription {} holds no grant on this stream",
+            "subscription {} has no grant on this stream",
             answer.subscription
         );
         return Err(Failure::new(Reason::Epoch, text));
@@ -133,7 +133,7 @@ fn command_of(
     }
     if !rules.is_released(granted.sent, sequence) {
         let text = format!(
-            "sequence {sequence} was not sent under epoch {given}; the last one that was is {}",
+            "sequence {sequence} was not sent under epoch {given}; the last sequence sent is {}",
             granted.sent.max(granted.checkpoint)
         );
         return Err(Failure::new(Reason::NotReleased, text));
