@@ -13,7 +13,7 @@ use crate::leader::{
 use crate::proposer::Proposed;
 use ordo_core::{Header, InterfaceId, PayloadRow, Sequence, Turn};
 use ordo_storage::BodyLocation;
-use ordo_wire::encoded::Encoded;
+use ordo_wire::encoded::{self, Encoded};
 use ordo_wire::request::{name_of, stages_of, uuid_of};
 use ordo_wire::servers::work_service_server::WorkService;
 use ordo_wire::status::Failure;
@@ -129,7 +129,7 @@ impl Pump {
                     }
                     Some(WorkPush::Assignments(mut assignments)) => self.assignments.extend(assignments.drain(..)),
                     Some(WorkPush::Replaced) => {
-                        let text = "a newer stream of the same worker took this one's place";
+                        let text = "this stream was replaced by a newer stream with the same worker_id";
                         return Err(Failure::new(Reason::Replaced, text));
                     }
                     // The loops drop their streams when this node no longer leads.
@@ -160,8 +160,12 @@ impl Pump {
         responses: &Responses<Encoded>,
     ) -> Result<(), Failure> {
         let first = tokio::time::timeout(HELLO_WITHIN, incoming.message()).await;
-        let no_hello =
-            || Failure::field("hello", "the first request of a Work stream carries hello");
+        let no_hello = || {
+            Failure::field(
+                "hello",
+                "the first request of a Work stream must contain hello",
+            )
+        };
         let mut frame = match first {
             Ok(Ok(Some(frame))) => frame,
             Ok(Err(status)) => return Err(Failure::from_status(&status)),
@@ -197,7 +201,10 @@ impl Pump {
         let bytes = frame.encoded_len();
         let session = self.stream.session;
         if frame.hello.is_some() {
-            return Err(Failure::field("hello", "hello came twice on one stream"));
+            return Err(Failure::field(
+                "hello",
+                "hello was sent twice; send it only in the first request of a stream",
+            ));
         }
         if self.silent.swap(false, Ordering::Relaxed) {
             self.stream.tell(Event::WorkerSpoke { session }, 1).await?;
@@ -251,7 +258,7 @@ impl Pump {
             () = context.resources.disk.wait_for_payloads(bytes) => Ok(()),
             failure = self.stream.lost() => Err(failure),
             // A worker that has reconnected sends these reports again.
-            () = responses.closed() => Err(Failure::new(Reason::Superseded, "the worker has left")),
+            () = responses.closed() => Err(Failure::new(Reason::Superseded, "the worker disconnected")),
         }
     }
 
@@ -351,7 +358,7 @@ const fn body_of(assignment: &Assignment) -> BodyLocation {
     }
 }
 
-/// Adds a `WorkAssignment` to a `WorkResponse`. Clients read one whose fields come in order faster.
+/// Adds a `WorkAssignment` to a `WorkResponse`.
 fn assign(
     frame: &mut Encoded,
     assignment: &Assignment,
@@ -359,30 +366,28 @@ fn assign(
     payload: &[u8],
     headers: &[Header],
 ) {
-    frame.message(2, payload.len(), |to| {
-        to.bytes(1, assignment.message.interface.0.as_bytes());
-        to.bytes(2, assignment.interface.as_bytes());
-        to.number(3, assignment.incarnation.0);
-        to.number(4, assignment.message.sequence.0);
-        to.bytes(5, assignment.stage.as_bytes());
-        to.number(6, assignment.turn.0);
-        to.number(7, assignment.attempts);
-        to.bytes(8, assignment.message_id.0.as_bytes());
-        to.headers(9, headers);
-        to.bytes(10, payload);
-        to.number(11, assignment.lease_ms);
-        to.number(12, origin.0);
-        to.number(13, assignment.body.edits());
-        let details = assignment.details.as_deref();
-        if let Some(details) = details {
-            to.number(14, details.deferrals);
-            to.bytes(15, &details.defer_state);
-        }
-        to.number(16, assignment.stage_generation);
-        if let Some(key) = details.and_then(|details| details.key.as_ref()) {
-            to.bytes(17, key.bytes());
-        }
-    });
+    let details = assignment.details.as_deref();
+    let key = details.and_then(|details| details.key.as_ref());
+    encoded::work::Assignment {
+        interface_id: assignment.message.interface.0,
+        interface: &assignment.interface,
+        incarnation: assignment.incarnation.0,
+        sequence: assignment.message.sequence.0,
+        stage: &assignment.stage,
+        turn: assignment.turn.0,
+        attempts: assignment.attempts,
+        message_id: assignment.message_id.0,
+        headers,
+        payload,
+        lease_ms: assignment.lease_ms,
+        origin: origin.0,
+        edits: assignment.body.edits().into(),
+        deferrals: details.map_or(0, |details| details.deferrals),
+        defer_state: details.map_or(&[], |details| &details.defer_state),
+        stage_generation: assignment.stage_generation,
+        key: key.map_or(&[], |key| key.bytes()),
+    }
+    .write(frame);
 }
 
 fn hold_of(extend: v1::WorkExtend) -> Result<HeldAssignment, Failure> {
