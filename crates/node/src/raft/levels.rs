@@ -7,7 +7,7 @@
 use crate::level::{BASE, ClusterLevel, SUPPORTED};
 use openraft::raft::AppendEntriesRequest;
 use ordo_storage::{EntryPayload, LeaderId, TypeConfig};
-use prost::Message;
+use ordo_wire::entry::rules_of;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -123,7 +123,7 @@ impl Levels {
             return Ok(());
         }
         let levels = request.entries.iter().map(|entry| match &entry.payload {
-            EntryPayload::Normal(data) => level_of(&data.0),
+            EntryPayload::Normal(data) => rules_of(&data.0),
             EntryPayload::Blank | EntryPayload::Membership(_) => 0,
         });
         let needed = levels.max().unwrap_or(0);
@@ -133,19 +133,6 @@ impl Levels {
             }
         })
     }
-}
-
-/// The one field of a log entry that is needed here; its commands are skipped.
-#[derive(Message)]
-struct EntryLevel {
-    #[prost(uint32, tag = "7")]
-    rules: u32,
-}
-
-/// The level of an encoded entry, which follows a version byte. Damage is for apply to report.
-fn level_of(entry: &[u8]) -> u32 {
-    let fields = entry.get(1..).unwrap_or_default();
-    EntryLevel::decode(fields).map_or(0, |entry| entry.rules)
 }
 
 #[cfg(test)]
