@@ -4,14 +4,14 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use clap::{CommandFactory, Parser, Subcommand};
+use ordo_bench as bench;
+use ordo_demo as demo;
 
 use crate::args::Global;
-use crate::bench;
 use crate::commands::{
     audit, cancel, cluster, completions, config, consume, delivery, dlq, gateway, held, interface,
     message, order, produce, resend, resolve, serve, watch, why, work,
 };
-use crate::demo;
 
 /// Ordo: a clustered sequencer. Messages are worked on in any order and delivered in order.
 #[derive(Debug, Parser)]

@@ -1,17 +1,9 @@
 //! The `ordo` command.
 
-mod args;
-mod bench;
 mod cli;
 mod commands;
-mod demo;
-mod escape;
-mod exit;
 mod input;
 mod logs;
-mod nodes;
-mod output;
-mod values;
 mod views;
 
 use std::io;
@@ -19,11 +11,19 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::Parser;
+use ordo_cli_support::{args, escape, exit, output, values};
 use ordo_client::Reason;
+use ordo_node::ServeError;
 use tokio::runtime::{Builder, Runtime};
 
 use args::OutputFormat;
 use cli::{Cli, Command};
+use exit::Exit;
+
+// The benchmark waits for a node's cached metrics page to expire.
+const _: () = assert!(
+    ordo_bench::METRICS_CACHED_FOR.as_millis() == ordo_node::serve::METRICS_CACHED_FOR.as_millis()
+);
 
 fn main() -> ExitCode {
     let cli = Cli::parse();
@@ -33,7 +33,7 @@ fn main() -> ExitCode {
         Ok(code) => code,
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            let status = exit::status(&error);
+            let status = exit_status(&error);
             match output {
                 OutputFormat::Table => {
                     let text = format!("ordo: {error:#}{}", hint(&error, &cluster));
@@ -75,6 +75,15 @@ fn runtime(few_threads: bool) -> io::Result<Runtime> {
     }
 }
 
+/// Chooses the exit status for an error. A stopped node has statuses of its own, which tell a supervisor whether
+/// starting it again makes sense.
+fn exit_status(error: &anyhow::Error) -> u8 {
+    let node = error
+        .chain()
+        .find_map(|cause| cause.downcast_ref::<ServeError>());
+    node.map_or_else(|| Exit::of(error) as u8, ServeError::exit_status)
+}
+
 /// If no node was reached, names the addresses that were tried; for a feature that is not enabled, the command.
 fn hint(error: &anyhow::Error, cluster: &str) -> String {
     const RAISE: &str = "ordo cluster level raise";
@@ -100,4 +109,33 @@ fn is_broken_pipe(error: &anyhow::Error) -> bool {
             .is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
     };
     error.chain().any(pipe)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use ordo_client::proto::Held;
+
+    use super::*;
+
+    #[test]
+    fn the_commands_that_the_demo_shows_can_be_parsed() {
+        let message = Held {
+            interface: "surgery".to_owned(),
+            sequence: 9,
+            turn: 2,
+            ..Held::default()
+        };
+        let key = Held {
+            key: "4711".into(),
+            generation: 1,
+            ..message.clone()
+        };
+        for held in [message, key] {
+            let command = ordo_demo::resolve_command(&held);
+            let parsed = Cli::try_parse_from(command.split(' ')).unwrap();
+            assert!(matches!(parsed.command, Command::Resolve(_)), "{command}");
+        }
+    }
 }

@@ -6,8 +6,8 @@
 
 use bytes::BytesMut;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+use ordo_demo::orders::OrderGenerator;
 use ordo_gateway::mllp::{MllpCodec, PAYLOAD_BYTES_MAX};
-use ordo_gateway::orders::OrderGenerator;
 use tokio_util::codec::{Decoder, Encoder};
 
 /// Bytes that arrive at once.

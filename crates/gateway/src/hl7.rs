@@ -9,7 +9,7 @@
 //! skipped over by name like any segment nobody asks for.
 
 use crate::charset::{Charset, Pieces, Reading};
-use crate::msh::{EncodingCharacters, Msh, MshError, from_header, is_blank, is_segment_end};
+use crate::msh::{self, EncodingCharacters, Msh, MshError, from_header, is_segment_end};
 
 /// A message and its separators. Anything before its header (a byte order mark, blanks) is left out.
 #[derive(Clone, Copy)]
@@ -139,7 +139,7 @@ impl<'a> Field<'a> {
 
     /// Returns true if the field has no value: empty, blank, or the HL7 null.
     pub fn is_blank(&self) -> bool {
-        is_blank(self.bytes)
+        msh::is_blank(self.bytes)
     }
 
     /// Repetitions of the field; a single one, which may be empty, if it does not repeat.
@@ -164,6 +164,12 @@ impl<'a> Field<'a> {
             .and_then(|index| components.nth(index))
             .unwrap_or_default()
     }
+}
+
+/// Returns true if a field or component has no value: empty, blanks only, or the HL7 null `""`.
+#[must_use]
+pub fn is_blank(value: &[u8]) -> bool {
+    msh::is_blank(value)
 }
 
 #[cfg(test)]

@@ -2,8 +2,7 @@
 //!
 //! Bytes first: a message is carried exactly as it was received. [`mllp`] finds its frame; [`msh`] reads its header in
 //! place, in its [`charset`], and derives the message id; [`ack`] builds and reads acknowledgements; nothing here
-//! writes a message anew. [`hl7`] is a read-only view of segments and fields for the demonstration [`stages`];
-//! [`orders`] generates invented orders, and [`lab`] is a simulated receiver that judges what reached it.
+//! writes a message anew. [`hl7`] is a read-only view of segments and fields.
 //!
 //! [`gateway`] connects them to a cluster, as described by a [`config`]: a [`Gateway`](gateway::Gateway) consists of
 //! MLLP listeners that feed interfaces and senders that deliver to receivers. To the cluster it is a client like any
@@ -23,13 +22,10 @@ pub mod gateway;
 pub mod hl7;
 mod http;
 mod inbound;
-pub mod lab;
 mod metrics;
 pub mod mllp;
 pub mod msh;
-pub mod orders;
 mod outbound;
 pub mod refusals;
-pub mod stages;
 mod template;
 pub mod time;

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use bytes::BytesMut;
+use ordo_demo::stages::{StageResult, enrich, route, validate};
 use ordo_gateway::ack::{AckMode, Outcome, ReceivedAck, acknowledge};
 use ordo_gateway::mllp::MllpCodec;
 use ordo_gateway::msh::{Msh, MshError};
-use ordo_gateway::stages::{StageResult, enrich, route, validate};
 use ordo_gateway::time::Hl7Time;
 use tokio_util::codec::{Decoder, Encoder};
 

@@ -63,7 +63,10 @@ fn main() -> Result<()> {
 
 fn offered(source: &Path, ordo: &Path) -> Result<Items> {
     let read = |name| Crate::read(source, name);
-    let (cli, node, gateway) = (read("cli")?, read("node")?, read("gateway")?);
+    let (mut cli, node, gateway) = (read("cli")?, read("node")?, read("gateway")?);
+    for part in ["bench", "cli-support", "demo"] {
+        cli.include(read(part)?);
+    }
     let mut items = command_line::list(ordo)?;
     items.extend(configuration::list(ordo, &node, &gateway)?);
     items.extend(client_api::list(&read("client")?));

@@ -41,6 +41,14 @@ impl Crate {
         Ok(Self { name, files })
     }
 
+    /// Adds the files of a crate that is part of the same program, as modules below that crate's name: `demo/hl7`.
+    pub fn include(&mut self, part: Self) {
+        for mut file in part.files {
+            file.module = format!("{}/{}", part.name, file.module);
+            self.files.push(file);
+        }
+    }
+
     /// A crate of one file.
     #[cfg(test)]
     pub fn of(module: &str, text: &str) -> Self {

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use ordo_client::Message;
+use ordo_demo::lab::{Lab, LabAnswer, LabConfig};
 use ordo_gateway::config::{
     Connections, GatewayConfig, InboundConfig, ListenConfig, OutboundConfig, SendConfig, Unknown,
 };
 use ordo_gateway::gateway::Gateway;
-use ordo_gateway::lab::{Lab, LabAnswer, LabConfig};
 use ordo_tests::load::staged;
 use ordo_tests::mllp::{Sender, gateway};
 use ordo_tests::{Nodes, PATIENCE, eventually, free_addresses, get, ordo};

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use ordo_client::Outcome;
+use ordo_demo::lab::{Lab, LabConfig};
+use ordo_demo::stages::{StageResult, validate};
 use ordo_gateway::gateway::Gateway;
-use ordo_gateway::lab::{Lab, LabConfig};
 use ordo_gateway::msh::Msh;
-use ordo_gateway::stages::{StageResult, validate};
 use ordo_tests::load::{consume, staged};
 use ordo_tests::mllp::{Sender, sample_orders};
 use ordo_tests::{Nodes, eventually};
@@ -213,7 +213,7 @@ async fn a_laboratory_that_is_down_costs_no_message_its_attempts() {
     )
     .await;
     let mut sender = Sender::connect(gateway.listening()[0]).await.unwrap();
-    for order in ordo_gateway::orders::OrderGenerator::new("LAB", 7).take(10) {
+    for order in ordo_demo::orders::OrderGenerator::new("LAB", 7).take(10) {
         assert_eq!(sender.send(&order.payload).await.unwrap().0, "AA");
     }
     eventually("the destination to be suspended", async || {

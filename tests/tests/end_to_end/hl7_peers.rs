@@ -1,7 +1,7 @@
 //! Clients and servers written by others, with real gateways and a real cluster: the packages `hl7`, `hl7apy` and
 //! `mllp-https` from PyPI. `tests/run` installs them; the laboratories built on them are in `tests/peers`.
 
-use ordo_gateway::orders::{Order, OrderGenerator};
+use ordo_demo::orders::{Order, OrderGenerator};
 use ordo_tests::load::staged;
 use ordo_tests::mllp::{field, gateway};
 use ordo_tests::{Nodes, PATIENCE, eventually, free_addresses};

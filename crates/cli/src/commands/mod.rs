@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ordo_cli_support::shutdown;
 use ordo_client::proto::ListInterfacesRequest;
 use ordo_client::{Admin, CallError, Cluster};
 
@@ -25,7 +26,6 @@ pub mod produce;
 pub mod resend;
 pub mod resolve;
 pub mod serve;
-pub mod shutdown;
 pub mod watch;
 pub mod why;
 pub mod work;

@@ -17,7 +17,6 @@ use serde::Serialize;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-pub use self::source::files_of;
 use self::source::{Item, Source};
 use super::PATIENCE;
 use super::shutdown::Signals;

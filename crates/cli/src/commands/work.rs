@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use ordo_client::{Assignment, Outcome, WorkerBuilder};
-use ordo_gateway::stages::{DEMO_STAGES, StageResult, demo_stage};
+use ordo_demo::stages::{DEMO_STAGES, StageResult, demo_stage};
 
 use super::exec::{self, Exec, Verdict};
 use super::explain_futile_wait;

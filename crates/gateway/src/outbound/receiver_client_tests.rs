@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use futures_util::{SinkExt, StreamExt};
+use ordo_demo::lab::{Lab, LabAnswer, LabConfig, reply};
 use tokio::io::{AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc;
 use tokio_util::codec::Framed;
@@ -9,7 +10,6 @@ use super::*;
 use crate::ack::AckCode;
 use crate::charset::Charset;
 use crate::config::Await;
-use crate::lab::{Lab, LabAnswer, LabConfig, reply};
 use crate::mllp::MllpCodec;
 use ordo_client::Uuid;
 

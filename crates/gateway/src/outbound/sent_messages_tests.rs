@@ -1,10 +1,10 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
 use ordo_client::Uuid;
+use ordo_demo::lab::reply;
 use proptest::prelude::*;
 
 use super::*;
-use crate::lab::reply;
 use crate::msh::Msh;
 
 const LONG: &str = "LONGER-CONTROL-ID-0001";

@@ -1,0 +1,163 @@
+//! `ordo bench`: how much three nodes on this machine get done, how long it takes, and what it costs.
+//!
+//! One process is producer, workers and consumer; the nodes are processes of their own, with everything on disk. It is cheap
+//! on purpose, since it shares the machine with what it measures, and it checks every delivery: a wrong run has no figures
+//! worth having.
+
+mod checker;
+mod counters;
+mod feed;
+mod kills;
+mod latency;
+mod limits;
+mod progress;
+mod report;
+mod scenario;
+mod schedule;
+mod sink;
+mod stages;
+mod step;
+mod sweep;
+mod target;
+mod usage;
+mod workload;
+
+use std::io::IsTerminal;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use indicatif::{ProgressBar, ProgressStyle};
+use ordo_cli_support::args::Global;
+use ordo_cli_support::nodes::Interrupted;
+use ordo_cli_support::output::Output;
+use ordo_cli_support::shutdown::Signals;
+use rand::Rng;
+
+use latency::Latencies;
+use report::Report;
+use scenario::Scenario;
+use step::Clients;
+use sweep::Sweep;
+use target::Target;
+use workload::Workload;
+
+/// How long a node may serve the same metrics page. Repeated here so that this crate compiles without `ordo-node`; the
+/// `ordo` program asserts that the two agree.
+pub const METRICS_CACHED_FOR: Duration = Duration::from_millis(100);
+
+/// Arguments of `ordo bench`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "Latencies count from when a message was due, so that a cluster that stands still is not measured less \
+                  often. A delivery counts once its checkpoint is on disk on a quorum. The exit status is 1 where \
+                  anything was lost, doubled, out of order or not what was sent."
+)]
+pub struct Args {
+    #[command(subcommand)]
+    what: Option<What>,
+    #[command(flatten)]
+    scenario: Scenario,
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum What {
+    /// Measure what this machine can do: syncs and writes of its disk, loopback TCP, copying in memory.
+    Limits(limits::Args),
+}
+
+/// What was measured.
+enum Measured {
+    Once(Report),
+    Sweep(Sweep),
+}
+
+/// Measures what the arguments say, and removes everything that it has made. The exit status is 0 only if every delivery was
+/// as it had to be.
+pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
+    let output = Output::new(global.output);
+    if let Some(What::Limits(args)) = args.what {
+        output.card(&args.measure().await?)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let scenario = args.scenario;
+    scenario.check()?;
+    let mut signals = Signals::new()?;
+    let workload = Arc::new(Workload::new(
+        rand::rng().random_range(1..=u32::MAX),
+        scenario.interfaces as usize,
+        scenario.payload,
+        scenario.fail_permille.into(),
+    ));
+    let bar = bar();
+    let mut target = Target::new(global, &scenario)?;
+    let measured = tokio::select! {
+        measured = measure(&scenario, &workload, &mut target, &bar) => measured,
+        () = signals.arrived() => Err(Interrupted.into()),
+    };
+    bar.set_message("cleaning up");
+    let ended = target.end(&workload).await;
+    bar.finish_and_clear();
+    let judged = measured.and_then(|measured| match measured {
+        Measured::Once(report) => output.card(&report).map(|()| report.ok),
+        Measured::Sweep(sweep) => output.card(&sweep).map(|()| sweep.is_ok()),
+    });
+    let is_interrupted = judged
+        .as_ref()
+        .is_err_and(|error| error.is::<Interrupted>());
+    if !matches!(judged, Ok(true))
+        && !is_interrupted
+        && let Ok(last_words) = &ended
+        && !last_words.is_empty()
+    {
+        eprintln!("{last_words}");
+    }
+    let is_ok = judged?;
+    ended?;
+    Ok(match is_ok {
+        true => ExitCode::SUCCESS,
+        false => ExitCode::FAILURE,
+    })
+}
+
+async fn measure(
+    scenario: &Scenario,
+    workload: &Arc<Workload>,
+    target: &mut Target,
+    bar: &ProgressBar,
+) -> Result<Measured> {
+    let limits = if scenario.limits {
+        bar.set_message("measuring what the machine can do");
+        Some(limits::measure(scenario.data_dir.clone()).await?)
+    } else {
+        None
+    };
+    bar.set_message("starting the nodes");
+    target.start().await?;
+    let mut clients = Clients::start(target, workload, scenario, bar).await?;
+    if scenario.sweep {
+        let sweep = Sweep::run(&mut clients, scenario, bar).await?;
+        return Ok(Measured::Sweep(sweep));
+    }
+    bar.set_message("");
+    let progress = clients.progress();
+    let mut standstills = Latencies::default();
+    let step = tokio::select! {
+        step = clients.step(scenario.messages, scenario.rate, bar) => step?,
+        Err(error) = target.kill_leaders(&progress, scenario.kills, &mut standstills) => return Err(error),
+    };
+    let mut report = Report::of(step, limits, scenario.payload);
+    report.after_kills(scenario.kills, &standstills);
+    Ok(Measured::Once(report))
+}
+
+fn bar() -> ProgressBar {
+    if !std::io::stderr().is_terminal() {
+        return ProgressBar::hidden();
+    }
+    let template = "{wide_bar} {human_pos}/{human_len}  {per_sec}  {msg}";
+    let style = ProgressStyle::with_template(template).expect("the template is well formed");
+    ProgressBar::no_length().with_style(style)
+}

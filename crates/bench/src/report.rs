@@ -1,0 +1,355 @@
+//! What a measurement has found: one object for programs, a few lines for people.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use indicatif::HumanCount;
+use ordo_cli_support::output::{self, Card, Row};
+use serde::Serialize;
+
+use super::latency::{Latencies, LatencySummary};
+use super::limits::{Limits, Reached};
+use super::step::Step;
+use super::usage::ProcessUsage;
+
+/// What was measured in one step. Times of a core and bytes are divided by the number of messages, whatever became of them.
+#[derive(Clone, Debug, Serialize)]
+pub struct Report {
+    /// Messages whose deliveries were acknowledged with a durable checkpoint, each second; skip markers count, too. `None` if
+    /// messages were only accepted.
+    pub e2e_msgs_s: Option<f64>,
+    /// Messages accepted each second.
+    pub acked_msgs_s: f64,
+    /// From when a message was due until its producer had the answer.
+    pub ack_latency: Option<LatencySummary>,
+    /// From when a message was due until its checkpoint was durable; of those that were delivered.
+    pub e2e_latency: Option<LatencySummary>,
+    /// Time from each kill of a leader until deliveries went on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standstill: Option<LatencySummary>,
+    /// Time of all cores together, whatever they did.
+    pub machine_cpu_us_per_msg: f64,
+    /// Time of each node and of this program, which is producer, workers and consumer.
+    pub cpu_us_per_msg: BTreeMap<String, f64>,
+    /// Memory of each node at the end.
+    pub rss_mib: BTreeMap<String, f64>,
+    /// What each node wrote to its disk: the log, and the state before its tables are merged.
+    pub disk_bytes_per_msg: BTreeMap<String, f64>,
+    /// What each node wrote when it merged these tables.
+    pub compaction_bytes_per_msg: BTreeMap<String, f64>,
+    /// Log entries proposed.
+    pub entries_per_msg: Option<f64>,
+    /// Synced writes of the log, of all nodes together.
+    pub fsyncs_per_msg: Option<f64>,
+    pub commands_per_entry: Option<f64>,
+    pub delivered: u64,
+    pub skipped: u64,
+    /// Everything was as it had to be.
+    pub ok: bool,
+    /// What was not.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub problems: Vec<String>,
+    /// How much was used of what the machine can do, if that was measured.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub limits: Vec<Reached>,
+}
+
+impl Step {
+    /// Time from the beginning to the last message that the cluster was done with.
+    pub fn took(&self) -> Duration {
+        let received = self.received.as_ref();
+        received.map_or(self.answers.took, |received| received.took)
+    }
+}
+
+impl Report {
+    /// Judges a step, and puts its figures together.
+    pub fn of(step: Step, limits: Option<Limits>, payload_bytes: usize) -> Self {
+        let limits = limits.map_or_else(Vec::new, |limits| limits.reached(&step, payload_bytes));
+        let messages = step.messages as f64;
+        let per_msg = |count: Option<u64>| count.map(|count| rounded(count as f64 / messages));
+        let (usage, counts) = (&step.used.usage, &step.used.counts);
+        let nodes = |value: fn(&ProcessUsage) -> Option<f64>| {
+            let nodes = usage.nodes();
+            let values = nodes.filter_map(|node| Some((node.name.clone(), rounded(value(node)?))));
+            values.collect::<BTreeMap<_, _>>()
+        };
+        let bytes_of_nodes = |bytes: &[Option<u64>]| {
+            let nodes = usage.nodes().zip(bytes);
+            let values =
+                nodes.filter_map(|(node, bytes)| Some((node.name.clone(), per_msg(*bytes)?)));
+            values.collect()
+        };
+        let of_each = |cpu: Duration| rounded(cpu.as_secs_f64() * 1e6 / messages);
+        let processes = usage.processes.iter();
+        let commands = counts.commands.zip(counts.entries);
+        let mut problems = step.problems;
+        let (arrived, accepted) = (step.delivered + step.skipped, step.answers.accepted);
+        let sent = step.messages;
+        if accepted != sent {
+            problems.push(format!("{accepted} of {sent} messages were accepted"));
+        }
+        if step.received.is_some() && arrived != sent {
+            problems.push(format!("{arrived} deliveries came for {sent} messages"));
+        }
+        Self {
+            e2e_msgs_s: step
+                .received
+                .as_ref()
+                .map(|received| a_second(arrived, received.took)),
+            acked_msgs_s: a_second(accepted, step.answers.took),
+            ack_latency: step.answers.latencies.summary(),
+            e2e_latency: step
+                .received
+                .and_then(|received| received.latencies.summary()),
+            standstill: None,
+            machine_cpu_us_per_msg: of_each(usage.machine_cpu),
+            cpu_us_per_msg: processes
+                .map(|process| (process.name.clone(), of_each(process.cpu)))
+                .collect(),
+            rss_mib: nodes(|node| Some(node.rss_bytes as f64 / f64::from(1 << 20))),
+            disk_bytes_per_msg: bytes_of_nodes(&counts.written_bytes),
+            compaction_bytes_per_msg: bytes_of_nodes(&counts.compaction_bytes),
+            entries_per_msg: per_msg(counts.entries),
+            fsyncs_per_msg: per_msg(counts.log_syncs),
+            commands_per_entry: commands
+                .filter(|(_, entries)| *entries > 0)
+                .map(|(commands, entries)| rounded(commands as f64 / entries as f64)),
+            delivered: step.delivered,
+            skipped: step.skipped,
+            ok: problems.is_empty(),
+            problems,
+            limits,
+        }
+    }
+
+    /// Adds what was measured when leaders were killed.
+    pub fn after_kills(&mut self, kills: u32, standstills: &Latencies) {
+        let seen = standstills.count();
+        if seen < u64::from(kills) {
+            self.ok = false;
+            self.problems
+                .push(format!("there was time for {seen} of {kills} kills only"));
+        }
+        self.standstill = standstills.summary();
+    }
+}
+
+fn a_second(messages: u64, time: Duration) -> f64 {
+    rounded(messages as f64 / time.as_secs_f64().max(f64::EPSILON))
+}
+
+/// Rounds a figure to three digits behind the point: there is no more to it.
+pub fn rounded(value: f64) -> f64 {
+    (value * 1_000.0).round() / 1_000.0
+}
+
+/// Formats a figure for people, with about three digits.
+pub fn decimals(value: f64) -> String {
+    match value {
+        0.0..0.995 => format!("{value:.3}"),
+        0.995..9.95 => format!("{value:.2}"),
+        9.95..99.5 => format!("{value:.1}"),
+        value => HumanCount(value.round() as u64).to_string(),
+    }
+}
+
+/// Formats one figure for each process.
+fn each(values: &BTreeMap<String, f64>, unit: &str) -> String {
+    let values = values
+        .iter()
+        .map(|(name, value)| format!("{name} {}", decimals(*value)));
+    let values: Vec<_> = values.collect();
+    match values.is_empty() {
+        true => String::new(),
+        false => format!("{} {unit}", values.join(", ")),
+    }
+}
+
+/// Latencies as a line of a table.
+#[derive(Serialize)]
+struct LatencyRow(&'static str, LatencySummary);
+
+impl Row for LatencyRow {
+    const HEADINGS: &'static [&'static str] =
+        &["latency in ms", ">p50", ">p90", ">p99", ">p99.9", ">max"];
+    fn cells(&self) -> Vec<String> {
+        let Self(what, summary) = self;
+        let LatencySummary {
+            p50_ms,
+            p90_ms,
+            p99_ms,
+            p999_ms,
+            max_ms,
+        } = *summary;
+        let figures = [p50_ms, p90_ms, p99_ms, p999_ms, max_ms].map(decimals);
+        std::iter::once((*what).to_owned()).chain(figures).collect()
+    }
+}
+
+impl Card for Report {
+    fn properties(&self) -> Vec<(&'static str, String)> {
+        let figure = |value: Option<f64>, unit: &str| {
+            value.map_or_else(String::new, |value| format!("{} {unit}", decimals(value)))
+        };
+        let (delivered, skipped) = (HumanCount(self.delivered), HumanCount(self.skipped));
+        vec![
+            (
+                "result",
+                match (self.ok, self.e2e_msgs_s) {
+                    (true, Some(_)) => {
+                        format!("{delivered} delivered, {skipped} skipped, as it had to be")
+                    }
+                    (true, None) => "everything accepted, as it had to be".to_owned(),
+                    (false, _) => format!("WRONG:\n{}", self.problems.join("\n")),
+                },
+            ),
+            ("delivered", figure(self.e2e_msgs_s, "messages a second")),
+            (
+                "accepted",
+                figure(Some(self.acked_msgs_s), "messages a second"),
+            ),
+            (
+                "CPU",
+                format!(
+                    "{} µs a message on the whole machine, {} of them in these processes",
+                    decimals(self.machine_cpu_us_per_msg),
+                    decimals(self.cpu_us_per_msg.values().sum())
+                ),
+            ),
+            ("of each", each(&self.cpu_us_per_msg, "µs a message")),
+            ("disk", each(&self.disk_bytes_per_msg, "bytes a message")),
+            (
+                "compaction",
+                each(&self.compaction_bytes_per_msg, "bytes a message"),
+            ),
+            ("memory", each(&self.rss_mib, "MiB")),
+            ("entries", figure(self.entries_per_msg, "a message")),
+            ("commands", figure(self.commands_per_entry, "an entry")),
+            (
+                "log syncs",
+                figure(self.fsyncs_per_msg, "a message, of all nodes together"),
+            ),
+        ]
+    }
+
+    fn below(&self) -> Option<String> {
+        let rows = [
+            ("accepted", self.ack_latency),
+            ("delivered", self.e2e_latency),
+            ("nothing delivered after a kill", self.standstill),
+        ];
+        let rows = rows.into_iter();
+        let rows: Vec<_> = rows
+            .filter_map(|(what, summary)| Some(LatencyRow(what, summary?)))
+            .collect();
+        let mut tables = vec![output::table(&rows)];
+        if !self.limits.is_empty() {
+            tables.push(output::table(&self.limits));
+        }
+        Some(tables.join("\n\n"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::super::counters::Counts;
+    use super::super::feed::Answers;
+    use super::super::latency::Latencies;
+    use super::super::sink::Received;
+    use super::super::target::Reading;
+    use super::super::usage::{BENCH, Usage};
+    use super::*;
+
+    /// 1,000 messages in two seconds, of which ten fail.
+    fn step() -> Step {
+        let process = |name: &str, ms| ProcessUsage {
+            name: name.to_owned(),
+            cpu: Duration::from_millis(ms),
+            rss_bytes: 3 << 20,
+        };
+        let mut latencies = Latencies::default();
+        latencies.record(Duration::from_millis(5));
+        Step {
+            messages: 1_000,
+            answers: Answers {
+                latencies: latencies.clone(),
+                accepted: 1_000,
+                took: Duration::from_secs(1),
+            },
+            received: Some(Received {
+                latencies,
+                took: Duration::from_secs(2),
+            }),
+            delivered: 990,
+            skipped: 10,
+            used: Reading {
+                usage: Usage {
+                    machine_cpu: Duration::from_millis(100),
+                    loopback_bytes: 0,
+                    processes: vec![process("node1", 30), process(BENCH, 20)],
+                },
+                counts: Counts {
+                    entries: Some(50),
+                    commands: Some(5_000),
+                    log_syncs: None,
+                    written_bytes: vec![Some(500_000)],
+                    compaction_bytes: vec![Some(200_000)],
+                },
+            },
+            problems: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn programs_get_the_fields_that_they_know() {
+        let report = serde_json::to_value(Report::of(step(), None, 256)).unwrap();
+        let expected = serde_json::json!({
+            "e2e_msgs_s": 500.0,
+            "acked_msgs_s": 1_000.0,
+            "ack_latency": report["ack_latency"],
+            "e2e_latency": report["e2e_latency"],
+            "machine_cpu_us_per_msg": 100.0,
+            "cpu_us_per_msg": { "node1": 30.0, "bench": 20.0 },
+            "rss_mib": { "node1": 3.0 },
+            "disk_bytes_per_msg": { "node1": 500.0 },
+            "compaction_bytes_per_msg": { "node1": 200.0 },
+            "entries_per_msg": 0.05,
+            "fsyncs_per_msg": null,
+            "commands_per_entry": 100.0,
+            "delivered": 990,
+            "skipped": 10,
+            "ok": true,
+        });
+        assert_eq!(report, expected);
+        for latency in ["ack_latency", "e2e_latency"] {
+            let fields: Vec<_> = report[latency].as_object().unwrap().keys().collect();
+            assert_eq!(fields, ["max_ms", "p50_ms", "p90_ms", "p999_ms", "p99_ms"]);
+        }
+    }
+
+    #[test]
+    fn what_is_missing_or_was_not_accepted_makes_a_run_wrong() {
+        let missing = Step {
+            delivered: 989,
+            ..step()
+        };
+        let mut refused = step();
+        refused.answers.accepted = 999;
+        let mut wrong = step();
+        wrong.problems.push("a: 5 came where 4 was due".to_owned());
+        for step in [missing, refused, wrong] {
+            let report = Report::of(step, None, 256);
+            assert!(!report.ok && report.problems.len() == 1, "{report:?}");
+            assert!(report.properties()[0].1.contains(&report.problems[0]));
+        }
+    }
+
+    #[test]
+    fn figures_have_about_three_digits() {
+        let texts = [0.0, 0.01234, 0.9999, 12.34, 99.96, 250_000.4].map(decimals);
+        assert_eq!(texts, ["0.000", "0.012", "1.00", "12.3", "100", "250,000"]);
+    }
+}

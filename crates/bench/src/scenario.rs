@@ -1,0 +1,211 @@
+//! What is measured, as the command line says it.
+
+use std::path::PathBuf;
+
+use clap::ValueEnum;
+use ordo_cli_support::args;
+use ordo_cli_support::exit::UsageError;
+
+use super::workload::NUMBER_BYTES;
+
+/// Most interfaces whose messages are delivered: a leader limits the subscriptions of its consumers.
+const SUBSCRIBED_MAX: u32 = 100_000;
+/// The stage that chosen messages fail in, where there is more than one.
+const FAILING_STAGE: u32 = 2;
+/// Bytes of a payload that an interface takes by default.
+const PAYLOAD_BYTES_MAX: u64 = 1 << 20;
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct Scenario {
+    /// Number of messages.
+    #[arg(long, value_name = "COUNT", default_value_t = 250_000, value_parser = clap::value_parser!(u64).range(1..=300_000_000))]
+    pub messages: u64,
+    /// Number of interfaces; more than 100,000 need --mode ingest. Messages go to them in turn.
+    #[arg(long, value_name = "COUNT", default_value_t = 25_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub interfaces: u32,
+    /// Number of workers for each stage.
+    #[arg(long, value_name = "COUNT", default_value_t = 2, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    pub workers: u32,
+    /// Number of producers, and of consumers. The interfaces are divided among them.
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    pub clients: u32,
+    /// Size of a payload, 8 bytes to 1M. It is random: nothing can compress it.
+    #[arg(long, value_name = "BYTES", default_value = "256", value_parser = payload_bytes)]
+    pub payload: usize,
+    /// How many of a thousand messages fail in every try of the second stage.
+    #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=1_000))]
+    pub fail_permille: u32,
+    /// Tries of a stage before a message is given up.
+    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    pub tries: u32,
+    /// Messages that are due each second, answered or not; 0 sends them as fast as possible.
+    #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_000_000))]
+    pub rate: u64,
+    /// Most messages on their way at once. Those that are due meanwhile wait, which counts.
+    #[arg(long, value_name = "COUNT", default_value_t = 50_000, value_parser = clap::value_parser!(u64).range(1..))]
+    pub in_flight: u64,
+    /// What is done with the messages.
+    #[arg(long, value_enum, default_value_t)]
+    pub mode: Mode,
+    /// Number of stages.
+    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=32))]
+    pub stages: u32,
+
+    /// Measure the highest rate first, and then latencies at rates from 10 a second up to it.
+    #[arg(long, conflicts_with = "rate")]
+    pub sweep: bool,
+    /// With --sweep: how long each rate is kept: seconds, or such as 2m.
+    #[arg(long, value_name = "TIME", default_value_t = 10, value_parser = whole_seconds, requires = "sweep")]
+    pub seconds: u64,
+    /// With --sweep: the file for the plot of latency against load.
+    #[arg(
+        long,
+        value_name = "FILE.svg",
+        default_value = "ordo-bench.svg",
+        requires = "sweep"
+    )]
+    pub plot: PathBuf,
+    /// With --rate: kill the leader so many times, and measure how long nothing is delivered. What the nodes use is not
+    /// measured then.
+    #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=1_000), requires = "rate", conflicts_with_all = ["existing", "limits", "mode"])]
+    pub kills: u32,
+    /// Measure first what this machine can do, and say which part of it was used.
+    #[arg(long, conflicts_with_all = ["sweep", "existing"])]
+    pub limits: bool,
+
+    /// Measure the running cluster that --cluster names. Its interfaces get names of their own, and are deleted at the end.
+    #[arg(long)]
+    pub existing: bool,
+    /// With --existing: the nodes' process ids on this machine, to see what they use.
+    #[arg(
+        long,
+        value_name = "PID,PID",
+        value_delimiter = ',',
+        requires = "existing"
+    )]
+    pub pids: Vec<u32>,
+    /// With --existing: the nodes' addresses of health and metrics, to see what they count.
+    #[arg(
+        long,
+        value_name = "ADDR,ADDR",
+        value_delimiter = ',',
+        requires = "existing"
+    )]
+    pub metrics: Vec<String>,
+    /// The `ordo` that the nodes run, to compare this build with another one.
+    #[arg(long, value_name = "PROGRAM", conflicts_with = "existing")]
+    pub ordo: Option<PathBuf>,
+    /// Folder on the disk to be measured. The nodes' data is made in it and removed again.
+    #[arg(long, value_name = "FOLDER", conflicts_with = "existing")]
+    pub data_dir: Option<PathBuf>,
+}
+
+/// What is done with the messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum Mode {
+    /// They are accepted, pass all stages and are delivered.
+    #[default]
+    #[value(name = "e2e")]
+    E2e,
+    /// They are accepted, and nobody works on them.
+    Ingest,
+}
+
+impl Scenario {
+    /// Refuses what no cluster would do, before one is started.
+    pub fn check(&self) -> Result<(), UsageError> {
+        match self.mode == Mode::E2e && self.interfaces > SUBSCRIBED_MAX {
+            true => Err(UsageError(format!(
+                "--interfaces is {}; more than {SUBSCRIBED_MAX} need --mode ingest",
+                self.interfaces
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// Number of the stage in which chosen messages fail.
+    pub fn failing_stage(&self) -> u32 {
+        FAILING_STAGE.min(self.stages)
+    }
+}
+
+fn whole_seconds(text: &str) -> Result<u64, String> {
+    let time = args::seconds(text)?;
+    match (time.as_secs(), time.subsec_nanos()) {
+        (seconds @ 1..=3_600, 0) => Ok(seconds),
+        _ => Err("allowed: whole seconds from 1s to 1h".to_owned()),
+    }
+}
+
+fn payload_bytes(text: &str) -> Result<usize, String> {
+    let allowed = NUMBER_BYTES as u64..=PAYLOAD_BYTES_MAX;
+    match args::size(text)? {
+        bytes if allowed.contains(&bytes) => Ok(bytes as usize),
+        _ => Err("allowed: 8 bytes to 1M".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: crate::Args,
+    }
+
+    fn scenario(line: &[&str]) -> Result<Scenario, clap::Error> {
+        Ok(Line::try_parse_from([&["bench"], line].concat())?
+            .args
+            .scenario)
+    }
+
+    #[test]
+    fn the_projects_measure_is_the_default() {
+        let scenario = scenario(&[]).unwrap();
+        let Scenario {
+            interfaces,
+            payload,
+            stages,
+            workers,
+            ..
+        } = scenario;
+        assert_eq!((interfaces, payload, stages * workers), (25_000, 256, 6));
+        assert_eq!((scenario.fail_permille, scenario.tries), (10, 3));
+        assert_eq!(scenario.failing_stage(), 2);
+    }
+
+    #[test]
+    fn more_interfaces_take_messages_than_can_be_subscribed_to() {
+        let is_allowed = |line: &[&str]| scenario(line).unwrap().check().is_ok();
+        assert!(is_allowed(&["--interfaces", "100000"]));
+        assert!(!is_allowed(&["--interfaces", "100001"]));
+        assert!(is_allowed(&["--interfaces", "1000000", "--mode", "ingest"]));
+    }
+
+    #[test]
+    fn what_contradicts_itself_is_refused() {
+        for line in [
+            &["--payload", "7"][..],
+            &["--payload", "2M"],
+            &["--fail-permille", "1001"],
+            &["--pids", "1"],
+            &["--plot", "x.svg"],
+            &["--sweep", "--rate", "5"],
+            &["--existing", "--ordo", "x"],
+            &["--kills", "3"],
+        ] {
+            assert!(scenario(line).is_err(), "{line:?}");
+        }
+        let existing = ["--existing", "--pids", "1,2,3", "--metrics", "a:1,b:2"];
+        let existing = scenario(&existing).unwrap();
+        assert_eq!((existing.pids.len(), existing.metrics.len()), (3, 2));
+        let sweep = scenario(&["--sweep", "--seconds", "2", "--mode", "ingest"]).unwrap();
+        assert_eq!((sweep.seconds, sweep.mode), (2, Mode::Ingest));
+    }
+}

@@ -1,0 +1,97 @@
+//! What the cluster is given to work with: interfaces with stages, and workers that do them.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use anyhow::Result;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use ordo_cli_support::nodes::create_interface;
+use ordo_client::proto::{InterfaceConfig, StageConfig};
+use ordo_client::{Admin, Assignment, Cluster, Outcome, Worker};
+
+use super::scenario::{Mode, Scenario};
+use super::workload::Workload;
+
+/// Calls that are made at once: half of what a node takes on one connection.
+const CALLS_MAX: usize = 512;
+/// Messages that a worker has at once. Its work takes no time, so they are what is on the way from and to the leader.
+const CONCURRENCY: u32 = 1_024;
+/// The first back-off after a failure, in milliseconds: the shorter, the less is measured of waiting.
+const BACKOFF_MS: u32 = 10;
+/// Unreleased messages of an interface on whose stages nobody works.
+const WINDOW_MAX: u32 = 10_000_000;
+/// What interfaces know by default of the messages that they have finished.
+pub const DEDUP_MESSAGES: u32 = 1_000;
+
+/// Creates all interfaces, many at once.
+pub async fn create_interfaces(
+    admin: &Admin,
+    workload: &Workload,
+    scenario: &Scenario,
+) -> Result<()> {
+    let config = interface_config(workload, scenario);
+    let names = workload.names().iter();
+    let calls = names.map(|name| create_interface(admin, name, config.clone()));
+    let calls = stream::iter(calls).buffer_unordered(CALLS_MAX);
+    calls.try_for_each(|()| ready(Ok(()))).await
+}
+
+/// Deletes all interfaces that there are, with everything in them.
+pub async fn delete_interfaces(admin: &Admin, workload: &Workload) -> Result<()> {
+    let interfaces = admin.all_interfaces(&workload.prefix()).await?;
+    let calls = interfaces
+        .iter()
+        .map(|interface| admin.delete_interface(&interface.name, true));
+    let calls = stream::iter(calls).buffer_unordered(CALLS_MAX);
+    Ok(calls.try_for_each(|()| ready(Ok(()))).await?)
+}
+
+fn interface_config(workload: &Workload, scenario: &Scenario) -> InterfaceConfig {
+    let stages = (1..=scenario.stages).map(|number| StageConfig {
+        name: workload.stage(number),
+        max_attempts: scenario.tries,
+        backoff_ms: BACKOFF_MS,
+        ..StageConfig::default()
+    });
+    InterfaceConfig {
+        stages: stages.collect(),
+        window: match scenario.mode {
+            Mode::E2e => 0,
+            Mode::Ingest => WINDOW_MAX,
+        },
+        dedup_messages: DEDUP_MESSAGES,
+        // Nobody looks at those that fail.
+        dead_letters_max: u32::MAX,
+        ..InterfaceConfig::default()
+    }
+}
+
+/// Starts the workers of every stage, each with a connection of its own.
+pub fn start_workers(
+    cluster: &Cluster,
+    workload: &Arc<Workload>,
+    scenario: &Scenario,
+) -> Result<Vec<Worker>> {
+    let places =
+        (1..=scenario.stages).flat_map(|stage| (1..=scenario.workers).map(move |n| (stage, n)));
+    let workers = places.map(|(stage, number)| {
+        let fails_here = stage == scenario.failing_stage();
+        let chosen = Arc::clone(workload);
+        let work = move |assignment: Assignment| {
+            let number = chosen.number_in(assignment.payload());
+            if fails_here && number.is_some_and(|number| chosen.fails(number)) {
+                Outcome::retry("chosen to fail")
+            } else {
+                Outcome::complete()
+            }
+        };
+        let worker = cluster
+            .worker()
+            .name(format!("bench-{stage}-{number}"))
+            .interface_prefix(workload.prefix())
+            .concurrency(CONCURRENCY)
+            .stage_sync(workload.stage(stage), work);
+        Ok(worker.start()?)
+    });
+    workers.collect()
+}

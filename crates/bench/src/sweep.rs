@@ -1,0 +1,282 @@
+//! Latencies at many rates, from 10 messages a second to the highest that the cluster can keep up with.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, ensure};
+use indicatif::ProgressBar;
+use ordo_cli_support::output::{self, Card, Row};
+use plotters::prelude::*;
+use serde::Serialize;
+
+use super::report::{Report, decimals};
+use super::scenario::Scenario;
+use super::step::Clients;
+
+/// Size of the plot in pixels.
+const SIZE: (u32, u32) = (960, 600);
+/// The lowest latency in the plot, in milliseconds: a logarithmic scale has no 0.
+const MS_MIN: f64 = 0.001;
+
+/// What was measured at all rates.
+#[derive(Debug, Serialize)]
+pub struct Sweep {
+    /// As many messages as went through, as fast as possible: this gives the highest rate.
+    pub fastest: Report,
+    /// The others, from the lowest rate on. Where something was wrong it is the last one.
+    pub rates: Vec<AtRate>,
+    /// The file with the plot.
+    pub plot: PathBuf,
+}
+
+/// What was measured at one rate.
+#[derive(Debug, Serialize)]
+pub struct AtRate {
+    /// Messages that were due each second.
+    pub rate: u64,
+    #[serde(flatten)]
+    pub report: Report,
+}
+
+/// One line of the plot.
+struct Line {
+    label: &'static str,
+    colour: RGBColor,
+    value: fn(&Report) -> Option<f64>,
+}
+
+const LINES: [Line; 5] = [
+    Line {
+        label: "delivered, p99.9",
+        colour: RGBColor(150, 0, 30),
+        value: |report| report.e2e_latency.map(|latency| latency.p999_ms),
+    },
+    Line {
+        label: "delivered, p99",
+        colour: RGBColor(230, 80, 40),
+        value: |report| report.e2e_latency.map(|latency| latency.p99_ms),
+    },
+    Line {
+        label: "delivered, p50",
+        colour: RGBColor(240, 170, 60),
+        value: |report| report.e2e_latency.map(|latency| latency.p50_ms),
+    },
+    Line {
+        label: "accepted, p99",
+        colour: RGBColor(30, 60, 160),
+        value: |report| report.ack_latency.map(|latency| latency.p99_ms),
+    },
+    Line {
+        label: "accepted, p50",
+        colour: RGBColor(90, 160, 220),
+        value: |report| report.ack_latency.map(|latency| latency.p50_ms),
+    },
+];
+
+impl Sweep {
+    /// Measures the highest rate and then the others, and draws the plot.
+    pub async fn run(
+        clients: &mut Clients,
+        scenario: &Scenario,
+        bar: &ProgressBar,
+    ) -> Result<Self> {
+        bar.set_message("as fast as possible");
+        let step = clients.step(scenario.messages, 0, bar).await?;
+        let fastest = Report::of(step, None, scenario.payload);
+        let highest = fastest.e2e_msgs_s.unwrap_or(fastest.acked_msgs_s);
+        let mut sweep = Self {
+            fastest,
+            rates: Vec::new(),
+            plot: scenario.plot.clone(),
+        };
+        for rate in rates(highest) {
+            if !sweep.is_ok() {
+                return Ok(sweep);
+            }
+            bar.set_message(format!("{rate} messages a second"));
+            let step = clients.step(rate * scenario.seconds, rate, bar).await?;
+            let report = Report::of(step, None, scenario.payload);
+            sweep.rates.push(AtRate { rate, report });
+        }
+        plot(&sweep.plot, &sweep.rates)?;
+        Ok(sweep)
+    }
+
+    /// Returns true if everything was as it had to be, at all rates.
+    pub fn is_ok(&self) -> bool {
+        self.fastest.ok && self.rates.iter().all(|there| there.report.ok)
+    }
+}
+
+/// Rates up to the highest, closer together near it because there latencies rise.
+fn rates(highest: f64) -> Vec<u64> {
+    let powers = (1..).map(|power| 10_u64.saturating_pow(power));
+    let low = powers.flat_map(|power| [power, 3 * power]);
+    let low = low.take_while(|rate| 2.0 * (*rate as f64) < highest);
+    let high = [0.5, 0.7, 0.8, 0.9, 1.0].map(|part| (part * highest).round().max(1.0) as u64);
+    let mut rates: Vec<u64> = low.chain(high).collect();
+    rates.dedup();
+    rates
+}
+
+/// Draws latencies against rates, both on logarithmic scales.
+fn plot(path: &Path, rates: &[AtRate]) -> Result<()> {
+    let mut all = Vec::new();
+    for line in LINES {
+        let values = rates.iter().filter_map(|there| (line.value)(&there.report));
+        all.extend(values.map(|ms| ms.max(MS_MIN)));
+    }
+    let low = all.iter().copied().fold(f64::INFINITY, f64::min);
+    let high = all.iter().copied().fold(0.0, f64::max);
+    let (Some(first), Some(last)) = (rates.first(), rates.last()) else {
+        return Ok(());
+    };
+    ensure!(low <= high, "there is nothing to plot");
+    let loads = first.rate as f64..(last.rate as f64).max(first.rate as f64 + 1.0);
+
+    let area = SVGBackend::new(path, SIZE).into_drawing_area();
+    area.fill(&WHITE)?;
+    let mut chart = ChartBuilder::on(&area)
+        .margin(20)
+        .x_label_area_size(50)
+        .y_label_area_size(70)
+        .build_cartesian_2d(loads.log_scale(), (low / 1.5..high * 1.5).log_scale())?;
+    chart
+        .configure_mesh()
+        .x_desc("messages a second")
+        .y_desc("latency in ms")
+        .x_label_formatter(&|rate| decimals(*rate))
+        .y_label_formatter(&|ms| decimals(*ms))
+        .draw()?;
+    for Line {
+        label,
+        colour,
+        value,
+    } in LINES
+    {
+        let points = rates.iter().filter_map(|there| {
+            let ms = value(&there.report)?;
+            Some((there.rate as f64, ms.max(MS_MIN)))
+        });
+        let points: Vec<_> = points.collect();
+        if points.is_empty() {
+            continue;
+        }
+        chart
+            .draw_series(LineSeries::new(points, colour).point_size(3))?
+            .label(label)
+            .legend(move |(x, y)| PathElement::new(vec![(x, y), (x + 20, y)], colour));
+    }
+    chart
+        .configure_series_labels()
+        .position(SeriesLabelPosition::UpperLeft)
+        .background_style(WHITE.mix(0.8))
+        .border_style(BLACK.mix(0.3))
+        .draw()?;
+    area.present()?;
+    Ok(())
+}
+
+impl Row for AtRate {
+    const HEADINGS: &'static [&'static str] = &[
+        ">rate",
+        ">reached",
+        ">p50 ms",
+        ">p99 ms",
+        ">p99.9 ms",
+        ">max ms",
+        ">CPU µs a message",
+    ];
+    fn cells(&self) -> Vec<String> {
+        let report = &self.report;
+        let reached = report.e2e_msgs_s.unwrap_or(report.acked_msgs_s);
+        let latency = report.e2e_latency.or(report.ack_latency);
+        let latencies = latency.map_or([0.0; 4], |latency| {
+            [
+                latency.p50_ms,
+                latency.p99_ms,
+                latency.p999_ms,
+                latency.max_ms,
+            ]
+        });
+        let figures = [self.rate as f64, reached].into_iter().chain(latencies);
+        let figures = figures.chain([report.machine_cpu_us_per_msg]);
+        figures.map(decimals).collect()
+    }
+}
+
+impl Card for Sweep {
+    fn properties(&self) -> Vec<(&'static str, String)> {
+        self.fastest.properties()
+    }
+
+    fn below(&self) -> Option<String> {
+        let mut parts = vec![output::table(&self.rates)];
+        let problems = self.rates.iter().flat_map(|there| &there.report.problems);
+        parts.extend(problems.map(|problem| format!("WRONG: {problem}")));
+        if self.is_ok() {
+            parts.push(format!("The plot is in {}.", self.plot.display()));
+        }
+        Some(parts.join("\n\n"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use std::collections::BTreeMap;
+
+    use super::super::latency::LatencySummary;
+    use super::*;
+
+    #[test]
+    fn rates_go_from_ten_to_the_highest() {
+        let expected = [
+            10, 30, 100, 300, 1_000, 3_000, 5_000, 7_000, 8_000, 9_000, 10_000,
+        ];
+        assert_eq!(rates(10_000.0), expected);
+        assert_eq!(rates(25.0), [10, 13, 18, 20, 23, 25]);
+        assert_eq!(rates(0.2), [1]);
+    }
+
+    #[test]
+    fn the_plot_has_a_line_for_each_latency_that_was_measured() {
+        let at = |rate, ms| {
+            let latency = LatencySummary {
+                p50_ms: ms,
+                p90_ms: ms,
+                p99_ms: 2.0 * ms,
+                p999_ms: 3.0 * ms,
+                max_ms: 4.0 * ms,
+            };
+            let report = Report {
+                e2e_msgs_s: None,
+                acked_msgs_s: 1.0,
+                ack_latency: Some(latency),
+                e2e_latency: None,
+                standstill: None,
+                machine_cpu_us_per_msg: 1.0,
+                cpu_us_per_msg: BTreeMap::new(),
+                rss_mib: BTreeMap::new(),
+                disk_bytes_per_msg: BTreeMap::new(),
+                compaction_bytes_per_msg: BTreeMap::new(),
+                entries_per_msg: None,
+                fsyncs_per_msg: None,
+                commands_per_entry: None,
+                delivered: 0,
+                skipped: 0,
+                ok: true,
+                problems: Vec::new(),
+                limits: Vec::new(),
+            };
+            AtRate { rate, report }
+        };
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("plot.svg");
+        plot(&path, &[at(10, 1.5), at(100, 0.0), at(10_000, 20.0)]).unwrap();
+        let plot = std::fs::read_to_string(path).unwrap();
+        assert!(plot.ends_with("</svg>\n"), "{plot}");
+        assert!(plot.contains("accepted, p99") && !plot.contains("delivered, p99"));
+        assert!(plot.contains("messages a second"), "{plot}");
+    }
+}

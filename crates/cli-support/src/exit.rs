@@ -1,0 +1,177 @@
+//! Exit statuses of the command, for scripts.
+
+use ordo_client::{CallError, ConfigError, ConsumeError, Reason, Refusal, SendError, WorkError};
+
+/// Exit statuses other than success.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[repr(u8)]
+pub enum Exit {
+    /// The command failed. A part of it may have been done, or all of it.
+    Failure = 1,
+    /// The command was used wrongly.
+    Usage = 2,
+    /// The named object does not exist.
+    NotFound = 3,
+    /// The request conflicts with the present state.
+    Conflict = 4,
+    /// No node could do it now. It may work later, and does nothing twice then.
+    Unavailable = 5,
+}
+
+/// An error in the arguments that the argument parser can't detect.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct UsageError(pub String);
+
+/// The named object does not exist.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct NotFound(pub String);
+
+/// The command conflicts with the present state.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Conflict(pub String);
+
+/// The command could not start its work now.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Unavailable(pub String);
+
+/// The command stopped half-way, and would do the first half again.
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
+pub struct DoneInPart {
+    /// What was done.
+    pub text: String,
+    /// Reason why it stopped.
+    pub source: anyhow::Error,
+}
+
+impl Exit {
+    /// Status for an error: that of the first cause that determines one.
+    pub fn of(error: &anyhow::Error) -> Self {
+        error
+            .chain()
+            .find_map(Self::of_cause)
+            .unwrap_or(Self::Failure)
+    }
+
+    fn of_cause(cause: &(dyn std::error::Error + 'static)) -> Option<Self> {
+        if cause.is::<UsageError>() || cause.is::<ConfigError>() {
+            return Some(Self::Usage);
+        }
+        if cause.is::<NotFound>() {
+            return Some(Self::NotFound);
+        }
+        if cause.is::<Conflict>() {
+            return Some(Self::Conflict);
+        }
+        if cause.is::<Unavailable>() {
+            return Some(Self::Unavailable);
+        }
+        if cause.is::<DoneInPart>() {
+            return Some(Self::Failure);
+        }
+        if let Some(error) = cause.downcast_ref::<CallError>() {
+            return Some(match error {
+                CallError::Refused(refusal) => Self::of_refusal(refusal),
+                CallError::Unsent(_) => Self::Unavailable,
+                _ => Self::Failure,
+            });
+        }
+        if let Some(error) = cause.downcast_ref::<SendError>() {
+            return Some(match error {
+                SendError::Refused(refusal) => Self::of_refusal(refusal),
+                SendError::Invalid { .. } => Self::Usage,
+                // Under the same id a message may be sent again.
+                SendError::Unsent(_) | SendError::OutcomeUnknown(_) => Self::Unavailable,
+                _ => Self::Failure,
+            });
+        }
+        if let Some(error) = cause.downcast_ref::<WorkError>() {
+            return Some(match error {
+                WorkError::Refused(refusal) => Self::of_refusal(refusal),
+                WorkError::ReportsUnanswered { .. } => Self::Unavailable,
+                _ => Self::Failure,
+            });
+        }
+        match cause.downcast_ref::<ConsumeError>()? {
+            ConsumeError::Ended(refusal) => Some(Self::of_refusal(refusal)),
+            _ => Some(Self::Failure),
+        }
+    }
+
+    /// Status for a node's refusal.
+    pub fn of_refusal(refusal: &Refusal) -> Self {
+        match refusal.reason {
+            Reason::InvalidField => Self::Usage,
+            // Another node has to answer first.
+            Reason::Membership if refusal.retry_after.is_some() => Self::Unavailable,
+            Reason::UnknownInterface
+            | Reason::UnknownStage
+            | Reason::UnknownDestination
+            | Reason::UnknownMessage
+            | Reason::UnknownDeadLetter
+            | Reason::Trimmed
+            | Reason::UnknownOrder => Self::NotFound,
+            Reason::InterfaceExists
+            | Reason::ConflictingPayload
+            | Reason::ProducerGap
+            | Reason::ProducerSequenceUsed
+            | Reason::ConfigVersion
+            | Reason::NotDrained
+            | Reason::Stale
+            | Reason::Epoch
+            | Reason::NotReleased
+            | Reason::NotHead
+            | Reason::Position
+            | Reason::SkipMarker
+            | Reason::BeingRedriven
+            | Reason::Released
+            | Reason::Held
+            | Reason::OrderExpired
+            | Reason::ConflictingItem
+            | Reason::NotHeld
+            | Reason::Acknowledged
+            | Reason::NotAcknowledged
+            | Reason::AlreadyInitialized
+            | Reason::Membership
+            | Reason::Replaced
+            | Reason::FeatureLevel
+            | Reason::Quarantined => Self::Conflict,
+            Reason::TooLarge | Reason::CapReached => Self::Failure,
+            _ if refusal.is_transient() => Self::Unavailable,
+            _ => Self::Failure,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use anyhow::Context;
+
+    use super::*;
+
+    #[test]
+    fn the_first_cause_that_says_something_decides() {
+        let error = Err::<(), _>(UsageError("x".into()))
+            .context("while y")
+            .unwrap_err();
+        assert_eq!(Exit::of(&error), Exit::Usage);
+        let error = Err::<(), _>(NotFound("x".into()))
+            .context("while y")
+            .unwrap_err();
+        assert_eq!(Exit::of(&error), Exit::NotFound);
+        assert_eq!(Exit::of(&anyhow::anyhow!("x")), Exit::Failure);
+        let closed = anyhow::Error::from(SendError::Closed);
+        assert_eq!(Exit::of(&closed), Exit::Failure);
+        let invalid = SendError::Invalid {
+            field: "payload",
+            text: String::new(),
+        };
+        assert_eq!(Exit::of(&invalid.into()), Exit::Usage);
+    }
+}

@@ -1,0 +1,41 @@
+//! Input files.
+
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+
+use crate::output;
+
+/// Lists the files of a folder, ordered by name, without hidden files and folders.
+pub fn files_of(folder: &Path) -> Result<VecDeque<PathBuf>> {
+    let entries = std::fs::read_dir(folder).with_context(|| folder.display().to_string())?;
+    let (mut files, mut others) = (Vec::new(), Vec::new());
+    for entry in entries {
+        let entry = entry.with_context(|| folder.display().to_string())?;
+        let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
+        let is_hl7 = entry
+            .path()
+            .extension()
+            .is_some_and(|extension| extension.eq_ignore_ascii_case("hl7"));
+        if !is_hidden && is_hl7 && entry.path().is_file() {
+            files.push(entry.path());
+        } else if !is_hidden {
+            others.push(entry.file_name());
+        }
+    }
+    ensure!(
+        !files.is_empty(),
+        "{} holds no .hl7 files",
+        folder.display()
+    );
+    if let Some(first) = others.iter().min() {
+        output::note(&format!(
+            "entries skipped because they are not .hl7 files: {}, the first is {}",
+            others.len(),
+            first.display()
+        ));
+    }
+    files.sort();
+    Ok(files.into())
+}

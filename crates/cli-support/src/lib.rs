@@ -1,0 +1,13 @@
+//! What the commands of `ordo` share with its demos and its benchmark: global arguments, output, exit statuses, signals,
+//! and a cluster of local node processes.
+//!
+//! This crate does not depend on `ordo-node`, so that the crates built on it compile in parallel with the node.
+
+pub mod args;
+pub mod escape;
+pub mod exit;
+pub mod files;
+pub mod nodes;
+pub mod output;
+pub mod shutdown;
+pub mod values;

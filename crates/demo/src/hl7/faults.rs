@@ -1,0 +1,240 @@
+//! Faults of the demonstration: the leader is killed, and a laboratory goes away for a while.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use ordo_cli_support::nodes::Nodes;
+use ordo_client::proto::Interface;
+use ordo_client::{Admin, Cluster};
+use serde::Serialize;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::super::screen::Screen;
+use super::INTERFACES;
+use super::routing::LABS;
+use crate::lab::Lab;
+
+/// Time for which the laboratory stays away.
+const LAB_DOWN: Duration = Duration::from_secs(4);
+/// Time for which the killed node stays away.
+const NODE_DOWN: Duration = Duration::from_secs(2);
+/// Time limit for every recovery.
+const PATIENCE: Duration = Duration::from_secs(60);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// The injected faults, and the time to recover from each.
+#[derive(Debug, Serialize)]
+pub struct Faults {
+    #[serde(flatten)]
+    leader: LeaderChange,
+    #[serde(flatten)]
+    lab: LabOutage,
+}
+
+#[derive(Debug, Serialize)]
+struct LeaderChange {
+    killed_node_id: u64,
+    leader_id: u64,
+    /// Time from the kill to the new leader.
+    led_again_ms: u64,
+    /// Time from the kill to the next delivery.
+    delivered_again_ms: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct LabOutage {
+    lab_down_ms: u64,
+    /// Time from the laboratory's return to its next message.
+    lab_served_again_ms: u64,
+}
+
+/// Injects faults into a running demonstration.
+pub struct FaultScript<'a> {
+    pub cluster: &'a Cluster,
+    pub admin: &'a Admin,
+    pub screen: &'a Screen,
+    /// Number of answered messages so far; `total` is the final number.
+    pub answered: watch::Receiver<u64>,
+    pub total: u64,
+}
+
+impl FaultScript<'_> {
+    /// Injects both faults while messages flow.
+    pub async fn play(
+        &self,
+        nodes: &mut Nodes,
+        [first, second]: &mut [Vec<Lab>; LABS.len()],
+    ) -> Result<Faults> {
+        let (leader, lab) =
+            tokio::try_join!(self.kill_the_leader(nodes, first), self.close_a_lab(second))?;
+        Ok(Faults { leader, lab })
+    }
+
+    async fn wait_for(&self, answered: u64) -> Result<()> {
+        self.answered
+            .clone()
+            .wait_for(|count| *count >= answered)
+            .await
+            .context("the hospital gave up")?;
+        Ok(())
+    }
+
+    /// Kills the leader and starts it again. The first laboratory shows when deliveries go on.
+    async fn kill_the_leader(&self, nodes: &mut Nodes, lab: &[Lab]) -> Result<LeaderChange> {
+        self.wait_for(self.total.div_ceil(3)).await?;
+        let killed = nodes.leader_other_than(0, self.cluster).await?;
+        let pid = nodes.kill(killed).await?;
+        let start = Instant::now();
+        let before = filed(lab);
+        self.screen.note(&format!(
+            "node {killed} leads; its process {pid} gets SIGKILL"
+        ));
+        let leader = nodes.leader_other_than(killed, self.cluster).await?;
+        let led_again = start.elapsed();
+        self.screen.note(&format!(
+            "node {leader} leads, {} after the kill",
+            seconds(led_again)
+        ));
+        self.wait_filed_beyond(before, lab, LABS[0]).await?;
+        let delivered_again = start.elapsed();
+        self.screen.note(&format!(
+            "deliveries go on, {} after the kill",
+            seconds(delivered_again)
+        ));
+        sleep(NODE_DOWN.saturating_sub(start.elapsed())).await;
+        self.restart(nodes, killed).await?;
+        Ok(LeaderChange {
+            killed_node_id: killed,
+            leader_id: leader,
+            led_again_ms: milliseconds(led_again),
+            delivered_again_ms: milliseconds(delivered_again),
+        })
+    }
+
+    async fn restart(&self, nodes: &mut Nodes, id: u64) -> Result<()> {
+        let start = Instant::now();
+        nodes.start(id)?;
+        nodes.wait_up(id, self.cluster).await?;
+        let status = self.admin.cluster_status().await;
+        let goal = status
+            .context("asking how far the cluster is")?
+            .committed_index;
+        let caught_up = async {
+            loop {
+                if let Ok(status) = self.admin.cluster_status_of(nodes.address(id)).await
+                    && status.applied_index >= goal
+                {
+                    return;
+                }
+                sleep(LOOK_EVERY).await;
+            }
+        };
+        if timeout(PATIENCE, caught_up).await.is_err() {
+            bail!("node {id} did not catch up within {} s", PATIENCE.as_secs());
+        }
+        let took = seconds(start.elapsed());
+        self.screen.note(&format!(
+            "node {id} is started again and has caught up {took} later, through log index {goal}"
+        ));
+        Ok(())
+    }
+
+    /// Closes the second laboratory for a while. The first one goes on.
+    async fn close_a_lab(&self, lab: &mut [Lab]) -> Result<LabOutage> {
+        self.wait_for((2 * self.total).div_ceil(3)).await?;
+        let (name, start) = (LABS[1], Instant::now());
+        for address in lab.iter_mut() {
+            address.down().await;
+        }
+        self.screen
+            .note(&format!("{name} is down for {} s", LAB_DOWN.as_secs()));
+        sleep(LAB_DOWN * 3 / 4).await;
+        self.explain(INTERFACES[0].0).await?;
+        sleep(LAB_DOWN.saturating_sub(start.elapsed())).await;
+        let (all, before) = (interfaces(self.admin).await?, filed(lab));
+        for address in lab.iter_mut() {
+            let opened = address.up().await;
+            opened.with_context(|| format!("opening {name} again"))?;
+        }
+        let (up, lab_down_ms) = (Instant::now(), milliseconds(start.elapsed()));
+        let (missed, other) = (behind(&all, name), behind(&all, LABS[0]));
+        self.screen.note(&format!(
+            "{name} is back, {missed} sequences behind; {} went on, and is {other} behind",
+            LABS[0]
+        ));
+        self.wait_filed_beyond(before, lab, name).await?;
+        self.screen.note(&format!(
+            "deliveries to {name} go on, {} after its return",
+            seconds(up.elapsed())
+        ));
+        Ok(LabOutage {
+            lab_down_ms,
+            lab_served_again_ms: milliseconds(up.elapsed()),
+        })
+    }
+
+    /// Prints the output of `ordo why`.
+    async fn explain(&self, name: &str) -> Result<()> {
+        let why = self.admin.explain_interface(name).await;
+        let why = why.with_context(|| format!("asking why {name} waits"))?;
+        self.screen.note(&format!("$ ordo why {name}"));
+        for sentence in why.sentences {
+            self.screen.note(&sentence);
+        }
+        Ok(())
+    }
+
+    /// Waits until a laboratory has filed more. If nothing is left to deliver, there is nothing to wait for.
+    async fn wait_filed_beyond(&self, before: u64, lab: &[Lab], name: &str) -> Result<()> {
+        let go_on = async {
+            while filed(lab) <= before {
+                let is_last = *self.answered.borrow() >= self.total;
+                if is_last
+                    && let Ok(all) = interfaces(self.admin).await
+                    && behind(&all, name) == 0
+                {
+                    return;
+                }
+                sleep(LOOK_EVERY).await;
+            }
+        };
+        timeout(PATIENCE, go_on)
+            .await
+            .with_context(|| format!("deliveries to {name} did not go on"))
+    }
+}
+
+/// Number of messages that a laboratory has filed, over all its addresses.
+fn filed(lab: &[Lab]) -> u64 {
+    lab.iter().map(|address| address.summary().filed()).sum()
+}
+
+/// Asks the cluster how far every interface is.
+pub async fn interfaces(admin: &Admin) -> Result<Vec<Interface>> {
+    let mut interfaces = Vec::new();
+    for (name, _) in INTERFACES {
+        let interface = admin.get_interface(name).await;
+        interfaces.push(interface.with_context(|| format!("asking how far {name} is"))?);
+    }
+    Ok(interfaces)
+}
+
+/// Number of sequences that a laboratory is not done with.
+pub fn behind(interfaces: &[Interface], lab: &str) -> u64 {
+    let behind = interfaces.iter().flat_map(|interface| {
+        let destinations = interface.destinations.iter();
+        destinations
+            .filter(move |destination| destination.name == lab)
+            .map(move |destination| interface.last_sequence - destination.checkpoint)
+    });
+    behind.sum()
+}
+
+fn seconds(duration: Duration) -> String {
+    format!("{:.2} s", duration.as_secs_f64())
+}
+
+fn milliseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,408 @@
+//! Follows every message and prints its result.
+//!
+//! The cluster's watch tells what became of each sequence for each laboratory, whichever node leads. The laboratories
+//! tell when a message arrived, which gives the times of delivery.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use ordo_client::proto::{MessageEventKind, WatchEvent, WatchEventKind};
+use ordo_client::{Admin, MessageSelector, SkipReason, Uuid};
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::time::timeout;
+
+use super::super::screen::{Line, Screen, Tone};
+use super::INTERFACES;
+use super::feed::Reply;
+use super::messages::{DemoMessage, Messages};
+use super::routing::LABS;
+use crate::stages::DEMO_STAGES;
+
+/// Time without any event after which the demonstration gives up. Longer than the hospital waits for an answer.
+const SILENCE_MAX: Duration = Duration::from_secs(150);
+
+/// An event of a message. `index` is the index of the interface, and `lab` that of the laboratory.
+#[derive(Debug)]
+pub enum Event {
+    /// The hospital sent it.
+    Sent {
+        index: usize,
+        place: usize,
+        at: Instant,
+    },
+    /// The gateway replied.
+    Answered {
+        index: usize,
+        place: usize,
+        at: Instant,
+        reply: Reply,
+    },
+    /// A worker is about to report that a stage is done.
+    Worked {
+        index: usize,
+        id: Uuid,
+        sequence: u64,
+        stage: usize,
+    },
+    /// A worker crashed on it.
+    Crashed {
+        index: usize,
+        id: Uuid,
+        sequence: u64,
+        worker: String,
+    },
+    /// A laboratory received it.
+    Arrived {
+        index: usize,
+        lab: usize,
+        id: Uuid,
+        at: Instant,
+    },
+    /// The cluster told what became of it.
+    Told(WatchEvent),
+    /// Nothing is left to do, and the cluster has told, or will tell, so many outcomes.
+    End { outcomes: u64 },
+}
+
+/// Observations of the whole run.
+#[derive(Debug, Default)]
+pub struct Seen {
+    /// Observations by interface.
+    pub interfaces: [SeenInterface; INTERFACES.len()],
+    /// Times from sending to a laboratory.
+    pub from_sent: Vec<Duration>,
+    /// Times from the gateway's acknowledgement to a laboratory.
+    pub from_accepted: Vec<Duration>,
+}
+
+/// Observations on one interface.
+#[derive(Debug, Default)]
+pub struct SeenInterface {
+    /// For each laboratory, what became of the sequences that were meant for it.
+    pub fates: [BTreeMap<u64, Fate>; LABS.len()],
+    /// Number of messages that were through their stages before an earlier one was.
+    pub early: u64,
+}
+
+/// What became of a sequence for a laboratory.
+#[derive(Clone, Copy, Debug)]
+pub struct Fate {
+    /// Id under which the hospital sent the message.
+    pub id: Uuid,
+    /// The message's first sequence.
+    pub origin: u64,
+    /// Reason why it was skipped; `None` if it was delivered.
+    pub skipped: Option<SkipReason>,
+}
+
+/// Follows the messages of all interfaces.
+pub struct Follower<'a> {
+    interfaces: Vec<FollowedInterface<'a>>,
+    admin: &'a Admin,
+    screen: &'a Screen,
+    seen: Seen,
+    /// Number of outcomes told so far, one for each sequence and laboratory.
+    told: u64,
+    /// Their final number, once it is known.
+    expected: Option<u64>,
+    /// Number of sequences with an outcome; `total` is the number of messages.
+    done: u64,
+    total: u64,
+}
+
+struct FollowedInterface<'a> {
+    name: &'static str,
+    messages: &'a [DemoMessage],
+    by_id: HashMap<Uuid, usize>,
+    tracks: Vec<MessageTrack>,
+    /// Number of completed stages, by sequence.
+    stages_done: HashMap<u64, usize>,
+    /// Sequences after `head` that need no more work.
+    finished: BTreeSet<u64>,
+    /// The first sequence that needs work.
+    head: u64,
+}
+
+#[derive(Clone, Copy, Default)]
+struct MessageTrack {
+    sent: Option<Instant>,
+    accepted: Option<Instant>,
+    arrived: [Option<Instant>; LABS.len()],
+}
+
+impl<'a> Follower<'a> {
+    /// Creates a follower of the messages that will be sent.
+    pub fn new(messages: &'a Messages, admin: &'a Admin, screen: &'a Screen) -> Self {
+        let interfaces = INTERFACES
+            .iter()
+            .zip(&messages.by_interface)
+            .map(|((name, _), messages)| FollowedInterface::new(name, messages));
+        Self {
+            interfaces: interfaces.collect(),
+            admin,
+            screen,
+            seen: Seen::default(),
+            told: 0,
+            expected: None,
+            done: 0,
+            total: messages.count(),
+        }
+    }
+
+    /// Follows until everything is told that [`Event::End`] announces.
+    pub async fn run(mut self, mut events: UnboundedReceiver<Event>) -> Result<Seen> {
+        while self.expected != Some(self.told) {
+            let event = timeout(SILENCE_MAX, events.recv()).await.ok().flatten();
+            self.take(event.context("the cluster did not tell what became of every message")?)
+                .await?;
+        }
+        Ok(self.seen)
+    }
+
+    async fn take(&mut self, event: Event) -> Result<()> {
+        match event {
+            Event::Sent { index, place, at } => {
+                self.interfaces[index].tracks[place].sent = Some(at);
+            }
+            Event::Answered {
+                index,
+                place,
+                at,
+                reply,
+            } => self.answered(index, place, at, &reply),
+            Event::Worked {
+                index,
+                id,
+                sequence,
+                stage,
+            } => self.worked(index, id, sequence, stage),
+            Event::Crashed {
+                index,
+                id,
+                sequence,
+                worker,
+            } => {
+                let text = format!("{worker} is gone; another worker takes its place");
+                self.print(index, id, sequence, ("CRASHED", Tone::Bad), &text);
+            }
+            Event::Arrived { index, lab, id, at } => self.arrived(index, lab, id, at),
+            Event::Told(event) => self.record(&event).await?,
+            Event::End { outcomes } => self.expected = Some(outcomes),
+        }
+        Ok(())
+    }
+
+    fn answered(&mut self, index: usize, place: usize, at: Instant, reply: &Reply) {
+        let interface = &mut self.interfaces[index];
+        match reply {
+            Reply::Accepted => {
+                interface.tracks[place].accepted.get_or_insert(at);
+            }
+            Reply::Refused { code, text } => {
+                let message = &interface.messages[place];
+                let text = if message.label == message.control_id {
+                    format!("{code}: {text}")
+                } else {
+                    format!("{code} to {}: {text}", message.label)
+                };
+                let result = ("REFUSED", Tone::Notable);
+                interface.print(self.screen, message, None, result, &text);
+            }
+        }
+    }
+
+    fn worked(&mut self, index: usize, id: Uuid, sequence: u64, stage: usize) {
+        let interface = &mut self.interfaces[index];
+        let done = interface.stages_done.entry(sequence).or_default();
+        *done = (*done).max(stage + 1);
+        if *done < DEMO_STAGES.len() || !interface.finish(sequence) || sequence < interface.head {
+            return;
+        }
+        self.seen.interfaces[index].early += 1;
+        let head = interface.head;
+        let waits = match interface.stages_done.get(&head) {
+            Some(done) if *done < DEMO_STAGES.len() => {
+                format!("waits for #{head}, which is in {}", DEMO_STAGES[*done])
+            }
+            _ => format!("waits for #{head}"),
+        };
+        self.print(index, id, sequence, ("READY", Tone::Faint), &waits);
+    }
+
+    fn arrived(&mut self, index: usize, lab: usize, id: Uuid, at: Instant) {
+        let interface = &mut self.interfaces[index];
+        // The report finds what was never sent.
+        let Some(&place) = interface.by_id.get(&id) else {
+            return;
+        };
+        let track = &mut interface.tracks[place];
+        if track.arrived[lab].is_some() {
+            let text = format!("on the wire once more; {} discards it", LABS[lab]);
+            let (message, result) = (&interface.messages[place], ("REPEATED", Tone::Faint));
+            interface.print(self.screen, message, None, result, &text);
+            return;
+        }
+        track.arrived[lab] = Some(at);
+        let since = |then: Instant| at.saturating_duration_since(then);
+        self.seen.from_sent.extend(track.sent.map(since));
+        // The laboratory may have it before the hospital has its acknowledgement.
+        let accepted = track.accepted.map_or(Duration::ZERO, since);
+        self.seen.from_accepted.push(accepted);
+    }
+
+    /// Records what became of a sequence for a laboratory.
+    async fn record(&mut self, event: &WatchEvent) -> Result<()> {
+        let skipped = match event.kind() {
+            WatchEventKind::Delivered => None,
+            WatchEventKind::Skipped | WatchEventKind::Cancelled => Some(event.reason()),
+            _ => return Ok(()),
+        };
+        let index = INTERFACES
+            .iter()
+            .position(|(name, _)| *name == event.interface);
+        let lab = LABS.iter().position(|lab| *lab == event.destination);
+        let Some((index, lab)) = index.zip(lab) else {
+            return Ok(());
+        };
+        let (id, sequence) = (
+            Uuid::from_slice(&event.message_id).unwrap_or_default(),
+            event.sequence,
+        );
+        let fate = Fate {
+            id,
+            origin: event.origin,
+            skipped,
+        };
+        let fates = &mut self.seen.interfaces[index].fates;
+        let is_first = fates.iter().all(|fates| !fates.contains_key(&sequence));
+        if fates[lab].insert(sequence, fate).is_some() {
+            // A watch that goes on at another node may tell something twice.
+            return Ok(());
+        }
+        self.told += 1;
+        self.done += u64::from(is_first);
+        self.screen.progress(self.done, self.total);
+        self.interfaces[index].finish(sequence);
+        if skipped.is_none() {
+            let text = self.delivery_text(index, lab, id);
+            self.print(index, id, sequence, ("DELIVERED", Tone::Good), &text);
+        } else if is_first {
+            let text = self.skip_text(event).await?;
+            self.print(index, id, sequence, ("SKIPPED", Tone::Notable), &text);
+        }
+        Ok(())
+    }
+
+    /// Names the laboratory that has a message, and says how long that took.
+    fn delivery_text(&self, index: usize, lab: usize, id: Uuid) -> String {
+        let interface = &self.interfaces[index];
+        let track = interface
+            .by_id
+            .get(&id)
+            .map(|place| interface.tracks[*place]);
+        let times = track.and_then(|track| track.arrived[lab].zip(track.sent));
+        let took = times.map_or(Duration::ZERO, |(arrived, sent)| {
+            arrived.saturating_duration_since(sent)
+        });
+        format!("{}, {:.1} ms", LABS[lab], took.as_secs_f64() * 1e3)
+    }
+
+    /// Says why a sequence was skipped, and whether the message is kept.
+    async fn skip_text(&self, event: &WatchEvent) -> Result<String> {
+        if event.reason() == SkipReason::HeldKey {
+            return Ok("kept: an earlier order of its patient failed".to_owned());
+        }
+        let selector = MessageSelector::Sequence(event.sequence);
+        let message = self.admin.get_message(&event.interface, selector).await;
+        let message = message.with_context(|| {
+            let (sequence, interface) = (event.sequence, &event.interface);
+            format!("asking why #{sequence} of {interface} was skipped")
+        })?;
+        let mut events = message.events.iter().rev();
+        // A person may have decided about it since.
+        let failure = events
+            .find(|event| !event.reason.is_empty() && event.kind() != MessageEventKind::Redriven);
+        let reason = failure.map(|event| format!("{}: {}", event.place, event.reason));
+        let now = if event.may_come {
+            " (now a dead letter)"
+        } else {
+            ""
+        };
+        Ok(reason.unwrap_or_default() + now)
+    }
+
+    fn print(&self, index: usize, id: Uuid, sequence: u64, result: (&str, Tone), text: &str) {
+        let interface = &self.interfaces[index];
+        if let Some(place) = interface.by_id.get(&id) {
+            let message = &interface.messages[*place];
+            interface.print(self.screen, message, Some(sequence), result, text);
+        }
+    }
+}
+
+impl<'a> FollowedInterface<'a> {
+    fn new(name: &'static str, messages: &'a [DemoMessage]) -> Self {
+        let mut by_id = HashMap::new();
+        for (place, message) in messages.iter().enumerate() {
+            if let Some(id) = message.id {
+                by_id.entry(id).or_insert(place);
+            }
+        }
+        Self {
+            name,
+            messages,
+            by_id,
+            tracks: vec![MessageTrack::default(); messages.len()],
+            stages_done: HashMap::new(),
+            finished: BTreeSet::new(),
+            head: 1,
+        }
+    }
+
+    /// Records that a sequence needs no more work; returns false if that was known (a stage may run twice).
+    fn finish(&mut self, sequence: u64) -> bool {
+        if sequence < self.head || !self.finished.insert(sequence) {
+            return false;
+        }
+        while self.finished.remove(&self.head) {
+            self.head += 1;
+        }
+        true
+    }
+
+    fn print(
+        &self,
+        screen: &Screen,
+        message: &DemoMessage,
+        sequence: Option<u64>,
+        (word, tone): (&str, Tone),
+        text: &str,
+    ) {
+        screen.message(&Line {
+            interface: self.name,
+            sequence,
+            message_type: &message.message_type,
+            control_id: &message.shown,
+            word,
+            tone,
+            text,
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_head_moves_over_everything_that_is_finished() {
+        let mut interface = FollowedInterface::new("surgery", &[]);
+        assert!(interface.finish(2) && interface.finish(3));
+        assert_eq!(interface.head, 1);
+        assert!(!interface.finish(3));
+        assert!(interface.finish(1));
+        assert_eq!(interface.head, 4);
+        assert!(!interface.finish(2));
+    }
+}

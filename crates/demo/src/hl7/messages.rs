@@ -1,0 +1,290 @@
+//! Messages of the demonstration: generated orders and admissions, or the user's files.
+
+use std::collections::HashSet;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use bytes::Bytes;
+use ordo_cli_support::files::files_of;
+use ordo_client::Uuid;
+use ordo_gateway::hl7::Message;
+use ordo_gateway::msh::{Msh, printable};
+
+use super::routing::FACILITIES;
+use super::{Args, INTENSIVE, INTERFACES, SURGERY, WARDS};
+use crate::orders::OrderGenerator;
+
+/// One in this many generated messages admits a patient.
+const ADMISSION_EVERY: usize = 5;
+/// One in this many orders of the first interface is incomplete, so that there is something to skip.
+const INCOMPLETE_EVERY: usize = 12;
+/// The patient whose orders on the wards wait for one another.
+const PATIENT: u32 = 4711;
+/// Beginning of an order's ORC segment, and the same without the order control, which every order needs.
+const COMPLETE: &str = "\rORC|NW|";
+const INCOMPLETE: &str = "\rORC||";
+
+/// One message to be sent.
+#[derive(Clone)]
+pub struct DemoMessage {
+    /// Label if it has no control id: a file's name.
+    pub label: String,
+    /// Message id; `None` if its header can't be read.
+    pub id: Option<Uuid>,
+    /// MSH-10, by which the laboratories know it.
+    pub control_id: String,
+    /// Control id for people: printable, and no longer than a column.
+    pub shown: String,
+    /// MSH-9.
+    pub message_type: String,
+    /// The message.
+    pub payload: Bytes,
+}
+
+impl DemoMessage {
+    /// Reads the header of a message, as far as that is possible.
+    pub fn new(label: String, payload: Bytes) -> Self {
+        let msh = Msh::scan(&payload).ok();
+        let control_id = msh
+            .and_then(|msh| msh.control_id().ok())
+            .unwrap_or_default();
+        Self {
+            shown: printable(control_id, 20),
+            control_id: String::from_utf8_lossy(control_id).into_owned(),
+            id: msh.and_then(|msh| msh.message_id().ok()),
+            message_type: msh
+                .map(|msh| msh.message_type().to_string())
+                .unwrap_or_default(),
+            label,
+            payload,
+        }
+    }
+
+    /// The patient's identifier (PID-3.1); empty if there is none.
+    pub fn patient(&self) -> Vec<u8> {
+        let message = Message::read(&self.payload).ok();
+        let identifier = message.and_then(|message| message.field("PID", 3));
+        identifier.map_or_else(Vec::new, |field| field.component(1).to_vec())
+    }
+}
+
+/// Everything that the hospital sends.
+pub struct Messages {
+    /// By interface, in the order of sending.
+    pub by_interface: [Vec<DemoMessage>; INTERFACES.len()],
+    /// Orders that something happens to; only generated ones have that.
+    story: Option<Story>,
+}
+
+/// Places of the orders that something happens to, on their interfaces.
+#[derive(Clone, Copy)]
+struct Story {
+    /// On [`INTENSIVE`]: no worker survives it.
+    deadly: usize,
+    /// On [`SURGERY`]: it is incomplete, and everything behind it waits.
+    incomplete: usize,
+    /// On [`WARDS`]: the orders of one patient. The first is incomplete, and the others wait.
+    patient: [usize; 3],
+}
+
+impl Story {
+    /// Chooses the places among so many messages of each interface; `None` if they are too few.
+    fn among(messages: usize) -> Option<Self> {
+        let middle = messages / 2;
+        (messages >= 10).then_some(Self {
+            deadly: messages / 10,
+            incomplete: messages / 6,
+            patient: [middle, middle + 2, middle + 4],
+        })
+    }
+}
+
+impl Messages {
+    /// Generates or reads the messages that the arguments ask for.
+    pub fn of(args: &Args) -> Result<Self> {
+        let files = match &args.dir {
+            Some(folder) => files_of(folder)?.into(),
+            None => args.file.clone(),
+        };
+        if files.is_empty() {
+            return Ok(Self::generate(args));
+        }
+        let mut by_interface = <[Vec<DemoMessage>; INTERFACES.len()]>::default();
+        for (number, path) in files.iter().enumerate() {
+            by_interface[number % INTERFACES.len()].push(read(path)?);
+        }
+        Ok(Self {
+            by_interface,
+            story: None,
+        })
+    }
+
+    fn generate(args: &Args) -> Self {
+        let count = args.messages as usize;
+        let story = Story::among(count / INTERFACES.len()).filter(|_| !args.no_faults);
+        let mut generators: Vec<_> = INTERFACES
+            .iter()
+            .zip(args.seed..)
+            .map(|((_, prefix), seed)| OrderGenerator::new(*prefix, seed).facilities(FACILITIES))
+            .collect();
+        let mut by_interface = <[Vec<DemoMessage>; INTERFACES.len()]>::default();
+        for number in 0..count {
+            let (place, index) = (number / INTERFACES.len(), number % INTERFACES.len());
+            let is_incomplete = is_incomplete(index, place, story);
+            let is_patients =
+                index == WARDS && story.is_some_and(|story| story.patient.contains(&place));
+            let generator = &mut generators[index];
+            let order = if is_patients {
+                generator.next_order_for(PATIENT)
+            } else if is_incomplete || !(place + 1).is_multiple_of(ADMISSION_EVERY) {
+                generator.next_order()
+            } else {
+                generator.next_admission()
+            };
+            let payload = match is_incomplete {
+                true => replaced(&order.payload, COMPLETE, INCOMPLETE),
+                false => order.payload,
+            };
+            by_interface[index].push(DemoMessage::new(order.control_id, payload));
+        }
+        Self {
+            by_interface,
+            story,
+        }
+    }
+
+    /// Returns true if something happens to some of the orders: a worker's crash, a held interface, and a held key.
+    pub fn have_story(&self) -> bool {
+        self.story.is_some()
+    }
+
+    /// Id of the order that no worker survives.
+    pub fn deadly(&self) -> Option<Uuid> {
+        self.by_interface[INTENSIVE][self.story?.deadly].id
+    }
+
+    /// Number of all messages.
+    pub fn count(&self) -> u64 {
+        self.by_interface.iter().flatten().count() as u64
+    }
+}
+
+fn is_incomplete(index: usize, place: usize, story: Option<Story>) -> bool {
+    match (index, story) {
+        (0, _) => (place + 1).is_multiple_of(INCOMPLETE_EVERY),
+        (SURGERY, Some(story)) => place == story.incomplete,
+        (WARDS, Some(story)) => place == story.patient[0],
+        _ => false,
+    }
+}
+
+/// Gives an incomplete order its order control, as a person would who has asked the ward.
+pub fn completed(payload: &[u8]) -> Bytes {
+    replaced(payload, INCOMPLETE, COMPLETE)
+}
+
+fn replaced(payload: &[u8], from: &str, to: &str) -> Bytes {
+    let text = String::from_utf8_lossy(payload).replace(from, to);
+    text.into()
+}
+
+fn read(path: &Path) -> Result<DemoMessage> {
+    let payload = std::fs::read(path).with_context(|| path.display().to_string())?;
+    let label = path
+        .file_name()
+        .unwrap_or(path.as_os_str())
+        .to_string_lossy()
+        .into_owned();
+    Ok(DemoMessage::new(label, payload.into()))
+}
+
+/// Counts the messages with the same content as an earlier one: the same bytes apart from MSH-7 and MSH-10. A
+/// laboratory can't tell them from duplicates made on the way.
+pub fn same_effects<'a>(messages: impl Iterator<Item = &'a DemoMessage>) -> u64 {
+    let mut seen = HashSet::new();
+    let repeated = messages.filter(|message| !seen.insert(effect(&message.payload)));
+    repeated.count() as u64
+}
+
+fn effect(payload: &[u8]) -> Vec<Vec<u8>> {
+    let Ok(msh) = Msh::scan(payload) else {
+        return vec![payload.to_vec()];
+    };
+    let fields = (2..=25)
+        .filter(|number| !matches!(number, 7 | 10))
+        .map(|number| msh.field(number).to_vec());
+    let body = payload
+        .iter()
+        .position(|byte| matches!(byte, b'\r' | b'\n'));
+    let body = body.map_or(&[][..], |end| &payload[end..]);
+    fields.chain([body.to_vec()]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+    use crate::stages::{StageResult, validate};
+
+    fn message(text: &str) -> DemoMessage {
+        DemoMessage::new("x".to_owned(), Bytes::copy_from_slice(text.as_bytes()))
+    }
+
+    #[test]
+    fn the_same_order_under_another_control_id_has_the_same_effect() {
+        let one = message("MSH|^~\\&|A|B|C|D|2026||ORM^O01|1|P|2.3\rPID|1||7\r");
+        let again = message("MSH|^~\\&|A|B|C|D|2027||ORM^O01|2|P|2.3\rPID|1||7\r");
+        let other = message("MSH|^~\\&|A|B|C|D|2027||ORM^O01|3|P|2.3\rPID|1||8\r");
+        assert_eq!(same_effects([&one, &again, &other].into_iter()), 1);
+        assert_eq!(
+            (one.control_id.as_str(), one.message_type.as_str()),
+            ("1", "ORM^O01")
+        );
+    }
+
+    #[test]
+    fn a_message_without_a_control_id_has_no_identity() {
+        assert!(
+            message("MSH|^~\\&|A|B|C|D|2026||ORM^O01||P|2.3\r")
+                .id
+                .is_none()
+        );
+        assert!(message("hello").id.is_none());
+    }
+
+    #[test]
+    fn generated_orders_have_a_story_if_there_are_enough() {
+        let messages = |messages, no_faults| {
+            Messages::generate(&Args {
+                messages,
+                rate: 20.0,
+                file: Vec::new(),
+                dir: None,
+                no_faults,
+                keep: false,
+                seed: 1,
+            })
+        };
+        for count in [40, 60, 97, 200, 1_000] {
+            let all = messages(count, false);
+            assert!(all.have_story() && all.deadly().is_some(), "{count}");
+            assert_eq!(all.count(), count);
+            let is_valid =
+                |payload: &[u8]| matches!(validate(payload), StageResult::Complete { .. });
+            for index in [INTENSIVE, SURGERY, WARDS] {
+                let orders = all.by_interface[index].iter();
+                let wrong: Vec<_> = orders.filter(|order| !is_valid(&order.payload)).collect();
+                assert_eq!(wrong.len(), usize::from(index != INTENSIVE), "{count}");
+                assert!(
+                    wrong
+                        .iter()
+                        .all(|order| is_valid(&completed(&order.payload)))
+                );
+            }
+            let patients = all.by_interface[WARDS].iter().map(DemoMessage::patient);
+            assert_eq!(patients.filter(|patient| patient == b"4711").count(), 3);
+        }
+        assert!(!messages(39, false).have_story() && !messages(200, true).have_story());
+    }
+}

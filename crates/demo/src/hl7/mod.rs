@@ -1,0 +1,208 @@
+//! `ordo demo hl7`: shows what Ordo is for, on one machine and in half a minute.
+//!
+//! It runs three real node processes, an MLLP gateway, two workers for each stage and two simulated laboratories.
+//! Orders go in on four interfaces, and much goes wrong: the leader is killed, a laboratory goes away for a while,
+//! workers crash on one order, and two others hold back those behind them until a person has corrected them. In the
+//! end the laboratories' records are compared with what the cluster says of every sequence.
+
+mod faults;
+mod feed;
+mod follower;
+mod messages;
+mod operator;
+mod participants;
+mod report;
+mod routing;
+mod scenario;
+mod workers;
+
+pub use operator::resolve_command;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result};
+use ordo_cli_support::args::Global;
+use ordo_cli_support::nodes::{Interrupted, Left, Nodes, Setup};
+use ordo_cli_support::output::{self, Output};
+use ordo_cli_support::shutdown::Signals;
+use serde_json::json;
+
+use super::screen::Screen;
+use messages::Messages;
+use report::Report;
+
+/// Interfaces of the demonstration, one for each system that orders: their names, and the prefixes of the generated
+/// messages' control ids.
+pub const INTERFACES: [(&str, &str); 4] = [
+    ("emergency", "EMR"),
+    ("intensive", "ICU"),
+    ("surgery", "SUR"),
+    ("wards", "WRD"),
+];
+/// Index of the interface with an order on which workers crash.
+const INTENSIVE: usize = 1;
+/// Index of the interface on which everything waits behind an order that failed.
+const SURGERY: usize = 2;
+/// Index of the interface on which only the orders of the same patient do.
+const WARDS: usize = 3;
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct Args {
+    /// Number of generated messages, over all interfaces. Below 40 no worker crashes, and nothing waits for a person.
+    #[arg(long, value_name = "COUNT", default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..=100_000))]
+    messages: u64,
+    /// Messages per second, over all interfaces.
+    #[arg(long, value_name = "COUNT", default_value_t = 12.0, value_parser = rate)]
+    rate: f64,
+    /// Send these HL7 files instead, one message each, in turn to all interfaces.
+    #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "messages")]
+    file: Vec<PathBuf>,
+    /// Send the .hl7 files of this folder instead.
+    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["messages", "file"])]
+    dir: Option<PathBuf>,
+    /// Let nothing go wrong: run quietly and print how long deliveries took.
+    #[arg(long)]
+    no_faults: bool,
+    /// Leave the cluster running and suggest what to try with it.
+    #[arg(long)]
+    keep: bool,
+    /// Seed for the generated orders and the workers' pace.
+    #[arg(long, value_name = "NUMBER", default_value_t = 1)]
+    seed: u64,
+}
+
+fn rate(text: &str) -> Result<f64, String> {
+    match text.parse() {
+        Ok(rate) if (0.1..=10_000.0).contains(&rate) => Ok(rate),
+        _ => Err("allowed: a number from 0.1 to 10000".to_owned()),
+    }
+}
+
+/// Runs the demonstration. The exit status is 0 only if nothing was out of order, lost or duplicated in effect.
+pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
+    let mut signals = Signals::new()?;
+    let output = Output::new(global.output);
+    let messages = Messages::of(&args)?;
+    let all = messages.by_interface.iter().flatten();
+    let widths = all.map(|message| message.shown.len());
+    let screen = Screen::new(output.is_json(), args.no_faults, widths.max().unwrap_or(0));
+    let setup = Setup {
+        keep: args.keep,
+        ..Setup::default()
+    };
+    let mut nodes = Nodes::configure(setup).context("preparing three nodes")?;
+    let played = tokio::select! {
+        played = scenario::play(&args, &messages, &screen, &mut nodes) => played,
+        () = signals.arrived() => Err(Interrupted.into()),
+    };
+    screen.finish();
+    match played {
+        Ok(report) => {
+            show(&report, output, &args)?;
+            if args.keep {
+                leave(nodes, output)?;
+            } else {
+                nodes.end().await;
+            }
+            Ok(if report.is_clean() {
+                ExitCode::SUCCESS
+            } else {
+                ExitCode::FAILURE
+            })
+        }
+        Err(error) => {
+            let last_words = if error.is::<Interrupted>() {
+                String::new()
+            } else {
+                nodes.last_words()
+            };
+            nodes.end().await;
+            if !last_words.is_empty() {
+                eprintln!("{last_words}");
+            }
+            Err(error)
+        }
+    }
+}
+
+fn show(report: &Report, output: Output, args: &Args) -> Result<()> {
+    if output.is_json() {
+        return output.json_line(report);
+    }
+    output::line(&report.text(args.no_faults))
+}
+
+/// Leaves the nodes running, and prints what to do with them.
+fn leave(nodes: Nodes, output: Output) -> Result<()> {
+    let addresses = nodes.addresses().join(",");
+    let Left { pids, folder } = nodes.leave();
+    if output.is_json() {
+        return output.json_line(&json!({ "cluster": addresses, "pids": pids, "folder": folder }));
+    }
+    let ordo = std::env::args().next().unwrap_or_else(|| "ordo".to_owned());
+    let pids = pids
+        .iter()
+        .map(u32::to_string)
+        .collect::<Vec<_>>()
+        .join(" ");
+    let (one, two) = (INTERFACES[0].0, INTERFACES[1].0);
+    let folder = folder.display();
+    output::line(&format!(
+        "\nThe cluster runs on. To try:\n\n  \
+         export ORDO_CLUSTER={addresses}\n  \
+         {ordo} cluster status\n  \
+         {ordo} interface list\n  \
+         {ordo} dlq list {one}\n  \
+         {ordo} message show {one} 1\n  \
+         {ordo} why {two}\n  \
+         {ordo} interface create mine && echo hello | {ordo} produce mine && {ordo} consume mine --count 1\n  \
+         {ordo} work --stage validate enrich route\n  \
+         {ordo} gateway --listen {one}=127.0.0.1:2575\n\n\
+         To end it:\n\n  kill {pids}; rm -r {folder}"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use clap::Parser;
+
+    use super::super::Story;
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: crate::Args,
+    }
+
+    fn args(line: &[&str]) -> Result<Args, clap::Error> {
+        Ok(Line::try_parse_from([&["demo"], line].concat())?.args.hl7)
+    }
+
+    #[test]
+    fn the_demonstration_has_defaults() {
+        let args = args(&[]).unwrap();
+        assert_eq!(
+            (args.messages, args.rate, args.no_faults, args.keep),
+            (200, 12.0, false, false)
+        );
+    }
+
+    #[test]
+    fn its_short_name_is_demo_alone() {
+        let line = Line::try_parse_from(["demo", "hl7", "--messages", "60"]).unwrap();
+        assert!(matches!(line.args.story, Some(Story::Hl7(args)) if args.messages == 60));
+        assert_eq!(args(&["--messages", "60"]).unwrap().messages, 60);
+    }
+
+    #[test]
+    fn wrong_figures_are_refused() {
+        assert!(args(&["--rate", "0"]).is_err());
+        assert!(args(&["--messages", "0"]).is_err());
+        assert!(args(&["--dir", "x", "--messages", "5"]).is_err());
+        assert!(args(&["--rate", "12", "--messages", "600", "--no-faults"]).is_ok());
+    }
+}

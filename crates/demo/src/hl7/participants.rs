@@ -1,0 +1,208 @@
+//! Everything in the demonstration besides the nodes: workers, the gateway and the laboratories. Only the first two are
+//! clients of the cluster.
+
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use ordo_cli_support::nodes::create_interface;
+use ordo_client::{Admin, Cluster, proto};
+use ordo_gateway::config::{GatewayConfig, KeyField, ListenConfig, OutboundConfig, SendConfig};
+use ordo_gateway::gateway::Gateway;
+use ordo_gateway::msh::Msh;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::follower::Event;
+use super::messages::Messages;
+use super::routing::LABS;
+use super::workers::Post;
+use super::{Args, INTERFACES, SURGERY, WARDS};
+use crate::lab::{Lab, LabAnswer, LabConfig};
+use crate::stages::DEMO_STAGES;
+
+const WORKERS_PER_STAGE: usize = 2;
+/// Time for which an order that failed holds the others, if nobody decides before.
+const HOLD_MS: u64 = 10 * 60 * 1_000;
+/// Field by which the wards' orders belong together.
+const PATIENT_FIELD: &str = "PID-3.1";
+/// Shortest and longest pause before the gateway tries a laboratory again.
+const PAUSE_MIN: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// Time limit for the gateway to get its grants.
+const GRANT_MAX: Duration = Duration::from_secs(30);
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// All participants except the nodes.
+pub struct Participants {
+    /// The laboratories, each with an address for every interface.
+    pub labs: [Vec<Lab>; LABS.len()],
+    gateway: Gateway,
+    workers: JoinSet<Result<()>>,
+    stop_workers: CancellationToken,
+}
+
+impl Participants {
+    /// Creates the interfaces, opens the laboratories and the gateway, and starts the workers.
+    pub async fn start(
+        cluster: &Cluster,
+        args: &Args,
+        messages: &Messages,
+        events: &UnboundedSender<Event>,
+    ) -> Result<Self> {
+        let admin = cluster.admin().timeout(Duration::from_secs(30));
+        let has_story = messages.have_story();
+        for (index, (name, _)) in INTERFACES.iter().enumerate() {
+            create_interface(&admin, name, interface_config(index, has_story)).await?;
+        }
+        let mut labs = <[Vec<Lab>; LABS.len()]>::default();
+        for (lab, addresses) in labs.iter_mut().enumerate() {
+            for index in 0..INTERFACES.len() {
+                let opened = open_lab(lab, index, events.clone()).await;
+                addresses.push(opened.with_context(|| format!("opening {}", LABS[lab]))?);
+            }
+        }
+        let gateway = Gateway::start(gateway_config(&labs, has_story), cluster)
+            .await
+            .context("starting the gateway")?;
+        let (mut workers, stop_workers) = (JoinSet::new(), CancellationToken::new());
+        for (stage, name) in DEMO_STAGES.iter().enumerate() {
+            for number in 1..=WORKERS_PER_STAGE {
+                let post = Post {
+                    cluster: cluster.clone(),
+                    stage,
+                    name: format!("{name}-{number}"),
+                    pace: (!args.no_faults).then_some(args.seed),
+                    deadly: messages.deadly(),
+                    events: events.clone(),
+                };
+                workers.spawn(post.work(stop_workers.clone()));
+            }
+        }
+        wait_for_consumers(&admin).await?;
+        Ok(Self {
+            labs,
+            gateway,
+            workers,
+            stop_workers,
+        })
+    }
+
+    /// Addresses at which the gateway takes each interface's messages.
+    pub fn endpoints(&self) -> Vec<SocketAddr> {
+        self.gateway.listening().to_vec()
+    }
+
+    /// Stops all participants.
+    pub async fn stop(self) {
+        self.gateway.shutdown().await;
+        self.stop_workers.cancel();
+        for ended in self.workers.join_all().await {
+            if let Err(error) = ended {
+                tracing::warn!(%error, "a worker did not end well");
+            }
+        }
+        for mut lab in self.labs.into_iter().flatten() {
+            lab.down().await;
+        }
+    }
+}
+
+/// With a story, one interface waits for a person if an order fails, and on another only the orders of its patient do.
+fn interface_config(index: usize, has_story: bool) -> proto::InterfaceConfig {
+    let stages = DEMO_STAGES.map(|stage| proto::StageConfig {
+        name: stage.to_owned(),
+        ..Default::default()
+    });
+    let destinations = LABS.map(|lab| proto::DestinationConfig {
+        name: lab.to_owned(),
+        ..Default::default()
+    });
+    let hold = proto::FailurePolicy {
+        action: proto::FailureAction::Hold.into(),
+        hold_ms: HOLD_MS,
+    };
+    proto::InterfaceConfig {
+        stages: stages.into(),
+        destinations: destinations.into(),
+        on_failure: (has_story && index == SURGERY).then_some(hold),
+        hold_key: has_story && index == WARDS,
+        ..Default::default()
+    }
+}
+
+/// Waits until the gateway holds every interface's grants, so that the first delivery is as fast as the others.
+async fn wait_for_consumers(admin: &Admin) -> Result<()> {
+    let granted = async {
+        for (name, _) in INTERFACES {
+            loop {
+                let interface = admin.get_interface(name).await?;
+                if interface
+                    .destinations
+                    .iter()
+                    .all(|destination| !destination.holder.is_empty())
+                {
+                    break;
+                }
+                sleep(LOOK_EVERY).await;
+            }
+        }
+        anyhow::Ok(())
+    };
+    timeout(GRANT_MAX, granted)
+        .await
+        .context("the gateway did not get its grants")?
+}
+
+fn gateway_config(labs: &[Vec<Lab>], has_story: bool) -> GatewayConfig {
+    let free = SocketAddr::from(([127, 0, 0, 1], 0));
+    let mut listen = INTERFACES.map(|(name, _)| ListenConfig::new(free, name));
+    if has_story {
+        listen[WARDS].messages.key = KeyField::parse(PATIENT_FIELD);
+    }
+    let mut send = Vec::new();
+    for (destination, addresses) in LABS.iter().zip(labs) {
+        for ((interface, _), lab) in INTERFACES.iter().zip(addresses) {
+            send.push(SendConfig {
+                interface: (*interface).to_owned(),
+                destination: (*destination).to_owned(),
+                address: lab.address().to_string(),
+                ..SendConfig::default()
+            });
+        }
+    }
+    GatewayConfig {
+        listen: listen.into(),
+        send,
+        outbound: OutboundConfig {
+            pause_min: PAUSE_MIN,
+            pause_max: PAUSE_MAX,
+            ..OutboundConfig::default()
+        },
+        ..GatewayConfig::default()
+    }
+}
+
+async fn open_lab(
+    lab: usize,
+    index: usize,
+    events: UnboundedSender<Event>,
+) -> std::io::Result<Lab> {
+    let opened = Lab::start(LabConfig {
+        interface: Some(INTERFACES[index].0.to_owned()),
+        ..LabConfig::default()
+    })
+    .await?;
+    opened.answer_with(move |message| {
+        let at = Instant::now();
+        if let Ok(id) = Msh::scan(message.payload).and_then(|msh| msh.message_id()) {
+            // Nobody listens once the demonstration is over.
+            let _ = events.send(Event::Arrived { index, lab, id, at });
+        }
+        LabAnswer::Accept
+    });
+    Ok(opened)
+}

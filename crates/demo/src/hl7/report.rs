@@ -1,0 +1,509 @@
+//! Compares what Ordo says of every sequence with what the laboratories have filed.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::fmt::Write;
+use std::time::Duration;
+
+use ordo_cli_support::output::{Row, table};
+use ordo_client::Uuid;
+use ordo_client::proto::Interface;
+use serde::Serialize;
+
+use super::faults::Faults;
+use super::feed::Fed;
+use super::follower::{Fate, SeenInterface};
+use super::messages::{DemoMessage, same_effects};
+use super::routing::{LABS, is_for};
+use crate::lab::Lab;
+
+/// Final report of the demonstration.
+#[derive(Debug, Serialize)]
+pub struct Report {
+    clean: bool,
+    /// One for each interface.
+    hospital: Vec<Hospital>,
+    /// One for each interface and laboratory.
+    labs: Vec<Account>,
+    problems: Vec<String>,
+    /// Times from sending to a laboratory, at the MLLP edges.
+    from_sent: Option<Latency>,
+    /// Times from the gateway's acknowledgement to a laboratory.
+    from_accepted: Option<Latency>,
+    faults: Option<Faults>,
+}
+
+/// Everything known of one interface.
+pub struct Evidence<'a> {
+    /// Messages that the hospital sent.
+    pub messages: &'a [DemoMessage],
+    /// Answers that it got.
+    pub fed: &'a Fed,
+    /// Observations while they were under way.
+    pub seen: &'a SeenInterface,
+    /// The interface in the end.
+    pub state: &'a Interface,
+    /// Only the messages of each patient have to be in order, not all of them.
+    pub by_patient: bool,
+}
+
+/// Counts of the sender on one interface.
+#[derive(Clone, Debug, Default, Serialize)]
+struct Hospital {
+    interface: String,
+    sent: u64,
+    accepted: u64,
+    /// Accepted, with the same identity as an earlier one.
+    repeated: u64,
+    refused: u64,
+    /// Through their stages before an earlier one, for which they waited.
+    early: u64,
+}
+
+/// Account of an interface's sequences for one laboratory, by Ordo and by that laboratory.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Account {
+    interface: String,
+    lab: &'static str,
+    sequences: u64,
+    delivered: u64,
+    /// Meant for the other laboratory only.
+    passed: u64,
+    /// By reason.
+    skipped: BTreeMap<String, u64>,
+    /// Delivered, with the MSH-10 of an earlier one of another sender: the laboratory takes them for repetitions.
+    same_control_id: u64,
+    /// Messages that the laboratory has filed. The following counts are its own as well.
+    filed: u64,
+    repeats_on_the_wire: u64,
+    out_of_order: u64,
+    lost: u64,
+    unexpected: u64,
+    duplicated_effects: u64,
+}
+
+/// Distribution of delivery times, in milliseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize)]
+pub struct Latency {
+    count: u64,
+    min_ms: f64,
+    p50_ms: f64,
+    p99_ms: f64,
+    max_ms: f64,
+}
+
+impl Latency {
+    /// Summarizes samples; `None` if there are none.
+    fn of(mut samples: Vec<Duration>) -> Option<Self> {
+        samples.sort_unstable();
+        // Rounded to whole microseconds: more digits would only look exact.
+        let ms = |duration: &Duration| (duration.as_secs_f64() * 1e6).round() / 1e3;
+        // Smallest sample that is at least as large as this percentage of all.
+        let percentile =
+            |percent: usize| samples.get((samples.len() * percent).div_ceil(100).saturating_sub(1));
+        Some(Self {
+            count: samples.len() as u64,
+            min_ms: ms(samples.first()?),
+            p50_ms: ms(percentile(50)?),
+            p99_ms: ms(percentile(99)?),
+            max_ms: ms(samples.last()?),
+        })
+    }
+
+    fn text(&self) -> String {
+        let Self {
+            count,
+            min_ms,
+            p50_ms,
+            p99_ms,
+            max_ms,
+        } = self;
+        format!(
+            "min {min_ms:.2}  p50 {p50_ms:.2}  p99 {p99_ms:.2}  max {max_ms:.2} ms  ({count} messages)"
+        )
+    }
+}
+
+impl Report {
+    /// Creates a report without any interfaces yet.
+    pub fn new(
+        from_sent: Vec<Duration>,
+        from_accepted: Vec<Duration>,
+        faults: Option<Faults>,
+    ) -> Self {
+        Self {
+            clean: true,
+            hospital: Vec::new(),
+            labs: Vec::new(),
+            problems: Vec::new(),
+            from_sent: Latency::of(from_sent),
+            from_accepted: Latency::of(from_accepted),
+            faults,
+        }
+    }
+
+    /// Adds an interface, with the address of each laboratory that received its messages.
+    pub fn add<'a>(&mut self, evidence: &Evidence<'_>, labs: impl Iterator<Item = &'a Lab>) {
+        let Evidence {
+            fed, seen, state, ..
+        } = evidence;
+        self.hospital.push(Hospital {
+            interface: state.name.clone(),
+            sent: fed.sent(),
+            accepted: fed.accepted.len() as u64,
+            repeated: fed.repeated,
+            refused: fed.refused,
+            early: seen.early,
+        });
+        self.problems.extend(unaccounted(evidence));
+        for (lab, books) in labs.enumerate() {
+            let account = Account::of(evidence, lab, books);
+            self.problems.extend(account.problems());
+            self.labs.push(account);
+        }
+        self.clean = self.problems.is_empty();
+    }
+
+    /// Returns true if nothing is out of order, lost or duplicated in effect, and all counts agree.
+    pub fn is_clean(&self) -> bool {
+        self.clean
+    }
+
+    /// Formats the report for people.
+    pub fn text(&self, with_latency: bool) -> String {
+        let sum = |count: fn(&Hospital) -> u64| self.hospital.iter().map(count).sum::<u64>();
+        let mut text = format!(
+            "\nWhat Ordo did with every sequence, and what each laboratory has filed:\n\n\
+             {}\n\n\
+             The hospital sent {} messages: {} were accepted, {} sent again, {} refused.\n\
+             {} were through their stages before an earlier one, and waited for it.\n",
+            table(&self.labs),
+            sum(|hospital| hospital.sent),
+            sum(|hospital| hospital.accepted),
+            sum(|hospital| hospital.repeated),
+            sum(|hospital| hospital.refused),
+            sum(|hospital| hospital.early),
+        );
+        if with_latency {
+            let figures = [
+                ("sent → delivered (MLLP to MLLP)", &self.from_sent),
+                ("accepted → delivered", &self.from_accepted),
+            ];
+            for (name, latency) in figures {
+                let figures = latency
+                    .as_ref()
+                    .map_or_else(|| "nothing was delivered".to_owned(), Latency::text);
+                write!(text, "\n{name:<32} {figures}").expect("a String takes everything");
+            }
+            text.push('\n');
+        }
+        if self.clean {
+            text.push_str(
+                "\nNothing was out of order, lost or duplicated in effect; the laboratories and Ordo agree.",
+            );
+        } else {
+            text.push_str("\nIt did NOT go well:");
+            for problem in &self.problems {
+                write!(text, "\n  {problem}").expect("a String takes everything");
+            }
+        }
+        text
+    }
+}
+
+/// Finds accepted messages and sequences of which the cluster never told what became.
+fn unaccounted(evidence: &Evidence<'_>) -> Vec<String> {
+    let Evidence {
+        fed, seen, state, ..
+    } = evidence;
+    let fates = || seen.fates.iter().flatten();
+    let sequences: BTreeSet<u64> = fates().map(|(sequence, _)| *sequence).collect();
+    let messages: BTreeSet<u64> = fates().map(|(_, fate)| fate.origin).collect();
+    differences(
+        &state.name,
+        &[
+            (
+                "sequences",
+                state.last_sequence,
+                "with a known outcome",
+                sequences.len() as u64,
+            ),
+            (
+                "accepted messages",
+                fed.accepted.len() as u64,
+                "with a known outcome",
+                messages.len() as u64,
+            ),
+        ],
+    )
+}
+
+/// Names the counts that should be equal and are not.
+fn differences(place: &str, counts: &[(&str, u64, &str, u64)]) -> Vec<String> {
+    let different = counts.iter().filter(|(_, one, _, other)| one != other);
+    different
+        .map(|(what, one, which, other)| format!("{place}: {one} {what}, but {other} {which}"))
+        .collect()
+}
+
+impl Account {
+    fn of(evidence: &Evidence<'_>, lab: usize, books: &Lab) -> Self {
+        let (state, fates) = (evidence.state, &evidence.seen.fates[lab]);
+        let mut skipped: BTreeMap<String, u64> = BTreeMap::new();
+        for reason in fates.values().filter_map(|fate| fate.skipped) {
+            let reason = reason.as_str_name().trim_start_matches("SKIP_REASON_");
+            let reason = reason.to_lowercase().replace('_', " ");
+            *skipped.entry(reason).or_default() += 1;
+        }
+        let delivered = fates.values().filter(|fate| fate.skipped.is_none());
+        let expected = expected(evidence, lab);
+        let mut known = HashSet::new();
+        let first = expected
+            .iter()
+            .filter(|message| known.insert(&message.control_id));
+        let ids: Vec<_> = first.map(|message| message.control_id.clone()).collect();
+        let same_control_id = (expected.len() - ids.len()) as u64;
+        let judgement = books.judge(&state.name, &ids);
+        let same = same_effects(expected.iter().copied());
+        Self {
+            interface: state.name.clone(),
+            lab: LABS[lab],
+            sequences: state.last_sequence,
+            delivered: delivered.count() as u64,
+            passed: state.last_sequence - fates.len() as u64,
+            skipped,
+            same_control_id,
+            filed: judgement.filed,
+            repeats_on_the_wire: judgement.repeats.saturating_sub(same_control_id),
+            out_of_order: disorder(&books.filed(&state.name), evidence),
+            lost: judgement.lost.len() as u64,
+            unexpected: judgement.unexpected.len() as u64,
+            duplicated_effects: judgement.duplicated_effects.saturating_sub(same),
+        }
+    }
+
+    /// Names every count that is not as it has to be.
+    fn problems(&self) -> Vec<String> {
+        let delivered = self.delivered.saturating_sub(self.same_control_id);
+        differences(
+            &format!("{}, {}", self.interface, self.lab),
+            &[
+                ("delivered", delivered, "filed", self.filed),
+                ("lost", self.lost, "allowed", 0),
+                ("filed and not meant for it", self.unexpected, "allowed", 0),
+                ("out of order", self.out_of_order, "allowed", 0),
+                ("doubled in effect", self.duplicated_effects, "allowed", 0),
+            ],
+        )
+    }
+}
+
+impl Row for Account {
+    const HEADINGS: &'static [&'static str] = &[
+        "interface",
+        "lab",
+        ">sequences",
+        ">delivered",
+        ">passed",
+        "skipped",
+        ">filed",
+        ">repeats",
+        ">disorder",
+        ">lost",
+        ">doubled",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        let skipped = self.skipped.iter();
+        let skipped = skipped.map(|(reason, count)| format!("{reason} {count}"));
+        vec![
+            self.interface.clone(),
+            self.lab.to_owned(),
+            self.sequences.to_string(),
+            self.delivered.to_string(),
+            self.passed.to_string(),
+            skipped.collect::<Vec<_>>().join(", "),
+            self.filed.to_string(),
+            self.repeats_on_the_wire.to_string(),
+            self.out_of_order.to_string(),
+            self.lost.to_string(),
+            self.duplicated_effects.to_string(),
+        ]
+    }
+}
+
+/// Finds the messages that a laboratory has to have: those accepted that were for it, and were not given up.
+fn expected<'a>(evidence: &Evidence<'a>, lab: usize) -> Vec<&'a DemoMessage> {
+    // The last outcome counts: what was kept behind a failed order comes again under a later sequence.
+    let fates = evidence.seen.fates[lab].values();
+    let last: HashMap<Uuid, &Fate> = fates.map(|fate| (fate.id, fate)).collect();
+    let is_wanted = |message: &&DemoMessage| {
+        let fate = message.id.and_then(|id| last.get(&id));
+        is_for(lab, &message.payload) && fate.is_none_or(|fate| fate.skipped.is_none())
+    };
+    let messages = evidence.messages;
+    let accepted = evidence.fed.accepted.iter().map(|place| &messages[*place]);
+    accepted.filter(is_wanted).collect()
+}
+
+/// Counts the messages that were filed after a later one with which they had to be in order.
+fn disorder(filed: &[String], evidence: &Evidence<'_>) -> u64 {
+    let messages = evidence.messages;
+    // Of several messages with the same control id the first one is filed.
+    let places = messages.iter().enumerate().rev();
+    let places: HashMap<&str, usize> = places
+        .map(|(place, message)| (message.control_id.as_str(), place))
+        .collect();
+    let (mut late, mut furthest) = (0, HashMap::<Vec<u8>, usize>::new());
+    for place in filed.iter().filter_map(|id| places.get(id.as_str())) {
+        let patient = match evidence.by_patient {
+            true => messages[*place].patient(),
+            false => Vec::new(),
+        };
+        let furthest = furthest.entry(patient).or_default();
+        late += u64::from(*place < *furthest);
+        *furthest = (*furthest).max(*place);
+    }
+    late
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use ordo_client::SkipReason;
+
+    use super::*;
+
+    fn account() -> Account {
+        Account {
+            interface: "surgery".to_owned(),
+            lab: LABS[0],
+            sequences: 100,
+            delivered: 60,
+            passed: 36,
+            skipped: BTreeMap::from([("held key".to_owned(), 1), ("rejected".to_owned(), 3)]),
+            filed: 60,
+            repeats_on_the_wire: 1,
+            ..Account::default()
+        }
+    }
+
+    #[test]
+    fn an_account_on_which_all_agree_has_no_problems() {
+        assert_eq!(account().problems(), Vec::<String>::new());
+        assert_eq!(account().cells().len(), Account::HEADINGS.len());
+        assert_eq!(account().cells()[5], "held key 1, rejected 3");
+    }
+
+    #[test]
+    fn whatever_is_wrong_is_named() {
+        let wrong = Account {
+            lost: 1,
+            filed: 59,
+            duplicated_effects: 2,
+            ..account()
+        };
+        assert_eq!(
+            wrong.problems(),
+            [
+                "surgery, north-lab: 60 delivered, but 59 filed",
+                "surgery, north-lab: 1 lost, but 0 allowed",
+                "surgery, north-lab: 2 doubled in effect, but 0 allowed",
+            ]
+        );
+    }
+
+    /// Three orders for the first laboratory, of which the first failed at first and came again as sequence 4.
+    fn with_evidence(by_patient: bool, check: impl FnOnce(&Evidence<'_>)) {
+        let messages = [(1, "7"), (2, "8"), (3, "7")].map(|(number, patient)| {
+            let text =
+                format!("MSH|^~\\&|HIS|WARD|LIS|LAB|1||ORM^O01|{number}|P|2.3\rPID|1||{patient}\r");
+            DemoMessage::new(number.to_string(), text.into())
+        });
+        let fate = |place: usize, skipped| Fate {
+            id: messages[place].id.unwrap(),
+            origin: place as u64 + 1,
+            skipped,
+        };
+        let mut seen = SeenInterface::default();
+        seen.fates[0] = BTreeMap::from([
+            (1, fate(0, Some(SkipReason::Rejected))),
+            (2, fate(1, None)),
+            (3, fate(2, Some(SkipReason::HeldKey))),
+            (4, fate(0, None)),
+        ]);
+        let fed = Fed {
+            accepted: vec![0, 1, 2],
+            ..Fed::default()
+        };
+        let state = Interface {
+            name: "wards".to_owned(),
+            last_sequence: 5,
+            ..Interface::default()
+        };
+        check(&Evidence {
+            messages: &messages,
+            fed: &fed,
+            seen: &seen,
+            state: &state,
+            by_patient,
+        });
+    }
+
+    #[test]
+    fn the_last_outcome_of_a_message_counts() {
+        with_evidence(true, |evidence| {
+            let expected = |lab| {
+                let messages = expected(evidence, lab).into_iter();
+                messages
+                    .map(|message| message.control_id.as_str())
+                    .collect::<Vec<_>>()
+            };
+            assert_eq!(expected(0), ["1", "2"]);
+            assert!(expected(1).is_empty(), "none is for the second one");
+            let problems = ["wards: 5 sequences, but 4 with a known outcome"];
+            assert_eq!(unaccounted(evidence), problems);
+        });
+    }
+
+    #[test]
+    fn messages_have_to_be_in_order_with_those_of_their_patient_or_with_all() {
+        let late = |by_patient, filed: &[&str]| {
+            let filed: Vec<_> = filed.iter().map(|id| (*id).to_owned()).collect();
+            let mut late = 0;
+            with_evidence(by_patient, |evidence| late = disorder(&filed, evidence));
+            late
+        };
+        assert_eq!(
+            (late(true, &["2", "1", "3"]), late(false, &["2", "1", "3"])),
+            (0, 1)
+        );
+        assert_eq!(
+            (late(true, &["3", "1", "2"]), late(false, &["1", "2", "3"])),
+            (1, 0)
+        );
+    }
+
+    #[test]
+    fn percentiles_are_samples() {
+        let samples = (1..=200).rev().map(Duration::from_millis).collect();
+        let latency = Latency::of(samples).unwrap();
+        assert_eq!(
+            (latency.count, latency.min_ms, latency.max_ms),
+            (200, 1.0, 200.0)
+        );
+        assert_eq!((latency.p50_ms, latency.p99_ms), (100.0, 198.0));
+        assert_eq!(Latency::of(Vec::new()), None);
+    }
+
+    #[test]
+    fn programs_read_the_figures_by_interface_and_laboratory() {
+        let mut report = Report::new(Vec::new(), Vec::new(), None);
+        report.labs.push(account());
+        let json = serde_json::to_value(&report).unwrap();
+        assert_eq!(json["clean"], true);
+        assert_eq!(json["labs"][0]["filed"], 60);
+        assert_eq!(json["labs"][0]["skipped"]["rejected"], 3);
+        assert!(report.text(false).contains("held key 1, rejected 3"));
+    }
+}

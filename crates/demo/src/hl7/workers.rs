@@ -1,0 +1,120 @@
+//! Workers of the demonstration. One that crashes is replaced, as a supervisor of processes would do it.
+
+use std::future::pending;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use ordo_client::{Assignment, Cluster, Outcome, Uuid, Worker};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::INTERFACES;
+use super::follower::Event;
+use super::routing::{LABS, is_for};
+use crate::stages::{DEMO_STAGES, StageResult, demo_stage, outcome_of};
+
+/// One place at a stage, with a worker at any time.
+pub struct Post {
+    /// Its cluster.
+    pub cluster: Cluster,
+    /// Index in [`DEMO_STAGES`].
+    pub stage: usize,
+    /// Name under which people see the worker.
+    pub name: String,
+    /// Seed of the worker's pace; `None` if it works as fast as it can.
+    pub pace: Option<u64>,
+    /// Id of the order that no worker survives which enriches it.
+    pub deadly: Option<Uuid>,
+    /// Takes what happens.
+    pub events: UnboundedSender<Event>,
+}
+
+impl Post {
+    /// Works until `stop`, then finishes what is in hand.
+    pub async fn work(self, stop: CancellationToken) -> Result<()> {
+        let post = Arc::new(self);
+        loop {
+            let crash = CancellationToken::new();
+            let worker = start(&post, &crash)?;
+            tokio::select! {
+                () = stop.cancelled() => return Ok(worker.drain().await?),
+                // Dropped, it is gone like a process that was killed: the cluster sees its stream end, and no report.
+                () = crash.cancelled() => drop(worker),
+            }
+        }
+    }
+
+    async fn process(&self, assignment: &Assignment, crash: &CancellationToken) -> Outcome {
+        if let Some(seed) = self.pace {
+            sleep(think(seed, self.stage, assignment)).await;
+        }
+        let stage_name = DEMO_STAGES[self.stage];
+        let (id, sequence) = (assignment.message_id(), assignment.sequence());
+        let index = INTERFACES
+            .iter()
+            .position(|(name, _)| *name == assignment.interface());
+        let Some((index, stage)) = index.zip(demo_stage(stage_name)) else {
+            return Outcome::reject("the demonstration has no such interface");
+        };
+        if stage_name == "enrich" && self.deadly == Some(id) {
+            self.tell(Event::Crashed {
+                index,
+                id,
+                sequence,
+                worker: self.name.clone(),
+            });
+            crash.cancel();
+            return pending().await;
+        }
+        let payload = assignment.payload();
+        let result = stage(payload);
+        if matches!(result, StageResult::Complete { .. }) {
+            self.tell(Event::Worked {
+                index,
+                id,
+                sequence,
+                stage: self.stage,
+            });
+        }
+        let outcome = outcome_of(result);
+        if stage_name != "route" {
+            return outcome;
+        }
+        let labs = (0..LABS.len()).filter(|lab| is_for(*lab, payload));
+        outcome.for_destinations(labs.map(|lab| LABS[lab]))
+    }
+
+    fn tell(&self, event: Event) {
+        // Nobody listens once the demonstration is over.
+        let _ = self.events.send(event);
+    }
+}
+
+fn start(post: &Arc<Post>, crash: &CancellationToken) -> Result<Worker> {
+    let (working, crash) = (Arc::clone(post), crash.clone());
+    let builder = post.cluster.worker().name(&post.name);
+    let builder = builder.stage(DEMO_STAGES[post.stage], move |assignment: Assignment| {
+        let (post, crash) = (Arc::clone(&working), crash.clone());
+        async move { post.process(&assignment, &crash).await }
+    });
+    builder
+        .start()
+        .with_context(|| format!("starting worker {}", post.name))
+}
+
+/// Time for a piece of work: mostly some milliseconds, now and then far longer, like a look-up in a busy system. That
+/// is what makes later messages overtake earlier ones.
+fn think(seed: u64, stage: usize, assignment: &Assignment) -> Duration {
+    let mixed = seed ^ (assignment.message_id().as_u64_pair().0) ^ (stage as u64);
+    let mut random = StdRng::seed_from_u64(mixed);
+    let is_slow = DEMO_STAGES[stage] == "enrich" && random.random_bool(0.08);
+    Duration::from_millis(if is_slow {
+        random.random_range(400..1_000)
+    } else {
+        random.random_range(2..25)
+    })
+}

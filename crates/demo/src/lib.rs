@@ -1,0 +1,45 @@
+//! `ordo demo`: two complete programs on three real node processes, of which the leader is killed.
+//!
+//! Tests use three of their parts as well: [`orders`] generates fictional HL7 orders, [`stages`] has the example stages
+//! that `ordo work` runs without `--exec`, and [`lab`] is a simulated receiver that checks what reached it.
+
+mod hl7;
+pub mod lab;
+pub mod orders;
+mod screen;
+mod shipping;
+pub mod stages;
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+use ordo_cli_support::args::Global;
+
+pub use hl7::resolve_command;
+
+/// Arguments of `ordo demo`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct Args {
+    #[command(subcommand)]
+    story: Option<Story>,
+    #[command(flatten)]
+    hl7: hl7::Args,
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum Story {
+    /// HL7 orders from a gateway through parallel workers to laboratories, each in order. What `ordo demo` alone runs.
+    Hl7(hl7::Args),
+    /// Orders from a web page to a carrier that fails, is late, and is down for days.
+    Shipping(shipping::Args),
+}
+
+/// Runs a demonstration. The exit status is 0 only if its own check found everything as it has to be.
+pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
+    match args.story {
+        None => hl7::run(global, args.hl7).await,
+        Some(Story::Hl7(args)) => hl7::run(global, args).await,
+        Some(Story::Shipping(args)) => shipping::run(global, args).await,
+    }
+}

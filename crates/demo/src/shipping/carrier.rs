@@ -1,0 +1,242 @@
+//! The carrier, "Bob's Post": an HTTP server in a process of its own, and no better than others of its kind.
+
+use std::collections::BTreeMap;
+use std::future::pending;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::routing::{get, post, put};
+use axum::{Json, Router};
+use ordo_cli_support::output;
+use ordo_cli_support::shutdown::input_ended;
+use ordo_client::Uuid;
+use serde::{Deserialize, Serialize};
+use tokio::net::TcpListener;
+use tokio::time::{Instant, sleep};
+
+/// What becomes of the first request for each new booking, in turn. Repeated ones go well.
+const MANNERS: [Manner; 4] = [Manner::Fail, Manner::Answer, Manner::Vanish, Manner::Dawdle];
+/// Numbers of the parcels that are lost until somebody asks for them.
+const LOST: [u64; 2] = [2, 5];
+
+#[derive(Clone, Copy)]
+enum Manner {
+    Answer,
+    /// Answers half a day later.
+    Dawdle,
+    /// Does the work and never answers.
+    Vanish,
+    /// Does nothing and answers with an error.
+    Fail,
+}
+
+/// What the carrier says of a shipment.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Shipment {
+    /// Its number, from 1.
+    pub number: u64,
+    /// The shop's order.
+    pub order: Uuid,
+    /// How often it was asked for; it was booked once.
+    pub requests: u64,
+    /// Its label is printed.
+    pub labelled: bool,
+    /// It has left.
+    pub shipped: bool,
+    /// It was lost, at least for a while.
+    pub lost: bool,
+}
+
+/// The carrier's books.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Books {
+    pub shipments: Vec<Shipment>,
+    /// Number of requests that it answered with an error of its own.
+    pub errors: u64,
+    /// Number of requests that came while it was closed.
+    pub turned_away: u64,
+}
+
+struct Office {
+    day: Duration,
+    desk: Mutex<Desk>,
+}
+
+#[derive(Default)]
+struct Desk {
+    closed: bool,
+    /// Requests for each booking, by the key that the shop gave it.
+    requests: BTreeMap<Uuid, u64>,
+    parcels: Vec<Parcel>,
+    errors: u64,
+    turned_away: u64,
+}
+
+struct Parcel {
+    key: Uuid,
+    order: Uuid,
+    booked: Instant,
+    /// Time at which it leaves; none while it is lost.
+    leaves: Option<Instant>,
+}
+
+/// Serves until the process that started this one is gone. Prints its address first.
+pub async fn serve(day: Duration) -> Result<()> {
+    let office = Office {
+        day,
+        desk: Mutex::default(),
+    };
+    let router = Router::new()
+        .route("/bookings/{key}", put(book))
+        .route("/shipments/{number}", get(show))
+        .route("/shipments/{number}/search", post(search))
+        .route("/books", get(show_books))
+        .route("/open", put(set_open))
+        .with_state(Arc::new(office));
+    let listener = TcpListener::bind(("127.0.0.1", 0))
+        .await
+        .context("opening the carrier's office")?;
+    output::line(&listener.local_addr()?.to_string())?;
+    tokio::select! {
+        served = async { axum::serve(listener, router).await } => Ok(served?),
+        () = input_ended() => Ok(()),
+    }
+}
+
+async fn book(
+    State(office): State<Arc<Office>>,
+    Path(key): Path<Uuid>,
+    Json(order): Json<Uuid>,
+) -> Result<Json<Shipment>, StatusCode> {
+    let (shipment, manner) = office.book(key, order)?;
+    match manner {
+        Manner::Dawdle => sleep(office.day / 2).await,
+        Manner::Vanish => pending().await,
+        Manner::Answer | Manner::Fail => {}
+    }
+    Ok(Json(shipment))
+}
+
+async fn show(
+    State(office): State<Arc<Office>>,
+    Path(number): Path<u64>,
+) -> Result<Json<Shipment>, StatusCode> {
+    let desk = office.open_desk()?;
+    office.shipment(&desk, number).map(Json)
+}
+
+async fn search(
+    State(office): State<Arc<Office>>,
+    Path(number): Path<u64>,
+) -> Result<Json<Shipment>, StatusCode> {
+    let mut desk = office.open_desk()?;
+    let parcel = (1..).zip(&mut desk.parcels).find(|(at, _)| *at == number);
+    if let Some((_, parcel)) = parcel {
+        parcel.leaves.get_or_insert(Instant::now() + office.day);
+    }
+    office.shipment(&desk, number).map(Json)
+}
+
+/// Opens or closes the office; a stage direction, like the one below.
+async fn set_open(State(office): State<Arc<Office>>, Json(open): Json<bool>) -> Json<()> {
+    office.desk().closed = !open;
+    Json(())
+}
+
+async fn show_books(State(office): State<Arc<Office>>) -> Json<Books> {
+    let desk = office.desk();
+    let numbers = 1..=desk.parcels.len() as u64;
+    Json(Books {
+        shipments: numbers
+            .filter_map(|number| office.shipment(&desk, number).ok())
+            .collect(),
+        errors: desk.errors,
+        turned_away: desk.turned_away,
+    })
+}
+
+impl Office {
+    fn desk(&self) -> MutexGuard<'_, Desk> {
+        self.desk.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn open_desk(&self) -> Result<MutexGuard<'_, Desk>, StatusCode> {
+        let mut desk = self.desk();
+        if desk.closed {
+            desk.turned_away += 1;
+            return Err(StatusCode::SERVICE_UNAVAILABLE);
+        }
+        Ok(desk)
+    }
+
+    /// Books a shipment, or finds the one that was booked under the same key.
+    fn book(&self, key: Uuid, order: Uuid) -> Result<(Shipment, Manner), StatusCode> {
+        let mut desk = self.open_desk()?;
+        let before = desk.requests.len();
+        let requests = desk.requests.entry(key).or_default();
+        *requests += 1;
+        let manner = match *requests {
+            1 => MANNERS[before % MANNERS.len()],
+            _ => Manner::Answer,
+        };
+        if matches!(manner, Manner::Fail) {
+            desk.errors += 1;
+            return Err(StatusCode::INTERNAL_SERVER_ERROR);
+        }
+        let booked = desk.parcels.iter().position(|parcel| parcel.key == key);
+        let number = booked.unwrap_or(desk.parcels.len()) as u64 + 1;
+        if booked.is_none() {
+            let now = Instant::now();
+            let days = 2 + u32::try_from(number % 3).unwrap_or(0);
+            desk.parcels.push(Parcel {
+                key,
+                order,
+                booked: now,
+                leaves: (!LOST.contains(&number)).then(|| now + self.day * days),
+            });
+        }
+        Ok((self.shipment(&desk, number)?, manner))
+    }
+
+    fn shipment(&self, desk: &Desk, number: u64) -> Result<Shipment, StatusCode> {
+        let parcel = (1..).zip(&desk.parcels).find(|(at, _)| *at == number);
+        let (_, parcel) = parcel.ok_or(StatusCode::NOT_FOUND)?;
+        let now = Instant::now();
+        Ok(Shipment {
+            number,
+            order: parcel.order,
+            requests: desk.requests.get(&parcel.key).copied().unwrap_or(0),
+            labelled: now >= parcel.booked + self.day / 2,
+            shipped: parcel.leaves.is_some_and(|leaves| now >= leaves),
+            lost: LOST.contains(&number),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    #[test]
+    fn a_booking_that_is_asked_for_again_has_the_first_ones_number() {
+        let office = Office {
+            day: Duration::from_secs(1),
+            desk: Mutex::default(),
+        };
+        let (first, second) = (Uuid::from_u128(1), Uuid::from_u128(2));
+        assert!(office.book(first, first).is_err(), "the first one fails");
+        assert_eq!(office.book(second, second).unwrap().0.number, 1);
+        assert_eq!(office.book(first, first).unwrap().0.number, 2);
+        let (again, _) = office.book(second, second).unwrap();
+        assert_eq!((again.number, again.requests), (1, 2));
+        office.desk().closed = true;
+        assert!(office.book(second, second).is_err());
+        let desk = office.desk();
+        assert_eq!((desk.parcels.len(), desk.turned_away), (2, 1));
+    }
+}

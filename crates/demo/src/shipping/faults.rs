@@ -1,0 +1,91 @@
+//! What goes wrong beside the packers and the carrier's manners: the leader is killed, and the carrier closes for days.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use axum::http::Method;
+use ordo_cli_support::nodes::Nodes;
+use ordo_client::Cluster;
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::super::screen::Screen;
+use super::ORDERS;
+use super::board::{Board, Progress};
+use super::carrier::Books;
+use super::json_client::JsonClient;
+
+/// Time for which the carrier is closed, in days.
+const CLOSED_DAYS: u32 = 3;
+
+/// Kills the leader once a third of the orders is placed, and starts it again.
+pub async fn kill_the_leader(
+    cluster: &Cluster,
+    nodes: &mut Nodes,
+    day: Duration,
+    screen: &Screen,
+) -> Result<()> {
+    let killed = nodes.leader_other_than(0, cluster).await?;
+    let pid = nodes.kill(killed).await?;
+    screen.note(&format!(
+        "node {killed} leads; its process {pid} gets SIGKILL"
+    ));
+    let leader = nodes.leader_other_than(killed, cluster).await?;
+    screen.note(&format!("node {leader} leads"));
+    sleep(day).await;
+    nodes.start(killed)?;
+    nodes.wait_up(killed, cluster).await?;
+    screen.note(&format!("node {killed} is started again"));
+    Ok(())
+}
+
+/// Closes the carrier's office for some days, and until somebody has found it closed.
+pub async fn close_the_carrier(
+    cluster: &Cluster,
+    carrier: &JsonClient,
+    day: Duration,
+    screen: &Screen,
+) -> Result<()> {
+    let set_open = async |open: bool| {
+        let body = json!(open);
+        carrier
+            .insist::<()>(Method::PUT, "/open", Some(&body))
+            .await
+    };
+    set_open(false).await?;
+    screen.note(&format!(
+        "Bob's Post is closed for {CLOSED_DAYS} days; orders keep coming"
+    ));
+    sleep(day * CLOSED_DAYS).await;
+    let turned_away = loop {
+        let books: Books = carrier.insist(Method::GET, "/books", None).await?;
+        if books.turned_away > 0 {
+            break books.turned_away;
+        }
+        sleep(day / 4).await;
+    };
+    // Without a leader there is no answer, and the story goes on.
+    if let Ok(why) = cluster.admin().explain_interface(ORDERS).await {
+        for sentence in why.sentences {
+            screen.note(&format!("why {ORDERS}: {sentence}"));
+        }
+    }
+    set_open(true).await?;
+    screen.note(&format!(
+        "Bob's Post is open again; it was asked {turned_away} times meanwhile"
+    ));
+    Ok(())
+}
+
+/// Waits until so many orders are placed.
+pub async fn wait_placed(board: &Board, count: u64) -> Result<()> {
+    let mut orders = board.subscribe();
+    let placed = orders.wait_for(|orders| {
+        let placed = orders
+            .iter()
+            .filter(|order| order.progress > Progress::Open);
+        placed.count() as u64 >= count
+    });
+    placed.await.context("waiting for orders")?;
+    Ok(())
+}

@@ -1,0 +1,142 @@
+//! `ordo demo shipping`: a shop whose orders go to a carrier that fails, is late, and is down for days.
+//!
+//! It runs three real node processes, and the carrier and two packers as processes of their own. In this one are the
+//! shop's web page with its HTTP API, the stages that book and track shipments, and the consumer that writes to
+//! customers. The packers crash, the leader is killed, the carrier closes and loses parcels; at the end its books, the
+//! mails and the cluster's records are compared.
+
+mod board;
+mod browser;
+mod carrier;
+mod faults;
+mod json_client;
+mod mail;
+mod overdue;
+mod packers;
+mod part;
+mod report;
+mod scenario;
+mod stages;
+mod web;
+
+use std::net::SocketAddr;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use ordo_cli_support::args::Global;
+use ordo_cli_support::nodes::{Interrupted, Nodes, Setup};
+use ordo_cli_support::output::Output;
+use ordo_cli_support::shutdown::Signals;
+use ordo_cli_support::values;
+
+use super::screen::Screen;
+
+/// Interface of the orders.
+const ORDERS: &str = "orders";
+/// Interface of what customers are told. Its order is that in which their orders were seen shipped.
+const SHIPPED: &str = "shipped";
+/// Width of the column of customers' names.
+const NAME_WIDTH: usize = 16;
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct Args {
+    /// Number of generated orders.
+    #[arg(long, value_name = "COUNT", default_value_t = 30, value_parser = clap::value_parser!(u64).range(6..=1_000))]
+    orders: u64,
+    /// Length of a day in the story.
+    #[arg(long, value_name = "TIME", default_value = "1500ms", value_parser = day)]
+    day: Duration,
+    /// Seed for the generated orders.
+    #[arg(long, value_name = "NUMBER", default_value_t = 1)]
+    seed: u64,
+    /// Address of the shop's web page; on port 0 any free one.
+    #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0")]
+    http: SocketAddr,
+    /// Mail server that gets the shop's mails, without encryption. If not given they go to one within this program.
+    #[arg(long, value_name = "HOST:PORT", value_parser = server)]
+    smtp: Option<(String, u16)>,
+    /// Generate no orders and kill nothing: only serve the page, until interrupted.
+    #[arg(long)]
+    serve: bool,
+    /// Be the carrier, and nothing else.
+    #[arg(long, hide = true)]
+    carrier: bool,
+    /// Be a packer that stands still with its order of this number in hand, and nothing else. 0: with none.
+    #[arg(long, hide = true, value_name = "NUMBER")]
+    packer: Option<u64>,
+}
+
+fn day(text: &str) -> Result<Duration, String> {
+    let day = values::span(text)?;
+    if (Duration::from_millis(200)..=Duration::from_secs(60)).contains(&day) {
+        Ok(day)
+    } else {
+        Err("allowed: from 200ms to 60s".to_owned())
+    }
+}
+
+fn server(text: &str) -> Result<(String, u16), String> {
+    let parts = text.rsplit_once(':');
+    parts
+        .and_then(|(host, port)| Some((host.to_owned(), port.parse().ok()?)))
+        .ok_or_else(|| "allowed: such as localhost:1025".to_owned())
+}
+
+/// Runs the demonstration. The exit status is 0 only if its own check found everything as it has to be.
+pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
+    if args.carrier {
+        carrier::serve(args.day).await?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if let Some(stands_still_at) = args.packer {
+        packers::pack(&global.connect()?, args.day, stands_still_at).await?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let mut signals = Signals::new()?;
+    let output = Output::new(global.output);
+    let screen = Arc::new(Screen::new(output.is_json(), false, NAME_WIDTH));
+    let mut nodes = Nodes::configure(Setup::default()).context("preparing three nodes")?;
+    let played = tokio::select! {
+        played = scenario::play(&args, &screen, &mut nodes) => played.map(Some),
+        () = signals.arrived() => match args.serve {
+            true => Ok(None),
+            false => Err(Interrupted.into()),
+        },
+    };
+    let last_words = match &played {
+        Err(error) if !error.is::<Interrupted>() => nodes.last_words(),
+        _ => String::new(),
+    };
+    nodes.end().await;
+    if !last_words.is_empty() {
+        eprintln!("{last_words}");
+    }
+    let Some(report) = played? else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    report.show(output)?;
+    Ok(match report.is_clean() {
+        true => ExitCode::SUCCESS,
+        false => ExitCode::FAILURE,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    #[test]
+    fn a_day_and_a_mail_server_are_read() {
+        assert_eq!(day("2s").unwrap(), Duration::from_secs(2));
+        assert!(day("1ms").is_err() && day("2").is_err() && day("1h").is_err());
+        assert_eq!(
+            server("localhost:25").unwrap(),
+            ("localhost".to_owned(), 25)
+        );
+        assert!(server("localhost").is_err() && server("localhost:smtp").is_err());
+    }
+}

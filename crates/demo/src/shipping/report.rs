@@ -1,0 +1,284 @@
+//! Compares the carrier's books and the mails with the cluster's records.
+
+use std::fmt::Write;
+
+use anyhow::Result;
+use ordo_cli_support::output::{self, Output, Row};
+use ordo_client::Uuid;
+use ordo_client::proto::{DeadLetter, DeadLetterCause, Message, MessageEventKind, MessageStatus};
+use serde::Serialize;
+
+use super::board::ShopOrder;
+use super::carrier::{Books, Shipment};
+
+/// What was found at the end.
+pub struct Findings {
+    /// The shop's orders, as its page shows them.
+    pub orders: Vec<ShopOrder>,
+    /// The carrier's books.
+    pub books: Books,
+    /// Sequences and ids of the notices whose mails were taken, in that order.
+    pub mails: Vec<(u64, Uuid)>,
+    /// The dead letters that there were.
+    pub letters: Vec<DeadLetter>,
+    /// The cluster's records of all messages of the interface `orders`.
+    pub messages: Vec<Message>,
+}
+
+/// Final report of the demonstration.
+#[derive(Debug, Serialize)]
+pub struct Report {
+    clean: bool,
+    orders: Vec<OrderRow>,
+    /// Requests that the carrier answered with an error, and those that came while it was closed.
+    carrier_errors: u64,
+    carrier_turned_away: u64,
+    problems: Vec<String>,
+}
+
+#[derive(Debug, Serialize)]
+struct OrderRow {
+    order: u64,
+    customer: String,
+    /// Packers that vanished with it in hand.
+    workers_lost: usize,
+    /// Attempts that were spent on it.
+    retries: usize,
+    /// How often the carrier was asked to book it.
+    bookings: u64,
+    /// Numbers of its shipments.
+    shipments: Vec<u64>,
+    /// Its deadline passed.
+    overdue: bool,
+    /// The place of its customer's mails among all.
+    mails: Vec<usize>,
+    /// Message-ID of the mail, up to the @.
+    notice: Option<Uuid>,
+}
+
+impl Row for OrderRow {
+    const HEADINGS: &'static [&'static str] = &[
+        ">order",
+        "customer",
+        ">packers lost",
+        ">retries",
+        ">bookings asked for",
+        ">shipment",
+        "overdue",
+        ">mail",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.order.to_string(),
+            self.customer.clone(),
+            self.workers_lost.to_string(),
+            self.retries.to_string(),
+            self.bookings.to_string(),
+            list(&self.shipments),
+            if self.overdue { "yes" } else { "" }.to_owned(),
+            list(&self.mails),
+        ]
+    }
+}
+
+fn list<T: ToString>(numbers: &[T]) -> String {
+    let numbers: Vec<_> = numbers.iter().map(T::to_string).collect();
+    numbers.join(", ")
+}
+
+impl Findings {
+    fn shipments(&self, order: Uuid) -> impl Iterator<Item = &Shipment> {
+        let shipments = self.books.shipments.iter();
+        shipments.filter(move |shipment| shipment.order == order)
+    }
+
+    /// Counts the events of these kinds in the history of an order and everything made from it.
+    fn events(&self, order: u64, kinds: &[MessageEventKind]) -> usize {
+        let messages = self.messages.iter();
+        let events = messages
+            .filter(|message| message.origin == order)
+            .flat_map(|message| &message.events);
+        events.filter(|event| kinds.contains(&event.kind())).count()
+    }
+
+    fn row(&self, order: &ShopOrder) -> OrderRow {
+        let lost = [MessageEventKind::Lost, MessageEventKind::TimedOut];
+        let mails = (1..).zip(&self.mails);
+        let mails = mails.filter(|(_, (_, id))| order.notice == Some(*id));
+        let mut letters = self.letters.iter();
+        OrderRow {
+            order: order.sequence,
+            customer: order.customer.name.clone(),
+            workers_lost: self.events(order.sequence, &lost),
+            retries: self.events(order.sequence, &[MessageEventKind::Retried]),
+            bookings: self
+                .shipments(order.id)
+                .map(|shipment| shipment.requests)
+                .sum(),
+            shipments: self
+                .shipments(order.id)
+                .map(|shipment| shipment.number)
+                .collect(),
+            overdue: letters.any(|letter| letter.origin == order.sequence),
+            mails: mails.map(|(place, _)| place).collect(),
+            notice: order.notice,
+        }
+    }
+
+    /// Everything about an order that is not as it has to be.
+    fn problems(&self, order: &ShopOrder, row: &OrderRow) -> Vec<&'static str> {
+        let has_left = self.shipments(order.id).all(|shipment| shipment.shipped);
+        let was_lost = self.shipments(order.id).any(|shipment| shipment.lost);
+        let mut messages = self.messages.iter();
+        let is_delivered = messages.any(|message| {
+            message.origin == order.sequence && message.status() == MessageStatus::Delivered
+        });
+        let wrong = [
+            (row.shipments.len() != 1, "is not shipped exactly once"),
+            (!has_left, "has a shipment that has not left"),
+            (row.mails.len() != 1, "has not exactly one mail"),
+            (was_lost && !row.overdue, "was lost and never overdue"),
+            (!is_delivered, "is not completed"),
+        ];
+        let wrong = wrong.into_iter().filter(|(is_wrong, _)| *is_wrong);
+        wrong.map(|(_, text)| text).collect()
+    }
+}
+
+impl Report {
+    /// Judges what was found.
+    pub fn new(findings: Findings) -> Self {
+        let (mut rows, mut problems) = (Vec::new(), Vec::new());
+        for order in &findings.orders {
+            let row = findings.row(order);
+            let wrong = findings.problems(order, &row).into_iter();
+            problems.extend(wrong.map(|text| format!("order #{} {text}", row.order)));
+            rows.push(row);
+        }
+        let Findings {
+            books,
+            mails,
+            letters,
+            ..
+        } = findings;
+        if !mails.is_sorted_by(|one, next| one.0 < next.0) {
+            problems.push("customers were not told in the order of what was shipped".to_owned());
+        }
+        let retries: usize = rows.iter().map(|row| row.retries).sum();
+        if retries as u64 > books.errors {
+            problems.push(format!(
+                "{retries} attempts were spent on {} errors of the carrier",
+                books.errors
+            ));
+        }
+        let others = letters
+            .iter()
+            .filter(|letter| letter.cause() != DeadLetterCause::Deadline);
+        problems
+            .extend(others.map(|letter| format!("order #{}: {}", letter.origin, letter.reason)));
+        rows.sort_unstable_by_key(|row| row.order);
+        Self {
+            clean: problems.is_empty(),
+            orders: rows,
+            carrier_errors: books.errors,
+            carrier_turned_away: books.turned_away,
+            problems,
+        }
+    }
+
+    /// Returns true if everything is as it has to be.
+    pub fn is_clean(&self) -> bool {
+        self.clean
+    }
+
+    /// Prints the report.
+    pub fn show(&self, output: Output) -> Result<()> {
+        if output.is_json() {
+            return output.json_line(self);
+        }
+        let mut text = format!(
+            "\n{}\n\nBob's Post failed {} times, and {} requests found it closed.\n",
+            output::table(&self.orders),
+            self.carrier_errors,
+            self.carrier_turned_away
+        );
+        if self.clean {
+            text.push_str(
+                "Every order was shipped once and every customer told once, in the order of the shipments. The days \
+                 without a carrier cost no order an attempt, and what was overdue was found and completed.",
+            );
+        } else {
+            text.push_str("It did NOT go well:");
+            for problem in &self.problems {
+                write!(text, "\n  {problem}")?;
+            }
+        }
+        output::line(&text)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::board::{Customer, Progress};
+    use super::*;
+
+    /// What there is to find after a story with one order, which went well.
+    fn findings() -> Findings {
+        let (order, notice) = (Uuid::from_u128(1), Uuid::from_u128(2));
+        let customer = Customer {
+            name: "Ada Byron".to_owned(),
+            email: "ada@example.com".to_owned(),
+        };
+        let mut message = Message {
+            sequence: 1,
+            origin: 1,
+            ..Default::default()
+        };
+        message.set_status(MessageStatus::Delivered);
+        Findings {
+            orders: vec![ShopOrder {
+                id: order,
+                customer,
+                sequence: 1,
+                progress: Progress::Told,
+                overdue: false,
+                notice: Some(notice),
+            }],
+            books: Books {
+                shipments: vec![Shipment {
+                    number: 1,
+                    order,
+                    requests: 1,
+                    labelled: true,
+                    shipped: true,
+                    lost: false,
+                }],
+                errors: 0,
+                turned_away: 1,
+            },
+            mails: vec![(1, notice)],
+            letters: Vec::new(),
+            messages: vec![message],
+        }
+    }
+
+    #[test]
+    fn what_went_wrong_is_found() {
+        assert!(Report::new(findings()).is_clean());
+        let spoil: [fn(&mut Findings); 7] = [
+            |found| found.mails.clear(),
+            |found| found.mails.push((2, Uuid::from_u128(2))),
+            |found| found.mails.insert(0, (2, Uuid::from_u128(3))),
+            |found| found.books.shipments.clear(),
+            |found| found.books.shipments[0].shipped = false,
+            |found| found.books.shipments[0].lost = true,
+            |found| found.messages.clear(),
+        ];
+        for (at, spoil) in spoil.into_iter().enumerate() {
+            let mut found = findings();
+            spoil(&mut found);
+            assert!(!Report::new(found).is_clean(), "{at}");
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! The shop's web page, and its HTTP API.
+//!
+//! Nothing of an open order is kept here: its customer and its items are parts of an order in the cluster. Every
+//! request may be repeated, and a browser that knows the order's id can go on with it.
+
+use std::sync::Arc;
+
+use anyhow::{Result, ensure};
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::{Html, IntoResponse, Response};
+use axum::routing::{get, post, put};
+use axum::{Json, Router};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt};
+use ordo_cli_support::exit::{Exit, UsageError};
+use ordo_client::proto::{
+    AddItemsRequest, BeginOrderRequest, FinishOrderRequest, ListItemsRequest, OrderItem,
+};
+use ordo_client::{Orders, Uuid};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio_stream::wrappers::WatchStream;
+
+use super::ORDERS;
+use super::board::{Board, Customer};
+use super::stages::CUSTOMER;
+
+/// An order as a browser finds it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Basket {
+    /// 0 until it is placed; then the rest is empty.
+    pub sequence: u64,
+    pub customer: Option<Customer>,
+    /// Articles and their numbers, in the order in which they came.
+    pub items: Vec<(String, u64)>,
+}
+
+struct Shop {
+    orders: Orders,
+    board: Arc<Board>,
+}
+
+/// Answer to a request that failed.
+struct Problem(anyhow::Error);
+
+/// Routes the page and the API.
+pub fn router(orders: Orders, board: Arc<Board>) -> Router {
+    Router::new()
+        .route("/", get(|| async { Html(include_str!("page.html")) }))
+        .route("/api/events", get(events))
+        .route("/api/orders/{id}", put(begin).get(show))
+        .route("/api/orders/{id}/items/{article}", put(add))
+        .route("/api/orders/{id}/finish", post(finish))
+        .with_state(Arc::new(Shop { orders, board }))
+}
+
+/// All orders, now and after each change.
+async fn events(
+    State(shop): State<Arc<Shop>>,
+) -> Sse<impl Stream<Item = Result<Event, axum::Error>>> {
+    let orders = WatchStream::new(shop.board.subscribe());
+    let events = orders.map(|orders| Event::default().json_data(orders));
+    Sse::new(events).keep_alive(KeepAlive::default())
+}
+
+async fn begin(
+    State(shop): State<Arc<Shop>>,
+    Path(id): Path<Uuid>,
+    Json(customer): Json<Customer>,
+) -> Result<Json<()>, Problem> {
+    check(&customer).map_err(|error| UsageError(format!("{error:#}")))?;
+    let request = BeginOrderRequest {
+        interface: ORDERS.to_owned(),
+        order_id: bytes_of(id),
+        ..Default::default()
+    };
+    shop.orders.begin(request).await?;
+    shop.add(id, CUSTOMER, json!(customer).to_string()).await?;
+    shop.board.begin(id, &customer);
+    Ok(Json(()))
+}
+
+async fn add(
+    State(shop): State<Arc<Shop>>,
+    Path((id, article)): Path<(Uuid, String)>,
+    Json(count): Json<u64>,
+) -> Result<Json<()>, Problem> {
+    if !(1..=99).contains(&count) {
+        return Err(UsageError(format!("{count} pieces; allowed: 1 to 99")).into());
+    }
+    shop.add(id, &article, count.to_string()).await?;
+    Ok(Json(()))
+}
+
+async fn show(
+    State(shop): State<Arc<Shop>>,
+    Path(id): Path<Uuid>,
+) -> Result<Json<Basket>, Problem> {
+    let request = ListItemsRequest {
+        interface: ORDERS.to_owned(),
+        order_id: bytes_of(id),
+        with_payloads: true,
+        after: 0,
+    };
+    let there = shop.orders.items(request).await?;
+    let mut basket = Basket {
+        sequence: there.state.unwrap_or_default().sequence,
+        customer: None,
+        items: Vec::new(),
+    };
+    for item in there.items {
+        if item.key == CUSTOMER {
+            let customer: Customer = serde_json::from_slice(&item.payload)?;
+            // The browser that began the order may have gone before this program had the cluster's answer.
+            shop.board.begin(id, &customer);
+            basket.customer = Some(customer);
+        } else {
+            let count = serde_json::from_slice(&item.payload)?;
+            basket.items.push((item.key, count));
+        }
+    }
+    Ok(Json(basket))
+}
+
+/// Places an order with this number of different articles; returns its sequence.
+async fn finish(
+    State(shop): State<Arc<Shop>>,
+    Path(id): Path<Uuid>,
+    Json(articles): Json<u64>,
+) -> Result<Json<u64>, Problem> {
+    if articles == 0 {
+        return Err(UsageError("an order has at least one article".to_owned()).into());
+    }
+    let request = FinishOrderRequest {
+        interface: ORDERS.to_owned(),
+        order_id: bytes_of(id),
+        items: articles.saturating_add(1),
+        ..Default::default()
+    };
+    let sequence = shop.orders.finish(request).await?.sequence;
+    shop.board.place(id, sequence);
+    Ok(Json(sequence))
+}
+
+fn check(customer: &Customer) -> Result<()> {
+    let Customer { name, email } = customer;
+    let is_name = (1..=100).contains(&name.trim().len()) && !name.contains(char::is_control);
+    ensure!(is_name, "a name has 1 to 100 letters");
+    // Mail servers need an extension for others.
+    ensure!(
+        email.is_ascii(),
+        "the mail address has other characters than ASCII"
+    );
+    email.parse::<lettre::Address>()?;
+    Ok(())
+}
+
+fn bytes_of(id: Uuid) -> Bytes {
+    Bytes::copy_from_slice(id.as_bytes())
+}
+
+impl Shop {
+    async fn add(&self, id: Uuid, key: &str, payload: String) -> Result<()> {
+        let item = OrderItem {
+            key: key.to_owned(),
+            payload: payload.into(),
+        };
+        let request = AddItemsRequest {
+            interface: ORDERS.to_owned(),
+            order_id: bytes_of(id),
+            items: vec![item],
+        };
+        self.orders.add(request).await?;
+        Ok(())
+    }
+}
+
+impl<E: Into<anyhow::Error>> From<E> for Problem {
+    fn from(error: E) -> Self {
+        Self(error.into())
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let status = match Exit::of(&self.0) {
+            Exit::Usage => StatusCode::BAD_REQUEST,
+            Exit::NotFound => StatusCode::NOT_FOUND,
+            Exit::Conflict => StatusCode::CONFLICT,
+            Exit::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            Exit::Failure => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        (status, format!("{:#}", self.0)).into_response()
+    }
+}
