@@ -53,7 +53,9 @@ impl Checker {
         self.last = sequence;
         let name = &workload.names()[self.interface];
         if sequence != expected {
-            return Err(format!("{name}: {sequence} came where {expected} was due"));
+            return Err(format!(
+                "{name}: received sequence {sequence}, expected {expected}"
+            ));
         }
         let number = workload.number(self.interface, sequence);
         if message_id != workload.message_id(number) {
@@ -62,9 +64,11 @@ impl Checker {
         match (arrived, workload.fails(number)) {
             (Arrived::Message(found), false) if found == Some(number) => Ok(()),
             (Arrived::Skip(SkipReason::Attempts), true) => Ok(()),
-            (Arrived::Message(_), false) => Err(format!("{name}: {sequence} has another payload")),
+            (Arrived::Message(_), false) => {
+                Err(format!("{name}: {sequence} has the wrong payload"))
+            }
             (Arrived::Message(_), true) => Err(format!(
-                "{name}: {sequence} was delivered, and failed in every try"
+                "{name}: {sequence} was delivered although it should fail every attempt"
             )),
             (Arrived::Skip(reason), _) => Err(format!(
                 "{name}: {sequence} was skipped as {}",

@@ -39,7 +39,7 @@ pub async fn kill_leaders(
         standstills.record(killed.elapsed());
         nodes.start(leader)?;
         let back = nodes.wait_up(leader, cluster).await;
-        back.context("starting a killed node again")?;
+        back.context("restarting a killed node")?;
     }
     std::future::pending().await
 }

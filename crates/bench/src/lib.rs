@@ -51,9 +51,9 @@ pub const METRICS_CACHED_FOR: Duration = Duration::from_millis(100);
 #[derive(Clone, Debug, clap::Args)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "Latencies count from when a message was due, so that a cluster that stands still is not measured less \
-                  often. A delivery counts once its checkpoint is on disk on a quorum. The exit status is 1 where \
-                  anything was lost, doubled, out of order or not what was sent."
+    after_help = "Latency is measured from a message's scheduled send time, which avoids coordinated \
+                  omission. A delivery counts once its checkpoint is on disk on a quorum. The exit status is 1 if \
+                  any message was lost, duplicated, out of order or corrupted."
 )]
 pub struct Args {
     #[command(subcommand)]
@@ -64,7 +64,7 @@ pub struct Args {
 
 #[derive(Clone, Debug, clap::Subcommand)]
 enum What {
-    /// Measure what this machine can do: syncs and writes of its disk, loopback TCP, copying in memory.
+    /// Measure this machine's limits: disk syncs and writes, loopback TCP and memory copies.
     Limits(limits::Args),
 }
 
@@ -129,7 +129,7 @@ async fn measure(
     bar: &ProgressBar,
 ) -> Result<Measured> {
     let limits = if scenario.limits {
-        bar.set_message("measuring what the machine can do");
+        bar.set_message("measuring the machine's limits");
         Some(limits::measure(scenario.data_dir.clone()).await?)
     } else {
         None

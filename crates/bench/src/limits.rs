@@ -28,8 +28,8 @@ const LARGE_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// Folder on the disk to be measured; the system's one for temporary files if not given.
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory on the disk to measure. Defaults to the system's temporary directory.
+    #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
 }
 
@@ -196,7 +196,7 @@ fn memcpy() -> f64 {
 
 impl Card for Limits {
     fn properties(&self) -> Vec<(&'static str, String)> {
-        let rate = |value, unit: &str| format!("{} {unit} a second", decimals(value));
+        let rate = |value, unit: &str| format!("{} {unit} per second", decimals(value));
         vec![
             ("fdatasync of 4 KiB", rate(self.sync_4k_s, "appends")),
             ("fdatasync of 256 KiB", rate(self.sync_256k_s, "appends")),

@@ -90,7 +90,7 @@ impl Report {
             problems.push(format!("{accepted} of {sent} messages were accepted"));
         }
         if step.received.is_some() && arrived != sent {
-            problems.push(format!("{arrived} deliveries came for {sent} messages"));
+            problems.push(format!("{arrived} deliveries arrived for {sent} messages"));
         }
         Self {
             e2e_msgs_s: step
@@ -128,8 +128,9 @@ impl Report {
         let seen = standstills.count();
         if seen < u64::from(kills) {
             self.ok = false;
-            self.problems
-                .push(format!("there was time for {seen} of {kills} kills only"));
+            self.problems.push(format!(
+                "the run ended after {seen} of {kills} leader kills; increase --messages"
+            ));
         }
         self.standstill = standstills.summary();
     }
@@ -198,37 +199,37 @@ impl Card for Report {
                 "result",
                 match (self.ok, self.e2e_msgs_s) {
                     (true, Some(_)) => {
-                        format!("{delivered} delivered, {skipped} skipped, as it had to be")
+                        format!("{delivered} delivered, {skipped} skipped, as expected")
                     }
-                    (true, None) => "everything accepted, as it had to be".to_owned(),
-                    (false, _) => format!("WRONG:\n{}", self.problems.join("\n")),
+                    (true, None) => "all messages accepted, as expected".to_owned(),
+                    (false, _) => format!("FAILED:\n{}", self.problems.join("\n")),
                 },
             ),
-            ("delivered", figure(self.e2e_msgs_s, "messages a second")),
+            ("delivered", figure(self.e2e_msgs_s, "messages per second")),
             (
                 "accepted",
-                figure(Some(self.acked_msgs_s), "messages a second"),
+                figure(Some(self.acked_msgs_s), "messages per second"),
             ),
             (
                 "CPU",
                 format!(
-                    "{} µs a message on the whole machine, {} of them in these processes",
+                    "{} µs per message on the whole machine, {} of them in these processes",
                     decimals(self.machine_cpu_us_per_msg),
                     decimals(self.cpu_us_per_msg.values().sum())
                 ),
             ),
-            ("of each", each(&self.cpu_us_per_msg, "µs a message")),
-            ("disk", each(&self.disk_bytes_per_msg, "bytes a message")),
+            ("per process", each(&self.cpu_us_per_msg, "µs per message")),
+            ("disk", each(&self.disk_bytes_per_msg, "bytes per message")),
             (
                 "compaction",
-                each(&self.compaction_bytes_per_msg, "bytes a message"),
+                each(&self.compaction_bytes_per_msg, "bytes per message"),
             ),
             ("memory", each(&self.rss_mib, "MiB")),
-            ("entries", figure(self.entries_per_msg, "a message")),
-            ("commands", figure(self.commands_per_entry, "an entry")),
+            ("entries", figure(self.entries_per_msg, "per message")),
+            ("commands", figure(self.commands_per_entry, "per entry")),
             (
                 "log syncs",
-                figure(self.fsyncs_per_msg, "a message, of all nodes together"),
+                figure(self.fsyncs_per_msg, "per message, summed over all nodes"),
             ),
         ]
     }
@@ -237,7 +238,7 @@ impl Card for Report {
         let rows = [
             ("accepted", self.ack_latency),
             ("delivered", self.e2e_latency),
-            ("nothing delivered after a kill", self.standstill),
+            ("delivery gap after a leader kill", self.standstill),
         ];
         let rows = rows.into_iter();
         let rows: Vec<_> = rows
@@ -339,7 +340,9 @@ mod tests {
         let mut refused = step();
         refused.answers.accepted = 999;
         let mut wrong = step();
-        wrong.problems.push("a: 5 came where 4 was due".to_owned());
+        wrong
+            .problems
+            .push("a: received sequence 5, expected 4".to_owned());
         for step in [missing, refused, wrong] {
             let report = Report::of(step, None, 256);
             assert!(!report.ok && report.problems.len() == 1, "{report:?}");

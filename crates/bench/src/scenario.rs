@@ -20,7 +20,7 @@ pub struct Scenario {
     /// Number of messages.
     #[arg(long, value_name = "COUNT", default_value_t = 250_000, value_parser = clap::value_parser!(u64).range(1..=300_000_000))]
     pub messages: u64,
-    /// Number of interfaces; more than 100,000 need --mode ingest. Messages go to them in turn.
+    /// Number of interfaces; more than 100,000 need --mode ingest. Messages are sent round-robin.
     #[arg(long, value_name = "COUNT", default_value_t = 25_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub interfaces: u32,
     /// Number of workers for each stage.
@@ -29,32 +29,32 @@ pub struct Scenario {
     /// Number of producers, and of consumers. The interfaces are divided among them.
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub clients: u32,
-    /// Size of a payload, 8 bytes to 1M. It is random: nothing can compress it.
+    /// Payload size, 8 bytes to 1M. Payloads are random and incompressible.
     #[arg(long, value_name = "BYTES", default_value = "256", value_parser = payload_bytes)]
     pub payload: usize,
-    /// How many of a thousand messages fail in every try of the second stage.
+    /// Messages per thousand that fail every attempt of the second stage.
     #[arg(long, value_name = "COUNT", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=1_000))]
     pub fail_permille: u32,
-    /// Tries of a stage before a message is given up.
+    /// Attempts per stage before a message fails.
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     pub tries: u32,
-    /// Messages that are due each second, answered or not; 0 sends them as fast as possible.
+    /// Messages to send per second, regardless of responses; 0 sends as fast as possible.
     #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_000_000))]
     pub rate: u64,
-    /// Most messages on their way at once. Those that are due meanwhile wait, which counts.
+    /// Maximum number of messages in flight. Time spent waiting for this limit counts as latency.
     #[arg(long, value_name = "COUNT", default_value_t = 50_000, value_parser = clap::value_parser!(u64).range(1..))]
     pub in_flight: u64,
-    /// What is done with the messages.
+    /// How far messages are processed.
     #[arg(long, value_enum, default_value_t)]
     pub mode: Mode,
     /// Number of stages.
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=32))]
     pub stages: u32,
 
-    /// Measure the highest rate first, and then latencies at rates from 10 a second up to it.
+    /// Measure the maximum rate, then latencies at rates from 10 per second up to that maximum.
     #[arg(long, conflicts_with = "rate")]
     pub sweep: bool,
-    /// With --sweep: how long each rate is kept: seconds, or such as 2m.
+    /// With --sweep: how long to run each rate, in seconds or with a unit, such as 2m.
     #[arg(long, value_name = "TIME", default_value_t = 10, value_parser = whole_seconds, requires = "sweep")]
     pub seconds: u64,
     /// With --sweep: the file for the plot of latency against load.
@@ -65,18 +65,18 @@ pub struct Scenario {
         requires = "sweep"
     )]
     pub plot: PathBuf,
-    /// With --rate: kill the leader so many times, and measure how long nothing is delivered. What the nodes use is not
-    /// measured then.
+    /// With --rate: kill the leader this many times and measure each delivery gap. The nodes' resource usage is
+    /// then not measured.
     #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = clap::value_parser!(u32).range(0..=1_000), requires = "rate", conflicts_with_all = ["existing", "limits", "mode"])]
     pub kills: u32,
-    /// Measure first what this machine can do, and say which part of it was used.
+    /// Measure this machine's limits first, and report the share of them that the run used.
     #[arg(long, conflicts_with_all = ["sweep", "existing"])]
     pub limits: bool,
 
-    /// Measure the running cluster that --cluster names. Its interfaces get names of their own, and are deleted at the end.
+    /// Measure the running cluster at --cluster. The benchmark creates its own interfaces and deletes them afterwards.
     #[arg(long)]
     pub existing: bool,
-    /// With --existing: the nodes' process ids on this machine, to see what they use.
+    /// With --existing: the nodes' process ids on this machine, to measure their resource usage.
     #[arg(
         long,
         value_name = "PID,PID",
@@ -84,7 +84,7 @@ pub struct Scenario {
         requires = "existing"
     )]
     pub pids: Vec<u32>,
-    /// With --existing: the nodes' addresses of health and metrics, to see what they count.
+    /// With --existing: the nodes' HTTP addresses, to read their metrics.
     #[arg(
         long,
         value_name = "ADDR,ADDR",
@@ -92,22 +92,22 @@ pub struct Scenario {
         requires = "existing"
     )]
     pub metrics: Vec<String>,
-    /// The `ordo` that the nodes run, to compare this build with another one.
+    /// The `ordo` binary that the nodes run, to compare two builds.
     #[arg(long, value_name = "PROGRAM", conflicts_with = "existing")]
     pub ordo: Option<PathBuf>,
-    /// Folder on the disk to be measured. The nodes' data is made in it and removed again.
-    #[arg(long, value_name = "FOLDER", conflicts_with = "existing")]
+    /// Directory on the disk to measure. The nodes' data is created there and removed afterwards.
+    #[arg(long, value_name = "DIR", conflicts_with = "existing")]
     pub data_dir: Option<PathBuf>,
 }
 
-/// What is done with the messages.
+/// How far messages are processed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Mode {
-    /// They are accepted, pass all stages and are delivered.
+    /// Messages are accepted, pass all stages and are delivered.
     #[default]
     #[value(name = "e2e")]
     E2e,
-    /// They are accepted, and nobody works on them.
+    /// Messages are accepted but not processed.
     Ingest,
 }
 

@@ -116,7 +116,9 @@ impl Sink {
             let next = workload.number(interface, recorded + 1);
             (next < end).then(|| {
                 let name = &workload.names()[interface];
-                format!("{name}: nothing came behind {recorded}, and there is more")
+                format!(
+                    "{name}: deliveries stopped after sequence {recorded}, but more were expected"
+                )
             })
         });
         behind.take(10).collect()
@@ -129,7 +131,7 @@ impl Sink {
         }
         Some(match (&mut self.receiving).await {
             Ok(Err(error)) => error.into(),
-            Ok(Ok(())) => anyhow::anyhow!("the consumer has ended"),
+            Ok(Ok(())) => anyhow::anyhow!("the consumer stopped"),
             Err(error) => error.into(),
         })
     }

@@ -109,7 +109,7 @@ impl Clients {
                 return Err(failure.context("subscribing"));
             }
             if patience.is_over(granted, STANDSTILL_MAX) {
-                bail!("only {granted} of {all} interfaces were granted to the consumer");
+                bail!("only {granted} of {all} interfaces were assigned to the consumer");
             }
             sleep(LOOK_EVERY).await;
         }
@@ -144,7 +144,7 @@ impl Clients {
         let feed = Feed::start(source, payloads)?;
         let complete = self.done(&schedule, bar).await?;
         let used = self.meter.end(&begin).await;
-        let used = used.context("reading what the cluster has used")?;
+        let used = used.context("reading the cluster's resource usage")?;
         let answers = feed.end(!complete).await?;
         let now = counted(&self.progress);
         Ok(Step {
@@ -179,7 +179,7 @@ impl Clients {
             if patience.is_over(done, limit) {
                 let missing = schedule.end() - done;
                 self.progress
-                    .wrong(format!("nothing happens any more: {missing} are missing"));
+                    .wrong(format!("the run stalled with {missing} messages missing"));
                 let named = self
                     .sink
                     .iter()

@@ -92,7 +92,7 @@ impl Sweep {
             if !sweep.is_ok() {
                 return Ok(sweep);
             }
-            bar.set_message(format!("{rate} messages a second"));
+            bar.set_message(format!("{rate} messages per second"));
             let step = clients.step(rate * scenario.seconds, rate, bar).await?;
             let report = Report::of(step, None, scenario.payload);
             sweep.rates.push(AtRate { rate, report });
@@ -142,7 +142,7 @@ fn plot(path: &Path, rates: &[AtRate]) -> Result<()> {
         .build_cartesian_2d(loads.log_scale(), (low / 1.5..high * 1.5).log_scale())?;
     chart
         .configure_mesh()
-        .x_desc("messages a second")
+        .x_desc("messages per second")
         .y_desc("latency in ms")
         .x_label_formatter(&|rate| decimals(*rate))
         .y_label_formatter(&|ms| decimals(*ms))
@@ -184,7 +184,7 @@ impl Row for AtRate {
         ">p99 ms",
         ">p99.9 ms",
         ">max ms",
-        ">CPU µs a message",
+        ">CPU µs per message",
     ];
     fn cells(&self) -> Vec<String> {
         let report = &self.report;
@@ -212,7 +212,7 @@ impl Card for Sweep {
     fn below(&self) -> Option<String> {
         let mut parts = vec![output::table(&self.rates)];
         let problems = self.rates.iter().flat_map(|there| &there.report.problems);
-        parts.extend(problems.map(|problem| format!("WRONG: {problem}")));
+        parts.extend(problems.map(|problem| format!("FAILED: {problem}")));
         if self.is_ok() {
             parts.push(format!("The plot is in {}.", self.plot.display()));
         }
@@ -277,6 +277,6 @@ mod tests {
         let plot = std::fs::read_to_string(path).unwrap();
         assert!(plot.ends_with("</svg>\n"), "{plot}");
         assert!(plot.contains("accepted, p99") && !plot.contains("delivered, p99"));
-        assert!(plot.contains("messages a second"), "{plot}");
+        assert!(plot.contains("messages per second"), "{plot}");
     }
 }

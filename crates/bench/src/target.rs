@@ -112,7 +112,12 @@ impl Target {
             }
             None => {
                 let deleted = delete_interfaces(&self.admin, workload).await;
-                deleted.with_context(|| format!("deleting what {} names", workload.prefix()))?;
+                deleted.with_context(|| {
+                    format!(
+                        "deleting the interfaces with the prefix {}",
+                        workload.prefix()
+                    )
+                })?;
                 Ok(String::new())
             }
         }

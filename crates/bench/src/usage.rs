@@ -39,8 +39,8 @@ impl Processes {
     pub fn find(nodes: &[u32]) -> Result<Self> {
         let nodes = (1..).zip(nodes).map(|(number, pid)| {
             let process = i32::try_from(*pid).ok().map(Process::new);
-            let process = process.with_context(|| format!("{pid} is no process id"))?;
-            let process = process.with_context(|| format!("looking at process {pid}"))?;
+            let process = process.with_context(|| format!("{pid} is not a process id"))?;
+            let process = process.with_context(|| format!("reading the usage of process {pid}"))?;
             Ok((format!("node{number}"), process))
         });
         let mut processes = nodes.collect::<Result<Vec<_>>>()?;
@@ -52,7 +52,7 @@ impl Processes {
     pub fn usage(&self) -> Result<Usage> {
         let processes = self.0.iter().map(|(name, process)| {
             let usage = usage_of(name, process);
-            usage.with_context(|| format!("{name} has ended, or can't be looked at"))
+            usage.with_context(|| format!("{name} has exited, or its usage cannot be read"))
         });
         let processes = processes.collect::<Result<_>>()?;
         let loopback = procfs::net::dev_status()?.remove("lo");

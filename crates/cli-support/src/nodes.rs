@@ -29,7 +29,7 @@ const PORTS: std::ops::Range<u16> = 20_000..32_000;
 
 /// The command was interrupted while nodes of its own ran.
 #[derive(Debug, thiserror::Error)]
-#[error("interrupted; everything is ended and removed")]
+#[error("interrupted; stopped all processes and removed their files")]
 pub struct Interrupted;
 
 /// How nodes run.
@@ -74,7 +74,7 @@ impl Nodes {
         let folder = tempfile::Builder::new()
             .prefix("ordo-nodes-")
             .tempdir_in(&within)
-            .with_context(|| format!("making a folder in {}", within.display()))?;
+            .with_context(|| format!("creating a directory in {}", within.display()))?;
         let ports = free_ports(3 * COUNT as usize)?;
         let address = |node: u64, place: usize| {
             format!("127.0.0.1:{}", ports[3 * (node as usize - 1) + place])
@@ -152,7 +152,7 @@ impl Nodes {
             .timeout(START_MAX)
             .init_cluster(&first)
             .await
-            .context("making them a cluster")?;
+            .context("initializing the cluster")?;
         let leader = self.leader_other_than(0, cluster).await?;
         // Whoever starts them wants to see deliveries, not elections.
         sleep(NEW_LEADER).await;
@@ -199,10 +199,10 @@ impl Nodes {
             if let Some(process) = &mut node.process
                 && let Some(status) = process.try_wait()?
             {
-                bail!("node {id} ended at its start: {status}");
+                bail!("node {id} exited during startup: {status}");
             }
             if Instant::now() > deadline {
-                bail!("node {id} did not answer within {} s", START_MAX.as_secs());
+                bail!("node {id} did not respond within {} s", START_MAX.as_secs());
             }
             sleep(Duration::from_millis(20)).await;
         }
@@ -222,7 +222,7 @@ impl Nodes {
                 }
             }
             if Instant::now() > deadline {
-                bail!("no node led within {} s", START_MAX.as_secs());
+                bail!("no leader was elected within {} s", START_MAX.as_secs());
             }
             sleep(Duration::from_millis(10)).await;
         }
@@ -234,7 +234,7 @@ impl Nodes {
             .node(id)
             .process
             .take()
-            .context("the node does not run")?;
+            .context("the node is not running")?;
         let pid = process.id().unwrap_or(0);
         process.kill().await.context("killing a node")?;
         Ok(pid)
@@ -246,11 +246,11 @@ impl Nodes {
             if let Some(mut process) = node.process.take()
                 && let Err(error) = process.kill().await
             {
-                tracing::error!(node = node.id, %error, "a node could not be ended");
+                tracing::error!(node = node.id, %error, "a node could not be stopped");
             }
         }
         if let Err(error) = self.folder.close() {
-            tracing::warn!(%error, "the temporary folder could not be removed");
+            tracing::warn!(%error, "the temporary directory could not be removed");
         }
     }
 

@@ -29,9 +29,9 @@ pub struct Args {
 
 #[derive(Clone, Debug, clap::Subcommand)]
 enum Story {
-    /// HL7 orders from a gateway through parallel workers to laboratories, each in order. What `ordo demo` alone runs.
+    /// Send HL7 orders through a gateway and parallel workers to laboratories, in order. This is the default demo.
     Hl7(hl7::Args),
-    /// Orders from a web page to a carrier that fails, is late, and is down for days.
+    /// Ship orders from a web shop with a carrier that returns errors, runs late and is down for days.
     Shipping(shipping::Args),
 }
 

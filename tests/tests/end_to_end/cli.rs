@@ -375,7 +375,7 @@ async fn the_demonstration_ends_well_and_leaves_nothing_behind() {
     for part in [
         "gets SIGKILL",
         "south-lab is down",
-        "deliveries to south-lab go on",
+        "deliveries to south-lab resumed",
         "is gone; another worker takes its place",
         "SKIPPED",
         "losses 1",

@@ -76,7 +76,7 @@ impl FaultScript<'_> {
             .clone()
             .wait_for(|count| *count >= answered)
             .await
-            .context("the hospital gave up")?;
+            .context("the simulated hospital stopped sending")?;
         Ok(())
     }
 
@@ -88,18 +88,18 @@ impl FaultScript<'_> {
         let start = Instant::now();
         let before = filed(lab);
         self.screen.note(&format!(
-            "node {killed} leads; its process {pid} gets SIGKILL"
+            "node {killed} is the leader; its process {pid} gets SIGKILL"
         ));
         let leader = nodes.leader_other_than(killed, self.cluster).await?;
         let led_again = start.elapsed();
         self.screen.note(&format!(
-            "node {leader} leads, {} after the kill",
+            "node {leader} is the new leader, {} after the kill",
             seconds(led_again)
         ));
         self.wait_filed_beyond(before, lab, LABS[0]).await?;
         let delivered_again = start.elapsed();
         self.screen.note(&format!(
-            "deliveries go on, {} after the kill",
+            "deliveries resumed {} after the kill",
             seconds(delivered_again)
         ));
         sleep(NODE_DOWN.saturating_sub(start.elapsed())).await;
@@ -118,7 +118,7 @@ impl FaultScript<'_> {
         nodes.wait_up(id, self.cluster).await?;
         let status = self.admin.cluster_status().await;
         let goal = status
-            .context("asking how far the cluster is")?
+            .context("reading the cluster's log position")?
             .committed_index;
         let caught_up = async {
             loop {
@@ -135,7 +135,7 @@ impl FaultScript<'_> {
         }
         let took = seconds(start.elapsed());
         self.screen.note(&format!(
-            "node {id} is started again and has caught up {took} later, through log index {goal}"
+            "node {id} restarted and caught up in {took}, through log index {goal}"
         ));
         Ok(())
     }
@@ -155,17 +155,17 @@ impl FaultScript<'_> {
         let (all, before) = (interfaces(self.admin).await?, filed(lab));
         for address in lab.iter_mut() {
             let opened = address.up().await;
-            opened.with_context(|| format!("opening {name} again"))?;
+            opened.with_context(|| format!("restarting {name}"))?;
         }
         let (up, lab_down_ms) = (Instant::now(), milliseconds(start.elapsed()));
         let (missed, other) = (behind(&all, name), behind(&all, LABS[0]));
         self.screen.note(&format!(
-            "{name} is back, {missed} sequences behind; {} went on, and is {other} behind",
+            "{name} is back, {missed} sequences behind; {} kept receiving and is {other} behind",
             LABS[0]
         ));
         self.wait_filed_beyond(before, lab, name).await?;
         self.screen.note(&format!(
-            "deliveries to {name} go on, {} after its return",
+            "deliveries to {name} resumed {} after its return",
             seconds(up.elapsed())
         ));
         Ok(LabOutage {
@@ -177,7 +177,7 @@ impl FaultScript<'_> {
     /// Prints the output of `ordo why`.
     async fn explain(&self, name: &str) -> Result<()> {
         let why = self.admin.explain_interface(name).await;
-        let why = why.with_context(|| format!("asking why {name} waits"))?;
+        let why = why.with_context(|| format!("asking why {name} is waiting"))?;
         self.screen.note(&format!("$ ordo why {name}"));
         for sentence in why.sentences {
             self.screen.note(&sentence);
@@ -201,7 +201,7 @@ impl FaultScript<'_> {
         };
         timeout(PATIENCE, go_on)
             .await
-            .with_context(|| format!("deliveries to {name} did not go on"))
+            .with_context(|| format!("deliveries to {name} did not resume"))
     }
 }
 
@@ -215,7 +215,7 @@ pub async fn interfaces(admin: &Admin) -> Result<Vec<Interface>> {
     let mut interfaces = Vec::new();
     for (name, _) in INTERFACES {
         let interface = admin.get_interface(name).await;
-        interfaces.push(interface.with_context(|| format!("asking how far {name} is"))?);
+        interfaces.push(interface.with_context(|| format!("reading the checkpoint of {name}"))?);
     }
     Ok(interfaces)
 }

@@ -149,7 +149,7 @@ impl PhoneLine {
         match timeout(TRY_MAX, tries).await {
             Ok(reply) => Ok(reply),
             Err(_) => bail!(
-                "{} had no answer at {} for {} s",
+                "{} got no acknowledgment from {} within {} s",
                 message.label,
                 self.address,
                 TRY_MAX.as_secs()

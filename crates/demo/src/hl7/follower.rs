@@ -154,7 +154,7 @@ impl<'a> Follower<'a> {
     pub async fn run(mut self, mut events: UnboundedReceiver<Event>) -> Result<Seen> {
         while self.expected != Some(self.told) {
             let event = timeout(SILENCE_MAX, events.recv()).await.ok().flatten();
-            self.take(event.context("the cluster did not tell what became of every message")?)
+            self.take(event.context("the cluster did not report the outcome of every message")?)
                 .await?;
         }
         Ok(self.seen)
@@ -238,7 +238,7 @@ impl<'a> Follower<'a> {
         };
         let track = &mut interface.tracks[place];
         if track.arrived[lab].is_some() {
-            let text = format!("on the wire once more; {} discards it", LABS[lab]);
+            let text = format!("sent again; {} discards the duplicate", LABS[lab]);
             let (message, result) = (&interface.messages[place], ("REPEATED", Tone::Faint));
             interface.print(self.screen, message, None, result, &text);
             return;
@@ -311,7 +311,7 @@ impl<'a> Follower<'a> {
     /// Says why a sequence was skipped, and whether the message is kept.
     async fn skip_text(&self, event: &WatchEvent) -> Result<String> {
         if event.reason() == SkipReason::HeldKey {
-            return Ok("kept: an earlier order of its patient failed".to_owned());
+            return Ok("held: an earlier order for the same patient failed".to_owned());
         }
         let selector = MessageSelector::Sequence(event.sequence);
         let message = self.admin.get_message(&event.interface, selector).await;

@@ -49,22 +49,22 @@ const WARDS: usize = 3;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// Number of generated messages, over all interfaces. Below 40 no worker crashes, and nothing waits for a person.
+    /// Total number of messages to generate. With fewer than 40, no worker crashes and no message is held.
     #[arg(long, value_name = "COUNT", default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     messages: u64,
-    /// Messages per second, over all interfaces.
+    /// Messages per second, across all interfaces.
     #[arg(long, value_name = "COUNT", default_value_t = 12.0, value_parser = rate)]
     rate: f64,
-    /// Send these HL7 files instead, one message each, in turn to all interfaces.
+    /// Send these HL7 files instead (one message per file), round-robin across the interfaces.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with = "messages")]
     file: Vec<PathBuf>,
-    /// Send the .hl7 files of this folder instead.
-    #[arg(long, value_name = "FOLDER", conflicts_with_all = ["messages", "file"])]
+    /// Send the .hl7 files in this directory instead.
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["messages", "file"])]
     dir: Option<PathBuf>,
-    /// Let nothing go wrong: run quietly and print how long deliveries took.
+    /// Inject no faults: run quietly and print delivery latencies.
     #[arg(long)]
     no_faults: bool,
-    /// Leave the cluster running and suggest what to try with it.
+    /// Leave the cluster running and print commands to try.
     #[arg(long)]
     keep: bool,
     /// Seed for the generated orders and the workers' pace.
@@ -149,7 +149,7 @@ fn leave(nodes: Nodes, output: Output) -> Result<()> {
     let (one, two) = (INTERFACES[0].0, INTERFACES[1].0);
     let folder = folder.display();
     output::line(&format!(
-        "\nThe cluster runs on. To try:\n\n  \
+        "\nThe cluster is still running. Commands to try:\n\n  \
          export ORDO_CLUSTER={addresses}\n  \
          {ordo} cluster status\n  \
          {ordo} interface list\n  \
@@ -159,7 +159,7 @@ fn leave(nodes: Nodes, output: Output) -> Result<()> {
          {ordo} interface create mine && echo hello | {ordo} produce mine && {ordo} consume mine --count 1\n  \
          {ordo} work --stage validate enrich route\n  \
          {ordo} gateway --listen {one}=127.0.0.1:2575\n\n\
-         To end it:\n\n  kill {pids}; rm -r {folder}"
+         To stop it:\n\n  kill {pids}; rm -r {folder}"
     ))
 }
 

@@ -39,7 +39,7 @@ impl Operator<'_> {
         };
         tokio::select! {
             corrected = self.find_and_correct(interface, behind) => corrected,
-            () = too_late => bail!("{interface} holds nothing, but an order of it has failed"),
+            () = too_late => bail!("{interface} has a failed order, but no held message"),
         }
     }
 
@@ -75,7 +75,7 @@ impl Operator<'_> {
             false => format!(" of patient {}", key_text(&held.key)),
         };
         self.screen.note(&format!(
-            "{interface} #{sequence}: {reason}; {behind} messages{whose} wait behind it"
+            "{interface} #{sequence}: {reason}; {behind} messages{whose} are waiting behind it"
         ));
         let letter = self.admin.get_dead_letter(interface, *sequence, "").await?;
         let edit = MessageEdit {
@@ -102,7 +102,7 @@ impl Operator<'_> {
         };
         self.admin.resolve_message(request).await?;
         Ok(format!(
-            "{} #{} is at work again in its own place with the new contents",
+            "{} #{} is being retried in place with the new contents",
             held.interface, held.sequence
         ))
     }
@@ -119,15 +119,15 @@ impl Operator<'_> {
         let answer = self.admin.resolve_key(request).await?;
         let first = answer.first_sequence;
         let entered = match answer.messages {
-            0 => "no other message waited for it".to_owned(),
-            1 => format!("1 message entered again at the tail, as #{first}"),
+            0 => "no other messages were waiting".to_owned(),
+            1 => format!("1 message was requeued at the tail as #{first}"),
             count => format!(
-                "{count} messages entered again at the tail in their order, as #{first} to #{}",
+                "{count} messages were requeued at the tail in order, as #{first} to #{}",
                 first + count - 1
             ),
         };
         Ok(format!(
-            "{} holds key {} no longer: #{} comes again with the new contents; {entered}",
+            "{}: key {} is no longer held: #{} is being retried with the new contents; {entered}",
             held.interface,
             key_text(&held.key),
             held.sequence

@@ -62,7 +62,7 @@ impl Participants {
         for (lab, addresses) in labs.iter_mut().enumerate() {
             for index in 0..INTERFACES.len() {
                 let opened = open_lab(lab, index, events.clone()).await;
-                addresses.push(opened.with_context(|| format!("opening {}", LABS[lab]))?);
+                addresses.push(opened.with_context(|| format!("starting {}", LABS[lab]))?);
             }
         }
         let gateway = Gateway::start(gateway_config(&labs, has_story), cluster)
@@ -102,7 +102,7 @@ impl Participants {
         self.stop_workers.cancel();
         for ended in self.workers.join_all().await {
             if let Err(error) = ended {
-                tracing::warn!(%error, "a worker did not end well");
+                tracing::warn!(%error, "a worker stopped with an error");
             }
         }
         for mut lab in self.labs.into_iter().flatten() {
@@ -154,7 +154,7 @@ async fn wait_for_consumers(admin: &Admin) -> Result<()> {
     };
     timeout(GRANT_MAX, granted)
         .await
-        .context("the gateway did not get its grants")?
+        .context("the destinations were not assigned to the gateway in time")?
 }
 
 fn gateway_config(labs: &[Vec<Lab>], has_story: bool) -> GatewayConfig {

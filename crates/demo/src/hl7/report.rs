@@ -172,10 +172,10 @@ impl Report {
     pub fn text(&self, with_latency: bool) -> String {
         let sum = |count: fn(&Hospital) -> u64| self.hospital.iter().map(count).sum::<u64>();
         let mut text = format!(
-            "\nWhat Ordo did with every sequence, and what each laboratory has filed:\n\n\
+            "\nOutcome of every sequence in Ordo, and what each laboratory filed:\n\n\
              {}\n\n\
              The hospital sent {} messages: {} were accepted, {} sent again, {} refused.\n\
-             {} were through their stages before an earlier one, and waited for it.\n",
+             {} finished their stages before an earlier message and waited for it.\n",
             table(&self.labs),
             sum(|hospital| hospital.sent),
             sum(|hospital| hospital.accepted),
@@ -198,10 +198,10 @@ impl Report {
         }
         if self.clean {
             text.push_str(
-                "\nNothing was out of order, lost or duplicated in effect; the laboratories and Ordo agree.",
+                "\nNothing was out of order, lost or filed twice; the laboratories and Ordo agree.",
             );
         } else {
-            text.push_str("\nIt did NOT go well:");
+            text.push_str("\nThe check FAILED:");
             for problem in &self.problems {
                 write!(text, "\n  {problem}").expect("a String takes everything");
             }
@@ -289,9 +289,9 @@ impl Account {
             &[
                 ("delivered", delivered, "filed", self.filed),
                 ("lost", self.lost, "allowed", 0),
-                ("filed and not meant for it", self.unexpected, "allowed", 0),
+                ("filed unexpectedly", self.unexpected, "allowed", 0),
                 ("out of order", self.out_of_order, "allowed", 0),
-                ("doubled in effect", self.duplicated_effects, "allowed", 0),
+                ("filed twice", self.duplicated_effects, "allowed", 0),
             ],
         )
     }
@@ -307,9 +307,9 @@ impl Row for Account {
         "skipped",
         ">filed",
         ">repeats",
-        ">disorder",
+        ">out of order",
         ">lost",
-        ">doubled",
+        ">filed twice",
     ];
 
     fn cells(&self) -> Vec<String> {
@@ -408,7 +408,7 @@ mod tests {
             [
                 "surgery, north-lab: 60 delivered, but 59 filed",
                 "surgery, north-lab: 1 lost, but 0 allowed",
-                "surgery, north-lab: 2 doubled in effect, but 0 allowed",
+                "surgery, north-lab: 2 filed twice, but 0 allowed",
             ]
         );
     }

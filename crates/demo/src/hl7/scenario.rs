@@ -35,7 +35,7 @@ pub async fn play(
     let cluster = Cluster::connect(nodes.addresses())?;
     let leader = nodes.start_all(&cluster).await?;
     screen.note(&format!(
-        "three nodes run at {}; node {leader} leads",
+        "three nodes are running at {}; node {leader} is the leader",
         nodes.addresses().join(", ")
     ));
     let (events, happened) = mpsc::unbounded_channel();
@@ -47,7 +47,7 @@ pub async fn play(
     }
     let total = messages.count();
     screen.note(&format!(
-        "{total} messages, {} a second: validate, enrich, route by two workers each, then {}",
+        "{total} messages, {} per second: validate, enrich and route (two workers each), then {}",
         args.rate,
         LABS.join(" or ")
     ));
@@ -124,9 +124,9 @@ pub async fn play(
 /// Says what an order that fails does to the others of its interface.
 fn failure_text(index: usize, has_story: bool) -> &'static str {
     match index {
-        SURGERY if has_story => "an order that fails holds those behind it until a person decides",
-        WARDS if has_story => "an order that fails holds the later ones of its patient",
-        _ => "an order that fails is skipped",
+        SURGERY if has_story => "a failed order blocks later orders until an operator resolves it",
+        WARDS if has_story => "a failed order blocks later orders for the same patient",
+        _ => "a failed order is skipped",
     }
 }
 
@@ -139,7 +139,7 @@ async fn pass_on(mut watch: ordo_client::Watch, events: &UnboundedSender<Event>)
                 let _ = events.send(Event::Told(event));
             }
             Err(error) => {
-                return Error::new(error).context("asking what becomes of the messages");
+                return Error::new(error).context("watching message outcomes");
             }
         }
     }
@@ -159,7 +159,7 @@ async fn settle(admin: &Admin) -> Result<Vec<Interface>> {
         }
         if since.elapsed() > STANDSTILL_MAX {
             bail!(
-                "deliveries stand still: {left} are to be made; `ordo why` would say more (--keep)"
+                "deliveries stalled with {left} remaining; run the demo with --keep, then `ordo why`"
             );
         }
         sleep(LOOK_EVERY).await;

@@ -166,7 +166,7 @@ impl Board {
         let word = format!("{:?}", order.progress).to_uppercase();
         let (word, tone, text) = match order.progress {
             _ if order.overdue => ("OVERDUE", Tone::Bad, "its deadline has passed"),
-            Progress::Told => (word.as_str(), Tone::Good, ""),
+            Progress::Told => ("NOTIFIED", Tone::Good, ""),
             _ => (word.as_str(), Tone::Faint, ""),
         };
         self.screen.message(&Line {

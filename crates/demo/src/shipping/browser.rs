@@ -96,6 +96,9 @@ async fn place(shop: &JsonClient, number: u64, order: &NewOrder) -> Result<()> {
         sequences.push(finish.await?);
     }
     sequences.dedup();
-    ensure!(sequences.len() == 1, "it has the sequences {sequences:?}");
+    ensure!(
+        sequences.len() == 1,
+        "the order got the sequences {sequences:?}"
+    );
     Ok(())
 }

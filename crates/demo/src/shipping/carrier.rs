@@ -98,7 +98,7 @@ pub async fn serve(day: Duration) -> Result<()> {
         .with_state(Arc::new(office));
     let listener = TcpListener::bind(("127.0.0.1", 0))
         .await
-        .context("opening the carrier's office")?;
+        .context("starting the carrier's server")?;
     output::line(&listener.local_addr()?.to_string())?;
     tokio::select! {
         served = async { axum::serve(listener, router).await } => Ok(served?),

@@ -28,14 +28,14 @@ pub async fn kill_the_leader(
     let killed = nodes.leader_other_than(0, cluster).await?;
     let pid = nodes.kill(killed).await?;
     screen.note(&format!(
-        "node {killed} leads; its process {pid} gets SIGKILL"
+        "node {killed} is the leader; its process {pid} gets SIGKILL"
     ));
     let leader = nodes.leader_other_than(killed, cluster).await?;
-    screen.note(&format!("node {leader} leads"));
+    screen.note(&format!("node {leader} is the new leader"));
     sleep(day).await;
     nodes.start(killed)?;
     nodes.wait_up(killed, cluster).await?;
-    screen.note(&format!("node {killed} is started again"));
+    screen.note(&format!("node {killed} restarted"));
     Ok(())
 }
 
@@ -72,7 +72,7 @@ pub async fn close_the_carrier(
     }
     set_open(true).await?;
     screen.note(&format!(
-        "Bob's Post is open again; it was asked {turned_away} times meanwhile"
+        "Bob's Post is open again; it refused {turned_away} requests while closed"
     ));
     Ok(())
 }

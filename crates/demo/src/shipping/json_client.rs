@@ -30,10 +30,10 @@ pub struct JsonClient {
 #[derive(Debug, thiserror::Error)]
 pub enum CallFailure {
     /// There was no answer in time: it may be done all the same.
-    #[error("no answer within {} ms", .0.as_millis())]
+    #[error("no response within {} ms", .0.as_millis())]
     Unanswered(Duration),
     /// There was no connection, or it broke.
-    #[error("not reached: {0}")]
+    #[error("unreachable: {0}")]
     Unreachable(String),
     /// The answer was no success.
     #[error("{0}: {1}")]

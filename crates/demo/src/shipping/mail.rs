@@ -81,7 +81,7 @@ fn mail(id: Uuid, payload: &[u8]) -> Result<lettre::Message> {
     let notice: Notice = serde_json::from_slice(payload).context("reading the notice")?;
     let Customer { name, email } = notice.customer;
     let text = format!(
-        "Dear {name},\n\nyour order {} has left our house. Bob's Post has it under the number {}.\n",
+        "Dear {name},\n\nyour order {} has shipped. Its Bob's Post tracking number is {}.\n",
         notice.order, notice.shipment
     );
     let mail = lettre::Message::builder()
@@ -101,7 +101,7 @@ pub async fn start_server() -> Result<(String, u16)> {
         while let Ok((stream, _)) = listener.accept().await {
             tokio::spawn(async move {
                 if let Err(error) = take_mails(stream).await {
-                    tracing::debug!(%error, "a mail client went away");
+                    tracing::debug!(%error, "a mail client disconnected");
                 }
             });
         }

@@ -45,25 +45,25 @@ pub struct Args {
     /// Number of generated orders.
     #[arg(long, value_name = "COUNT", default_value_t = 30, value_parser = clap::value_parser!(u64).range(6..=1_000))]
     orders: u64,
-    /// Length of a day in the story.
+    /// Length of a simulated day.
     #[arg(long, value_name = "TIME", default_value = "1500ms", value_parser = day)]
     day: Duration,
     /// Seed for the generated orders.
     #[arg(long, value_name = "NUMBER", default_value_t = 1)]
     seed: u64,
-    /// Address of the shop's web page; on port 0 any free one.
+    /// Address of the shop's web page. Port 0 selects a free port.
     #[arg(long, value_name = "ADDR", default_value = "127.0.0.1:0")]
     http: SocketAddr,
-    /// Mail server that gets the shop's mails, without encryption. If not given they go to one within this program.
+    /// SMTP server for the shop's emails (unencrypted). Defaults to a built-in server.
     #[arg(long, value_name = "HOST:PORT", value_parser = server)]
     smtp: Option<(String, u16)>,
     /// Generate no orders and kill nothing: only serve the page, until interrupted.
     #[arg(long)]
     serve: bool,
-    /// Be the carrier, and nothing else.
+    /// Run only the carrier.
     #[arg(long, hide = true)]
     carrier: bool,
-    /// Be a packer that stands still with its order of this number in hand, and nothing else. 0: with none.
+    /// Run only a packer, which hangs on its Nth order (0: never).
     #[arg(long, hide = true, value_name = "NUMBER")]
     packer: Option<u64>,
 }
@@ -81,7 +81,7 @@ fn server(text: &str) -> Result<(String, u16), String> {
     let parts = text.rsplit_once(':');
     parts
         .and_then(|(host, port)| Some((host.to_owned(), port.parse().ok()?)))
-        .ok_or_else(|| "allowed: such as localhost:1025".to_owned())
+        .ok_or_else(|| "expected HOST:PORT, such as localhost:1025".to_owned())
 }
 
 /// Runs the demonstration. The exit status is 0 only if its own check found everything as it has to be.

@@ -54,7 +54,7 @@ impl<'a> Staff<'a> {
             let idle = page.dead_letters.into_iter();
             for letter in idle.filter(|letter| letter.redriven_as == 0) {
                 if let Err(error) = self.look_after(letter).await {
-                    tracing::info!(%error, "a dead letter stays until the next look");
+                    tracing::info!(%error, "a dead letter could not be redriven; retrying at the next poll");
                 }
             }
         }
@@ -83,7 +83,7 @@ impl<'a> Staff<'a> {
         let redriven = self.admin.redrive_dead_letter(ORDERS, sequence, "", false);
         let redriven = redriven.await?.sequence;
         self.screen.note(&format!(
-            "order #{origin}: {reason}; {found}it goes on as #{redriven}"
+            "order #{origin}: {reason}; {found}it is redriven as #{redriven}"
         ));
         Ok(())
     }

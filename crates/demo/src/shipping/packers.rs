@@ -47,7 +47,7 @@ pub async fn employ(nodes: &str, day: Duration, mut killed_at: u64, screen: &Scr
         let order = packer.line().await.context("a packer")?;
         let pid = packer.kill().await?;
         screen.note(&format!(
-            "a packer, process {pid}, gets SIGKILL with order #{order} in hand; another one comes"
+            "a packer, process {pid}, gets SIGKILL with order #{order} in flight; another packer takes over"
         ));
         killed_at = 0;
     }

@@ -62,7 +62,7 @@ impl Row for OrderRow {
         "customer",
         ">packers lost",
         ">retries",
-        ">bookings asked for",
+        ">booking requests",
         ">shipment",
         "overdue",
         ">mail",
@@ -135,10 +135,13 @@ impl Findings {
             message.origin == order.sequence && message.status() == MessageStatus::Delivered
         });
         let wrong = [
-            (row.shipments.len() != 1, "is not shipped exactly once"),
+            (row.shipments.len() != 1, "was not shipped exactly once"),
             (!has_left, "has a shipment that has not left"),
-            (row.mails.len() != 1, "has not exactly one mail"),
-            (was_lost && !row.overdue, "was lost and never overdue"),
+            (row.mails.len() != 1, "did not get exactly one email"),
+            (
+                was_lost && !row.overdue,
+                "was lost but never became overdue",
+            ),
             (!is_delivered, "is not completed"),
         ];
         let wrong = wrong.into_iter().filter(|(is_wrong, _)| *is_wrong);
@@ -163,7 +166,7 @@ impl Report {
             ..
         } = findings;
         if !mails.is_sorted_by(|one, next| one.0 < next.0) {
-            problems.push("customers were not told in the order of what was shipped".to_owned());
+            problems.push("customers were not notified in shipment order".to_owned());
         }
         let retries: usize = rows.iter().map(|row| row.retries).sum();
         if retries as u64 > books.errors {
@@ -198,18 +201,18 @@ impl Report {
             return output.json_line(self);
         }
         let mut text = format!(
-            "\n{}\n\nBob's Post failed {} times, and {} requests found it closed.\n",
+            "\n{}\n\nBob's Post failed {} times, and refused {} requests while closed.\n",
             output::table(&self.orders),
             self.carrier_errors,
             self.carrier_turned_away
         );
         if self.clean {
             text.push_str(
-                "Every order was shipped once and every customer told once, in the order of the shipments. The days \
-                 without a carrier cost no order an attempt, and what was overdue was found and completed.",
+                "Every order was shipped once and every customer notified once, in shipment order. The carrier's \
+                 outage used up no attempts, and every overdue order was found and completed.",
             );
         } else {
-            text.push_str("It did NOT go well:");
+            text.push_str("The check FAILED:");
             for problem in &self.problems {
                 write!(text, "\n  {problem}")?;
             }

@@ -45,7 +45,7 @@ pub async fn play(args: &Args, screen: &Arc<Screen>, nodes: &mut Nodes) -> Resul
     let cluster = Cluster::connect(nodes.addresses())?;
     let leader = nodes.start_all(&cluster).await?;
     screen.note(&format!(
-        "three nodes run at {addresses}; node {leader} leads"
+        "three nodes are running at {addresses}; node {leader} is the leader"
     ));
     stages::create_interfaces(&admin(&cluster), day).await?;
 
@@ -92,11 +92,11 @@ pub async fn play(args: &Args, screen: &Arc<Screen>, nodes: &mut Nodes) -> Resul
     tokio::select! {
         report = story => report,
         error = early("packing", packing) => Err(error),
-        error = early("telling customers", telling) => Err(error),
+        error = early("notifying customers", telling) => Err(error),
         error = early("serving the page", serving) => Err(error),
         error = early("the carrier", carrying) => Err(error),
         error = early("watching the orders", board.follow(&cluster)) => Err(error),
-        error = early("looking after orders", staff.work()) => Err(error),
+        error = early("handling overdue orders", staff.work()) => Err(error),
     }
 }
 
@@ -119,7 +119,7 @@ impl Story<'_> {
             orders, day, seed, ..
         } = *self.args;
         self.screen.note(&format!(
-            "{orders} orders come, and a day takes {} ms",
+            "placing {orders} orders; a simulated day takes {} ms",
             day.as_millis()
         ));
         let placing = browser::place_orders(&self.shop, orders, day, seed);
@@ -136,7 +136,7 @@ impl Story<'_> {
         self.wait_told().await?;
         timeout(STANDSTILL, self.wait_delivered())
             .await
-            .context("the orders are told, but not all are delivered")
+            .context("all customers were notified, but not all orders were delivered")
     }
 
     async fn wait_told(&self) -> Result<()> {
@@ -154,10 +154,7 @@ impl Story<'_> {
                 return Ok(());
             }
             if timeout(limit, orders.changed()).await.is_err() {
-                bail!(
-                    "nothing has happened for {} s; left are {left:?}",
-                    limit.as_secs()
-                );
+                bail!("no progress for {} s; remaining: {left:?}", limit.as_secs());
             }
         }
     }

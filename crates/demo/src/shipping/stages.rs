@@ -170,6 +170,6 @@ fn customer_of(payload: &Bytes) -> Result<Customer> {
     let order = proto::Order::decode(payload.clone())?;
     let mut items = order.items.into_iter();
     let item = items.find(|item| item.key == CUSTOMER);
-    let item = item.context("the order does not say whose it is")?;
+    let item = item.context("the order names no customer")?;
     Ok(serde_json::from_slice(&item.payload)?)
 }

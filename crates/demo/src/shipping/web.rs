@@ -88,7 +88,7 @@ async fn add(
     Json(count): Json<u64>,
 ) -> Result<Json<()>, Problem> {
     if !(1..=99).contains(&count) {
-        return Err(UsageError(format!("{count} pieces; allowed: 1 to 99")).into());
+        return Err(UsageError(format!("the quantity is {count}; allowed: 1 to 99")).into());
     }
     shop.add(id, &article, count.to_string()).await?;
     Ok(Json(()))
@@ -131,7 +131,7 @@ async fn finish(
     Json(articles): Json<u64>,
 ) -> Result<Json<u64>, Problem> {
     if articles == 0 {
-        return Err(UsageError("an order has at least one article".to_owned()).into());
+        return Err(UsageError("an order needs at least one item".to_owned()).into());
     }
     let request = FinishOrderRequest {
         interface: ORDERS.to_owned(),
@@ -147,11 +147,14 @@ async fn finish(
 fn check(customer: &Customer) -> Result<()> {
     let Customer { name, email } = customer;
     let is_name = (1..=100).contains(&name.trim().len()) && !name.contains(char::is_control);
-    ensure!(is_name, "a name has 1 to 100 letters");
+    ensure!(
+        is_name,
+        "the name must be 1 to 100 bytes long, without control characters"
+    );
     // Mail servers need an extension for others.
     ensure!(
         email.is_ascii(),
-        "the mail address has other characters than ASCII"
+        "the email address must contain only ASCII characters"
     );
     email.parse::<lettre::Address>()?;
     Ok(())
