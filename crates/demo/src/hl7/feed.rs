@@ -1,0 +1,211 @@
+//! The hospital: sends the orders over MLLP, one at a time on each interface, and repeats unanswered ones.
+
+use std::collections::HashSet;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail};
+use futures_util::future::try_join_all;
+use futures_util::{SinkExt, StreamExt};
+use ordo_client::Uuid;
+use ordo_gateway::ack::{AckMode, ReceivedAck, Verdict};
+use ordo_gateway::mllp::{MllpCodec, PAYLOAD_BYTES_MAX};
+use ordo_gateway::msh::Msh;
+use tokio::net::TcpStream;
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval_at, sleep, timeout};
+use tokio_util::codec::Framed;
+
+use super::follower::Event;
+use super::messages::DemoMessage;
+
+/// Time limit for a reply, after which the message is sent again on a new connection.
+const REPLY_MAX: Duration = Duration::from_secs(15);
+/// Time to listen to a receiver that need not answer.
+const SILENCE: Duration = Duration::from_millis(500);
+/// Time limit for all tries of one message.
+const TRY_MAX: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Messages sent on one interface, and the answers to them.
+#[derive(Clone, Debug, Default)]
+pub struct Fed {
+    /// Indexes of the accepted messages, in order, without those that repeat an earlier one.
+    pub accepted: Vec<usize>,
+    /// Number of accepted messages that repeat an earlier one.
+    pub repeated: u64,
+    /// Number of messages answered with an error.
+    pub refused: u64,
+}
+
+/// Answer to a message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Reply {
+    /// AA or CA.
+    Accepted,
+    /// Anything else.
+    Refused {
+        /// MSA-1.
+        code: String,
+        /// Reason given.
+        text: String,
+    },
+}
+
+/// Sends the messages of every interface, at `rate` per second over all of them, and counts the answers in `tally`.
+pub async fn run(
+    messages: &[Vec<DemoMessage>],
+    endpoints: &[SocketAddr],
+    rate: f64,
+    tally: &watch::Sender<u64>,
+    events: &UnboundedSender<Event>,
+) -> Result<Vec<Fed>> {
+    let period = Duration::from_secs_f64(endpoints.len() as f64 / rate);
+    let interfaces = endpoints.iter().enumerate().map(|(index, address)| {
+        // The interfaces take turns.
+        let first =
+            tokio::time::Instant::now() + period.mul_f64(index as f64 / endpoints.len() as f64);
+        let mut pace = interval_at(first, period);
+        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut line = PhoneLine {
+            address: *address,
+            connection: None,
+        };
+        async move {
+            let (mut fed, mut known) = (Fed::default(), HashSet::new());
+            for (place, message) in messages[index].iter().enumerate() {
+                pace.tick().await;
+                tell(
+                    events,
+                    Event::Sent {
+                        index,
+                        place,
+                        at: Instant::now(),
+                    },
+                );
+                let reply = line.send(message).await?;
+                tell(
+                    events,
+                    Event::Answered {
+                        index,
+                        place,
+                        at: Instant::now(),
+                        reply: reply.clone(),
+                    },
+                );
+                fed.book(place, message.id, &reply, &mut known);
+                tally.send_modify(|answered| *answered += 1);
+            }
+            anyhow::Ok(fed)
+        }
+    });
+    try_join_all(interfaces).await
+}
+
+fn tell(events: &UnboundedSender<Event>, event: Event) {
+    // Nobody listens once the demonstration is over.
+    let _ = events.send(event);
+}
+
+impl Fed {
+    fn book(
+        &mut self,
+        place: usize,
+        id: Option<Uuid>,
+        reply: &Reply,
+        known: &mut HashSet<Option<Uuid>>,
+    ) {
+        match reply {
+            Reply::Accepted if known.insert(id) => self.accepted.push(place),
+            Reply::Accepted => self.repeated += 1,
+            Reply::Refused { .. } => self.refused += 1,
+        }
+    }
+
+    /// Number of messages sent.
+    pub fn sent(&self) -> u64 {
+        self.accepted.len() as u64 + self.repeated + self.refused
+    }
+}
+
+/// An MLLP connection that is reopened when it breaks.
+struct PhoneLine {
+    address: SocketAddr,
+    connection: Option<Framed<TcpStream, MllpCodec>>,
+}
+
+impl PhoneLine {
+    async fn send(&mut self, message: &DemoMessage) -> Result<Reply> {
+        let tries = async {
+            loop {
+                if let Some(reply) = self.try_send(message).await {
+                    return reply;
+                }
+                self.connection = None;
+                sleep(PAUSE).await;
+            }
+        };
+        match timeout(TRY_MAX, tries).await {
+            Ok(reply) => Ok(reply),
+            Err(_) => bail!(
+                "{} got no acknowledgment from {} within {} s",
+                message.label,
+                self.address,
+                TRY_MAX.as_secs()
+            ),
+        }
+    }
+
+    /// Sends a message once; `None` if its outcome is unknown and it has to be sent again.
+    async fn try_send(&mut self, message: &DemoMessage) -> Option<Reply> {
+        if self.connection.is_none() {
+            let stream = TcpStream::connect(self.address).await.ok()?;
+            stream.set_nodelay(true).ok()?;
+            self.connection = Some(Framed::new(stream, MllpCodec::new(PAYLOAD_BYTES_MAX)));
+        }
+        let connection = self.connection.as_mut()?;
+        connection.send(message.payload.clone()).await.ok()?;
+        let mode = Msh::scan(&message.payload).map_or(AckMode::Original, |msh| AckMode::of(&msh));
+        let is_answered = mode.code(Verdict::Accept).is_some();
+        let limit = if is_answered { REPLY_MAX } else { SILENCE };
+        let reply = match timeout(limit, connection.next()).await {
+            Ok(reply) => reply?.ok()?,
+            Err(_) if is_answered => return None,
+            Err(_) => return Some(Reply::Accepted),
+        };
+        let ack = ReceivedAck::read(&reply).ok()?;
+        Some(match ack.code.verdict() {
+            Verdict::Accept => Reply::Accepted,
+            Verdict::Error | Verdict::Reject => Reply::Refused {
+                code: ack.code.as_str().to_owned(),
+                text: ack.text,
+            },
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    #[test]
+    fn a_repeated_letter_is_not_accepted_twice() {
+        let (mut fed, mut known) = (Fed::default(), HashSet::new());
+        let refused = Reply::Refused {
+            code: "AE".into(),
+            text: String::new(),
+        };
+        fed.book(0, Some(Uuid::from_u128(1)), &Reply::Accepted, &mut known);
+        fed.book(1, Some(Uuid::from_u128(1)), &Reply::Accepted, &mut known);
+        fed.book(2, Some(Uuid::from_u128(2)), &refused, &mut known);
+        fed.book(3, Some(Uuid::from_u128(2)), &Reply::Accepted, &mut known);
+        assert_eq!(
+            (fed.accepted.as_slice(), fed.repeated, fed.refused),
+            (&[0, 3][..], 1, 1)
+        );
+        assert_eq!(fed.sent(), 4);
+    }
+}
