@@ -26,7 +26,7 @@ pub fn files_of(folder: &Path) -> Result<VecDeque<PathBuf>> {
     }
     ensure!(
         !files.is_empty(),
-        "{} holds no .hl7 files",
+        "{} contains no .hl7 files",
         folder.display()
     );
     if let Some(first) = others.iter().min() {

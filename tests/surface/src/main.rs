@@ -1,4 +1,5 @@
-//! Lists what Ordo offers its users, one item a line, and checks that nothing released has disappeared.
+//! Lists what Ordo offers its users, one item a line, and checks that nothing released has disappeared. Also
+//! generates the reference pages of the manual.
 //!
 //! Commands, flags and configuration keys are asked of the program. The rest is read from the source, since no single
 //! run shows every JSON field or metric. `buf breaking` covers the protocol.
@@ -7,6 +8,7 @@ mod client_api;
 mod command_line;
 mod configuration;
 mod json_fields;
+mod reference;
 mod services;
 mod source;
 
@@ -25,8 +27,8 @@ type Items = BTreeSet<String>;
 #[derive(Parser)]
 struct Args {
     action: Action,
-    /// The list of released items.
-    list: PathBuf,
+    /// The list of released items, or the directory of the reference pages.
+    path: PathBuf,
     /// The `ordo` program.
     #[arg(long)]
     ordo: PathBuf,
@@ -41,24 +43,35 @@ enum Action {
     Check,
     /// Add all that is offered to the list.
     Extend,
+    /// Fail if a generated reference page is not current.
+    CheckDocs,
+    /// Write the generated reference pages.
+    WriteDocs,
 }
 
 fn main() -> Result<()> {
     let args = Args::parse();
-    let name = args.list.display();
-    let text = fs::read_to_string(&args.list).with_context(|| format!("reading {name}"))?;
-    let released: Items = text.lines().map(str::to_owned).collect();
-    let offered = offered(&args.source, &args.ordo)?;
+    let (path, source, ordo) = (&args.path, &args.source, &args.ordo);
     match args.action {
-        Action::Check => check(&released, &offered, &args.ordo),
-        Action::Extend => {
-            let all = released.union(&offered).map(|item| format!("{item}\n"));
-            fs::write(&args.list, all.collect::<String>())
-                .with_context(|| format!("writing {name}"))?;
-            println!("{} items added", offered.difference(&released).count());
-            Ok(())
-        }
+        Action::Check => check(&released(path)?, &offered(source, ordo)?, ordo),
+        Action::Extend => extend(path, &offered(source, ordo)?),
+        Action::CheckDocs => reference::check(path, source, ordo),
+        Action::WriteDocs => reference::write(path, source, ordo),
     }
+}
+
+fn released(list: &Path) -> Result<Items> {
+    let text = fs::read_to_string(list).with_context(|| format!("reading {}", list.display()))?;
+    Ok(text.lines().map(str::to_owned).collect())
+}
+
+fn extend(list: &Path, offered: &Items) -> Result<()> {
+    let released = released(list)?;
+    let all = released.union(offered).map(|item| format!("{item}\n"));
+    fs::write(list, all.collect::<String>())
+        .with_context(|| format!("writing {}", list.display()))?;
+    println!("{} items added", offered.difference(&released).count());
+    Ok(())
 }
 
 fn offered(source: &Path, ordo: &Path) -> Result<Items> {
@@ -87,7 +100,7 @@ fn check(released: &Items, offered: &Items, ordo: &Path) -> Result<()> {
     }
     ensure!(
         missing.is_empty(),
-        "released, and no longer offered:\n  {}\nRestore these items, if need be as aliases. docs/testing.md says \
+        "released, and no longer offered:\n  {}\nRestore these items, if need be as aliases. docs/internals/testing.md says \
          when a line of the list may be edited instead.",
         missing.join("\n  ")
     );

@@ -117,7 +117,10 @@ fn errors(source: &Path) -> Result<String> {
     let mut page = format!("{NOTICE}\n\n{}", include_str!("reference/errors.md"));
     let proto = fs::read_to_string(source.join("proto/ordo/v1/common.proto"))?;
     let (_, values) = proto.split_once("enum Reason {").context("no Reason")?;
-    writeln!(page, "\n| reason | gRPC code | meaning |\n| --- | --- | --- |")?;
+    writeln!(
+        page,
+        "\n| reason | gRPC code | meaning |\n| --- | --- | --- |"
+    )?;
     let mut comment = Vec::new();
     for line in values.lines().map(str::trim).take_while(|it| *it != "}") {
         if let Some(text) = line.strip_prefix("//") {

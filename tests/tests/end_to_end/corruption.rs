@@ -362,7 +362,7 @@ async fn a_snapshot_that_is_harmed_on_the_leader_reaches_nobody_and_stops_it() {
     nodes.agree().await;
 }
 
-/// Reads the index up to which a log is purged: see FORMAT.md.
+/// Reads the index up to which a log is purged: see docs/internals/storage-format.md.
 fn purged(data: &Path) -> u64 {
     let meta = fs::read(data.join("log/META")).unwrap();
     u64::from_le_bytes(meta[64..72].try_into().unwrap())

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, bail};
 use bytes::Bytes;
 use ordo_client::{Assignment, Outcome, WorkerBuilder};
-use ordo_demo::stages::{DEMO_STAGES, StageResult, demo_stage};
+use ordo_demo::stages::{DEMO_STAGES, demo_stage, outcome_of};
 
 use super::exec::{self, Exec, Verdict};
 use super::explain_futile_wait;
@@ -116,20 +116,6 @@ fn with_demo_stages(mut worker: WorkerBuilder, stages: &[String]) -> Result<Work
     Ok(worker)
 }
 
-/// Converts a stage's result to a report.
-pub fn outcome_of(result: StageResult) -> Outcome {
-    match result {
-        StageResult::Complete { payload, headers } => {
-            let outcome = payload.map_or_else(Outcome::complete, Outcome::complete_with);
-            headers.into_iter().fold(outcome, |outcome, (name, value)| {
-                outcome.with_header(name, value)
-            })
-        }
-        StageResult::Reject { reason } => Outcome::reject(reason),
-        StageResult::Filter { reason } => Outcome::filter(reason),
-    }
-}
-
 fn with_exec(mut worker: WorkerBuilder, stages: &[String], exec: Exec) -> WorkerBuilder {
     let exec = Arc::new(exec);
     // What limits a program's time is its own limit.
@@ -209,6 +195,8 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use clap::Parser;
+
+    use ordo_demo::stages::StageResult;
 
     use super::*;
     use crate::cli::{Cli, Command};

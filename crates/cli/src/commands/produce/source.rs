@@ -4,8 +4,9 @@ use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, IsTerminal, Read};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use bytes::Bytes;
+use ordo_cli_support::files::files_of;
 use ordo_client::Uuid;
 use ordo_gateway::msh::Msh;
 use tokio::sync::mpsc;
@@ -172,39 +173,6 @@ fn id_of(message: &[u8], was_utf16: bool) -> Result<Uuid, String> {
     }
     msh.check_alignment().map_err(|error| error.to_string())?;
     msh.message_id().map_err(|error| error.to_string())
-}
-
-/// Lists the files of a folder, ordered by name, without hidden files and folders.
-pub fn files_of(folder: &Path) -> Result<VecDeque<PathBuf>> {
-    let entries = std::fs::read_dir(folder).with_context(|| folder.display().to_string())?;
-    let (mut files, mut others) = (Vec::new(), Vec::new());
-    for entry in entries {
-        let entry = entry.with_context(|| folder.display().to_string())?;
-        let is_hidden = entry.file_name().as_encoded_bytes().starts_with(b".");
-        let is_hl7 = entry
-            .path()
-            .extension()
-            .is_some_and(|extension| extension.eq_ignore_ascii_case("hl7"));
-        if !is_hidden && is_hl7 && entry.path().is_file() {
-            files.push(entry.path());
-        } else if !is_hidden {
-            others.push(entry.file_name());
-        }
-    }
-    ensure!(
-        !files.is_empty(),
-        "{} contains no .hl7 files",
-        folder.display()
-    );
-    if let Some(first) = others.iter().min() {
-        output::note(&format!(
-            "entries skipped because they are not .hl7 files: {}, the first is {}",
-            others.len(),
-            first.display()
-        ));
-    }
-    files.sort();
-    Ok(files.into())
 }
 
 #[cfg(test)]
