@@ -482,5 +482,4 @@ fn escaped(text: &str, separator: u8, encoding: EncodingCharacters, charset: Cha
 }
 
 #[cfg(test)]
-#[path = "ack_tests.rs"]
 mod tests;

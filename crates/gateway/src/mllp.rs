@@ -511,5 +511,4 @@ impl<T: AsRef<[u8]>> Encoder<T> for MllpCodec {
 }
 
 #[cfg(test)]
-#[path = "mllp_tests.rs"]
 mod tests;

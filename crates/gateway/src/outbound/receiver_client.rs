@@ -558,5 +558,4 @@ fn readable<'a>(payload: &'a [u8], to: &SendConfig) -> Result<Msh<'a>, MshError>
 }
 
 #[cfg(test)]
-#[path = "receiver_client_tests.rs"]
 mod tests;

@@ -321,5 +321,4 @@ fn is_alike(msa_2: &[u8], id: &[u8]) -> bool {
 }
 
 #[cfg(test)]
-#[path = "sent_messages_tests.rs"]
 mod tests;
