@@ -65,7 +65,7 @@ use crate::metrics::{Direction, Metrics};
 use crate::refusals::Refusals;
 
 /// The pause after `accept` failed. Descriptors come back as connections end, not by asking at once.
-pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Most warnings about peers logged in a [`WARNINGS_PERIOD`], for each listener. After that only their number is
 /// logged.

@@ -11,29 +11,17 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto::Builder;
-use hyper_util::server::graceful::GracefulShutdown;
-use hyper_util::service::TowerToHyperService;
+use futures_util::{Stream, TryStreamExt};
 use openraft::async_runtime::WatchReceiver;
+use ordo_server::http::{Accepted, OPENMETRICS, Shutdown};
 use ordo_storage::log::Log;
 use ordo_storage::{LogId, StateStore};
 use prometheus_client::metrics::counter::Counter;
 use std::io;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout};
-use tower::ServiceExt;
-
-/// Time within which a request's head must arrive, counted from the start of the connection or from the previous
-/// answer: so it bounds idle connections, too. `axum::serve` would wait for ever.
-const HEAD_WITHIN: Duration = Duration::from_secs(10);
-/// Limits on a request's head: its bytes and its number of headers.
-const HEAD_BYTES_MAX: usize = 16 * 1024;
-const HEADERS_MAX: usize = 64;
 
 /// Time for which a page of metrics is reused.
 pub const METRICS_CACHED_FOR: Duration = Duration::from_millis(100);
@@ -159,8 +147,7 @@ pub(super) fn router(readiness: Readiness, log: Log) -> Router {
 async fn show_metrics(State(pages): State<Arc<Pages>>) -> impl IntoResponse {
     // A client may have sent hundreds of requests at once: others go on between two pages.
     tokio::task::yield_now().await;
-    let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-    ([(CONTENT_TYPE, kind)], pages.metrics().await)
+    ([(CONTENT_TYPE, OPENMETRICS)], pages.metrics().await)
 }
 
 async fn show_ready(State(pages): State<Arc<Pages>>) -> impl IntoResponse {
@@ -187,33 +174,13 @@ pub(super) async fn serve<S>(incoming: S, router: Router, closing: impl Future<O
 where
     S: Stream<Item = io::Result<Connection>> + Unpin,
 {
-    let mut builder = Builder::new(TokioExecutor::new()).http1_only();
-    builder
-        .http1()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_WITHIN)
-        .max_buf_size(HEAD_BYTES_MAX)
-        .max_headers(HEADERS_MAX);
-    let graceful = GracefulShutdown::new();
-    let closing = pin!(closing);
-    let mut incoming = incoming.take_until(closing);
-    while let Some(Ok(connection)) = incoming.next().await {
+    let incoming = incoming.map_ok(|connection| {
         let activity = Arc::clone(&connection.remote().activity);
-        let router = router.clone().map_request(move |request| {
+        Accepted::new(connection, move || {
             // A request counts as a moment only: none of these pages takes long.
             activity.begin();
             activity.end();
-            request
-        });
-        let served =
-            builder.serve_connection(TokioIo::new(connection), TowerToHyperService::new(router));
-        let served = graceful.watch(served.into_owned());
-        tokio::spawn(async move {
-            if let Err(error) = served.await {
-                tracing::debug!(%error, "an HTTP connection broke");
-            }
-        });
-    }
-    drop(incoming);
-    graceful.shutdown().await;
+        })
+    });
+    ordo_server::http::serve(incoming, router, closing, Shutdown::Graceful).await;
 }

@@ -1,0 +1,136 @@
+//! The HTTP/1 server behind `/healthz`, `/readyz` and `/metrics`.
+//!
+//! `axum::serve` is not used because it has no timeout for a request's head and no limit on connections. The server is
+//! generic over the connection, because the simulations run it on simulated streams.
+
+use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use futures_util::{FutureExt, Stream, StreamExt, stream};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use hyper_util::server::graceful::GracefulShutdown;
+use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tower::ServiceExt;
+
+/// Content type of `/metrics`.
+pub const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// Time within which a request's head must arrive, counted from the start of the connection or from the previous
+/// response. It therefore also limits idle connections.
+const HEAD_WITHIN: Duration = Duration::from_secs(10);
+/// Limits on a request's head: its bytes and its number of headers.
+const HEAD_BYTES_MAX: usize = 16 * 1024;
+const HEADERS_MAX: usize = 64;
+/// Pause after a failed `accept`, which usually means that the process has no file descriptors left.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// A connection to be served.
+pub struct Accepted<C> {
+    stream: C,
+    on_request: Arc<dyn Fn() + Send + Sync>,
+    /// Counts against the limit of [`accept`] until the connection ends.
+    permit: Option<OwnedSemaphorePermit>,
+}
+
+impl<C> Accepted<C> {
+    /// Wraps a connection that the caller accepted. `on_request` is called when a request arrives on it.
+    pub fn new(stream: C, on_request: impl Fn() + Send + Sync + 'static) -> Self {
+        Self {
+            stream,
+            on_request: Arc::new(on_request),
+            permit: None,
+        }
+    }
+}
+
+/// What happens to requests in flight when the server stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shutdown {
+    /// They are finished first.
+    Graceful,
+    /// Their connections are closed.
+    Immediate,
+}
+
+/// Accepts connections, at most `connections_max` at a time; further ones wait in the listener's backlog. A failed
+/// `accept` is logged and retried, so the stream neither fails nor ends.
+pub fn accept(
+    listener: TcpListener,
+    connections_max: usize,
+) -> impl Stream<Item = io::Result<Accepted<TcpStream>>> + Unpin {
+    let state = (listener, Arc::new(Semaphore::new(connections_max)));
+    Box::pin(stream::unfold(state, |(listener, permits)| async move {
+        let permit = Arc::clone(&permits).acquire_owned().await.ok()?;
+        let stream = loop {
+            match listener.accept().await {
+                Ok((stream, _)) => break stream,
+                Err(error) => {
+                    tracing::warn!(%error, "an HTTP connection could not be accepted");
+                    sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        };
+        let mut accepted = Accepted::new(stream, || {});
+        accepted.permit = Some(permit);
+        Some((Ok(accepted), (listener, permits)))
+    }))
+}
+
+/// Serves `router` until `closing` resolves or `incoming` ends or fails. Returns once all connections are closed.
+pub async fn serve<C>(
+    incoming: impl Stream<Item = io::Result<Accepted<C>>> + Unpin,
+    router: Router,
+    closing: impl Future<Output = ()>,
+    shutdown: Shutdown,
+) where
+    C: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let mut builder = Builder::new(TokioExecutor::new()).http1_only();
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEAD_WITHIN)
+        .max_buf_size(HEAD_BYTES_MAX)
+        .max_headers(HEADERS_MAX);
+    let (graceful, abort) = (GracefulShutdown::new(), CancellationToken::new());
+    let closing = pin!(closing);
+    let mut incoming = incoming.take_until(closing);
+    while let Some(Ok(accepted)) = incoming.next().await {
+        let Accepted {
+            stream,
+            on_request,
+            permit,
+        } = accepted;
+        let router = router.clone().map_request(move |request| {
+            on_request();
+            request
+        });
+        let served =
+            builder.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
+        let served = graceful.watch(served.into_owned()).map(|served| {
+            if let Err(error) = served {
+                tracing::debug!(%error, "an HTTP connection broke");
+            }
+        });
+        // Boxed, because the compiler can't prove the connection's future `Send` inside an async block.
+        let (served, abort) = (served.boxed(), abort.clone());
+        tokio::spawn(async move {
+            abort.run_until_cancelled(served).await;
+            drop(permit);
+        });
+    }
+    drop(incoming);
+    if shutdown == Shutdown::Immediate {
+        abort.cancel();
+    }
+    graceful.shutdown().await;
+}

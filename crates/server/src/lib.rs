@@ -1,0 +1,5 @@
+//! What Ordo's long-running programs, the node and the gateway, share.
+//!
+//! This crate knows no route, metric or configuration key: each program declares its own.
+
+pub mod http;
