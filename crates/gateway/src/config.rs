@@ -96,7 +96,7 @@
 mod check;
 mod read;
 
-pub use ordo_wire::config_errors::{ConfigErrors, Problem};
+pub use ordo_server::config::{ConfigErrors, Problem};
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -104,6 +104,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ordo_server::config::Layer;
 use serde::Deserialize;
 
 use crate::charset::Charset;
@@ -500,14 +501,7 @@ impl GatewayConfig {
     /// # Errors
     /// The file can't be read or contains invalid values: all of them are reported, each with what is allowed.
     pub fn load(path: &Path, change: impl FnOnce(&mut Self)) -> Result<Self, ConfigErrors> {
-        let text = ordo_wire::text::read(path).map_err(|error| {
-            ConfigErrors(vec![Problem::new(
-                path.display().to_string(),
-                error.to_string(),
-                "a readable TOML file",
-            )])
-        })?;
-        Self::parse_with(&text, change)
+        Self::read(Layer::file(path)?.without_place(), change)
     }
 
     /// Parses and checks the text of a configuration file.
@@ -515,11 +509,11 @@ impl GatewayConfig {
     /// # Errors
     /// It contains invalid values: all of them are reported, each with what is allowed.
     pub fn parse(text: &str) -> Result<Self, ConfigErrors> {
-        Self::parse_with(text, |_| {})
+        Self::read(Layer::text(text)?, |_| {})
     }
 
-    fn parse_with(text: &str, change: impl FnOnce(&mut Self)) -> Result<Self, ConfigErrors> {
-        let (mut config, mut problems) = read::read(text)?;
+    fn read(layer: Layer, change: impl FnOnce(&mut Self)) -> Result<Self, ConfigErrors> {
+        let (mut config, mut problems) = read::read(layer);
         change(&mut config);
         problems.extend(config.problems());
         if config.cluster.is_empty() && !problems.iter().any(|problem| problem.key == "cluster") {

@@ -2,4 +2,5 @@
 //!
 //! This crate knows no route, metric or configuration key: each program declares its own.
 
+pub mod config;
 pub mod http;

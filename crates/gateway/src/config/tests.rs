@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
-use ordo_wire::units::{DURATION_EXAMPLES, SIZE_EXAMPLES};
+use ordo_wire::units::{SIZE_EXAMPLES, milliseconds};
 
 use super::*;
 
@@ -287,8 +287,8 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
     let key = "a field or a component of one, as \"PID-3\" or \"PID-3.1\", but MSH-1 and MSH-2";
     let plaintext = "a loopback address: MLLP is not encrypted; where that is meant, set allow_plaintext = true";
     let expected = [
-        format!("shutdown_ms is \"soon\"; allowed: a number of milliseconds, or a string such as {DURATION_EXAMPLES}"),
-        "cluste is not a key that exists; allowed: cluster, allow_plaintext, shutdown_ms, state, http, listen, send, inbound, outbound".to_owned(),
+        format!("shutdown_ms is \"soon\"; allowed: a number of milliseconds, or a string with a unit ({})", milliseconds("soon").unwrap_err()),
+        "cluste is not a key of the configuration; allowed: cluster, allow_plaintext, shutdown_ms, state, http, listen, send, inbound, outbound".to_owned(),
         "listen[0].address is \"127.0.0.1\"; allowed: an IP address and port, as \"127.0.0.1:2575\"".to_owned(),
         format!("listen[1].charset is \"UTF-16\"; allowed: {charset}"),
         "listen[1].batch is \"join\"; allowed: \"refuse\" or \"split\"".to_owned(),
@@ -297,7 +297,7 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
         format!("listen[1].ignored is \"MSH-2\"; allowed: {fields}"),
         format!("listen[1].ignored is \"PID\"; allowed: {fields}"),
         "send[0].address is missing; allowed: \"host:port\"".to_owned(),
-        "send[0].adress is not a key that exists; allowed: interface, destination, address, charset, match, await, on_ae, on_ar, connection, connections".to_owned(),
+        "send[0].adress is not a key of the configuration; allowed: interface, destination, address, charset, match, await, on_ae, on_ar, connection, connections".to_owned(),
         "send[2].match is \"loose\"; allowed: \"strict\", \"lenient\" or \"any\"".to_owned(),
         "send[2].await is \"CA\"; allowed: \"commit\" or \"application\"".to_owned(),
         "send[2].connection is 1; allowed: \"keep\" or \"per_message\"".to_owned(),
@@ -359,19 +359,21 @@ fn addresses_and_destinations_are_not_shared() {
 
 #[test]
 fn what_is_no_configuration_at_all_is_told_so() {
-    assert!(problems("cluster = [")[0].starts_with("the configuration is "));
+    assert!(problems("cluster = [")[0].starts_with("the configuration file is not valid TOML: "));
     assert_eq!(
         problems("listen = 1\ninbound = 2"),
         [
-            "listen[0] is 1; allowed: tables, as [[listen]]",
-            "inbound is 2; allowed: a table, as [inbound]",
+            "listen[0] is 1; allowed: a table: [[listen]]",
+            "inbound is 2; allowed: a table: [inbound]",
             "the configuration is without a [[listen]] and without a [[send]]; allowed: at least one of them",
             "cluster is empty; allowed: addresses of the cluster's nodes, as [\"127.0.0.1:7400\"]",
         ]
     );
     let error = GatewayConfig::load(Path::new("no/such/gateway.toml"), |_| {}).unwrap_err();
     assert!(
-        error.to_string().starts_with("no/such/gateway.toml is "),
+        error
+            .to_string()
+            .contains("(no/such/gateway.toml); allowed: a readable TOML file"),
         "{error}"
     );
 }
@@ -380,7 +382,7 @@ fn what_is_no_configuration_at_all_is_told_so() {
 fn what_is_added_to_a_file_is_checked_with_it() {
     let text = "cluster = [\"127.0.0.1:7400\"]";
     assert_eq!(problems(text).len(), 1, "it has nothing to do");
-    let config = GatewayConfig::parse_with(text, |config| {
+    let config = GatewayConfig::read(Layer::text(text).unwrap(), |config| {
         let address = SocketAddr::from(([10, 0, 0, 1], 2575));
         config.listen.push(ListenConfig::new(address, "RAD"));
         config.allow_plaintext = true;
@@ -402,7 +404,11 @@ fn a_program_may_listen_on_free_ports() {
 #[test]
 fn a_key_without_a_name_is_told_by_its_quotes() {
     let errors = GatewayConfig::parse("\"\" = 1").unwrap_err();
-    assert!(errors.to_string().contains("\"\" is not a key that exists"));
+    assert!(
+        errors
+            .to_string()
+            .contains("\"\" is not a key of the configuration")
+    );
 }
 
 #[test]

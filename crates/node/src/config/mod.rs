@@ -2,13 +2,13 @@
 //!
 //! Every value has a range, and every wrong one is reported, with where it came from and what is allowed.
 
-// In `mod.rs`, and without anything of this crate: `tests/fuzz/targets/config.rs` takes the module by its path.
 mod host_memory;
+mod layers;
 mod read;
 
-pub use ordo_wire::config_errors::{ConfigErrors, Problem};
+pub use ordo_server::config::{ConfigErrors, Problem};
 
-use read::Reader;
+use ordo_server::config::{Layer, Reader};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -201,9 +201,11 @@ impl Config {
         env: impl Iterator<Item = (String, String)>,
         overrides: &Overrides,
     ) -> Result<Self, ConfigErrors> {
-        let mut reader = Reader::new(file, env, overrides)?;
-        let config = Self::read(&mut reader, default_limits);
-        let problems = reader.finish();
+        let file = file.map(Layer::file).transpose()?;
+        let given = [layers::environment(env), layers::flags(overrides)];
+        let reader = Reader::new(file.into_iter().chain(given));
+        let config = read::config(reader.root(), default_limits);
+        let problems = reader.into_problems();
         match config {
             Some(config) if problems.is_empty() => config.check().map(|()| config),
             _ => Err(ConfigErrors(problems)),
@@ -225,105 +227,6 @@ impl Config {
             limits: Limits::default(),
             raft: RaftTiming::default(),
         }
-    }
-
-    fn read(reader: &mut Reader, default_limits: &Limits) -> Option<Self> {
-        let loopback = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let node_id = reader.number("node_id", None, 1, u64::MAX);
-        let data_dir = reader.text("data_dir", None, "a folder", |text| !text.is_empty());
-        let public = reader.address("public", loopback(7400));
-        let peer = reader.address("peer", loopback(7401));
-        let http = reader.address("http", loopback(7402));
-        let allow_plaintext = reader.boolean("allow_plaintext", false);
-        let peers = reader.peers("peers");
-        let limits = Self::read_limits(reader, default_limits);
-        let raft = Self::read_raft(reader);
-        Some(Self {
-            node_id: node_id?,
-            data_dir: data_dir?.into(),
-            public: public?,
-            peer: peer?,
-            http: http?,
-            allow_plaintext: allow_plaintext?,
-            peers: peers?,
-            limits: limits?,
-            raft: raft?,
-        })
-    }
-
-    fn read_limits(reader: &mut Reader, default: &Limits) -> Option<Limits> {
-        let connections = reader.number(
-            "limits.connections",
-            Some(default.connections.into()),
-            1,
-            1_000_000,
-        );
-        let streams = reader.number(
-            "limits.streams_per_connection",
-            Some(default.streams_per_connection.into()),
-            1,
-            100_000,
-        );
-        let memory_bytes = reader.size(
-            "limits.memory_bytes",
-            default.memory_bytes,
-            MEMORY_BYTES_MIN,
-            u64::MAX,
-        );
-        let disk_free_bytes = reader.size(
-            "limits.disk_free_bytes",
-            default.disk_free_bytes,
-            MIB,
-            u64::MAX,
-        );
-        let proposal_bytes = reader.size(
-            "limits.proposal_bytes",
-            default.proposal_bytes,
-            17 * MIB,
-            4_096 * MIB,
-        );
-        let cache_bytes = reader.size("limits.cache_bytes", default.cache_bytes, MIB, u64::MAX);
-        let dead_letters = dead_letters_for(memory_bytes.unwrap_or(default.memory_bytes));
-        let dead_letters = reader.number("limits.dead_letters", Some(dead_letters), 1, u64::MAX);
-        Some(Limits {
-            connections: u32::try_from(connections?).expect("at most 1,000,000"),
-            streams_per_connection: u32::try_from(streams?).expect("at most 100,000"),
-            memory_bytes: memory_bytes?,
-            disk_free_bytes: disk_free_bytes?,
-            proposal_bytes: proposal_bytes?,
-            cache_bytes: cache_bytes?,
-            dead_letters: dead_letters?,
-        })
-    }
-
-    fn read_raft(reader: &mut Reader) -> Option<RaftTiming> {
-        let default = RaftTiming::default();
-        let heartbeat_ms = reader.duration("raft.heartbeat_ms", default.heartbeat_ms, 10, 10_000);
-        let election_ms_min =
-            reader.duration("raft.election_ms_min", default.election_ms_min, 20, 60_000);
-        let election_ms_max =
-            reader.duration("raft.election_ms_max", default.election_ms_max, 30, 120_000);
-        let snapshot_entries = reader.number(
-            "raft.snapshot_entries",
-            Some(default.snapshot_entries),
-            100,
-            100_000_000,
-        );
-        let log_bytes = reader.size("raft.log_bytes", default.log_bytes, 512 * MIB, u64::MAX);
-        let keep_entries = reader.number(
-            "raft.keep_entries",
-            Some(default.keep_entries),
-            0,
-            100_000_000,
-        );
-        Some(RaftTiming {
-            heartbeat_ms: heartbeat_ms?,
-            election_ms_min: election_ms_min?,
-            election_ms_max: election_ms_max?,
-            snapshot_entries: snapshot_entries?,
-            log_bytes: log_bytes?,
-            keep_entries: keep_entries?,
-        })
     }
 
     /// Checks the relations between values; [`Config::load`] has done so already.

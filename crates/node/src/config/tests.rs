@@ -161,11 +161,11 @@ fn each_wrong_value_is_named_with_its_place_and_what_is_allowed() {
     let table = [
         (
             "node_id = 0",
-            "node_id is 0 (node.toml); allowed: a number of at least 1",
+            "node_id is 0 (node.toml); allowed: a number (at least 1)",
         ),
         (
             "node_id = \"one\"",
-            "node_id is \"one\" (node.toml); allowed: a number of at least 1",
+            "node_id is \"one\" (node.toml); allowed: a number (at least 1)",
         ),
         (
             "public = \"localhost\"",
@@ -177,7 +177,7 @@ fn each_wrong_value_is_named_with_its_place_and_what_is_allowed() {
         ),
         (
             "data_dir = \"\"",
-            "data_dir is \"\" (node.toml); allowed: a folder",
+            "data_dir is \"\" (node.toml); allowed: a directory",
         ),
         (
             "allow_plaintext = 3",
@@ -193,7 +193,11 @@ fn each_wrong_value_is_named_with_its_place_and_what_is_allowed() {
         ),
         (
             "colour = \"red\"",
-            "colour is not a key of the configuration (node.toml); allowed: allow_plaintext, ",
+            "colour is not a key of the configuration (node.toml); allowed: node_id, data_dir, ",
+        ),
+        (
+            "raft = 1",
+            "raft is 1 (node.toml); allowed: a table: [raft]",
         ),
         (
             "raft.speed = 1",
@@ -209,7 +213,7 @@ fn each_wrong_value_is_named_with_its_place_and_what_is_allowed() {
         ),
         (
             "raft.heartbeat_ms = 5",
-            "raft.heartbeat_ms is 5 (node.toml); allowed: a number from 10 to 10000",
+            "raft.heartbeat_ms is 5 (node.toml); allowed: a number of milliseconds from 10 to 10000",
         ),
         (
             "raft.election_ms_min = 200",
@@ -233,11 +237,11 @@ fn each_wrong_value_is_named_with_its_place_and_what_is_allowed() {
         ),
         (
             "limits.memory_bytes = 1",
-            "limits.memory_bytes is 1 (node.toml); allowed: a number of at least 67108864",
+            "limits.memory_bytes is 1 (node.toml); allowed: a number of bytes (at least 67108864)",
         ),
         (
             "peers = 3",
-            "peers is 3 (node.toml); allowed: tables of node_id",
+            "peers is 3 (node.toml); allowed: tables with node_id",
         ),
         (
             "peers = [{ node_id = 2, peer = \"a:1\", public = \"b:2\" }]",
@@ -298,11 +302,11 @@ fn missing_values_and_unreadable_files_are_told() {
         .unwrap_err()
         .to_string();
     assert!(
-        error.contains("node_id is missing; allowed: a number of at least 1"),
+        error.contains("node_id is missing; allowed: a number (at least 1)"),
         "{error}"
     );
     assert!(
-        error.contains("data_dir is missing; allowed: a folder"),
+        error.contains("data_dir is missing; allowed: a directory"),
         "{error}"
     );
     let error = Config::load_with(
