@@ -118,11 +118,11 @@ impl Frame {
                     .to_owned()
             }
             _ if count > MESSAGES_MAX => format!(
-                "the frame holds {count} messages; at most {MESSAGES_MAX} are taken out of one, with batch = \"split\""
+                "the frame holds {count} messages; the limit is {MESSAGES_MAX} per frame, with batch = \"split\""
             ),
             (None, Batch::Split) => return None,
             (None, Batch::Refuse) if is_bare => format!(
-                "the frame holds {count} messages (MSH segments); send each in a frame of its own, or let this listener \
+                "the frame holds {count} messages (MSH segments); send each in a separate frame, or let this listener \
                  split them (batch = \"split\")"
             ),
             (None, Batch::Refuse) => format!(

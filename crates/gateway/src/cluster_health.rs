@@ -135,7 +135,7 @@ pub(crate) async fn monitor(
         metrics.cluster_reached(health.ready().is_ok());
         match told {
             HealthChange::Nothing => {}
-            HealthChange::Recovery => tracing::info!("the cluster answers again"),
+            HealthChange::Recovery => tracing::info!("the cluster is reachable again"),
             HealthChange::Trouble => {
                 let missing = health.state().missing();
                 tracing::warn!(

@@ -517,7 +517,7 @@ impl GatewayConfig {
         change(&mut config);
         problems.extend(config.problems());
         if config.cluster.is_empty() && !problems.iter().any(|problem| problem.key == "cluster") {
-            let allowed = "addresses of the cluster's nodes, as [\"127.0.0.1:7400\"]";
+            let allowed = "addresses of the cluster's nodes, such as [\"127.0.0.1:7400\"]";
             problems.push(Problem::new("cluster", "empty", allowed));
         }
         if problems.is_empty() {

@@ -51,7 +51,7 @@ pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
     /// No frame began in time.
-    #[error("nothing was received for too long")]
+    #[error("nothing was received within the idle timeout")]
     Idle,
     /// A frame began and did not end in time.
     #[error("the MLLP frame did not end within {0:?} of its beginning")]
@@ -87,11 +87,11 @@ impl From<io::Error> for ReadError {
 pub(crate) enum WriteError {
     /// The message contains a framing byte. Nothing was written.
     #[error(
-        "the message can't be framed: it holds the framing byte 0x{byte:02x} at byte {position}"
+        "the message can't be framed: it contains the framing byte 0x{byte:02x} at byte {position}"
     )]
     Unframable { byte: u8, position: usize },
     /// The peer did not take it in time.
-    #[error("the peer did not take the message within {0:?}")]
+    #[error("the peer did not read the message within {0:?}")]
     Slow(Duration),
     /// The connection failed.
     #[error("the connection failed: {0}")]

@@ -290,7 +290,7 @@ impl Gateway {
         if timeout(self.shutdown_max, self.tasks.wait()).await.is_err() {
             tracing::warn!(
                 tasks = self.tasks.len(),
-                "messages in flight are cut off; their senders will send them again"
+                "shutdown_ms has passed: aborting messages in flight; their senders will send them again"
             );
             self.abort.cancel();
             self.tasks.wait().await;

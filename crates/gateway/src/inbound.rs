@@ -118,11 +118,7 @@ impl LogThrottle {
                 ..ThrottleWindow::default()
             };
             if left_out > 0 {
-                tracing::warn!(
-                    interface,
-                    left_out,
-                    "warnings about MLLP peers were left out"
-                );
+                tracing::warn!(interface, left_out, "suppressed warnings about MLLP peers");
             }
         }
         let may = window.logged < WARNINGS_MAX;
@@ -154,7 +150,7 @@ impl<K: Sink> Inbound<K> {
                 self.metrics.refused(&self.interface, "CONNECTIONS");
                 if self.warnings.may_warn(&self.interface) {
                     let limit = self.limits.connections;
-                    tracing::warn!(interface = self.interface, %peer, limit, "MLLP connections are at their limit: another was closed at once");
+                    tracing::warn!(interface = self.interface, %peer, limit, "MLLP connections are at their limit (inbound.connections): closed a new connection");
                 }
                 continue;
             };
@@ -265,7 +261,7 @@ impl<K: Sink> Inbound<K> {
 
     fn log_unwritten(&self, peer: Peer<'_>, error: &WriteError) {
         // The sender got no reply and sends the message again.
-        tracing::debug!(interface = self.interface, %peer, %error, "a reply was not taken");
+        tracing::debug!(interface = self.interface, %peer, %error, "a reply could not be written");
     }
 }
 

@@ -274,71 +274,75 @@ impl Registered {
         let r = &mut registry;
         r.register(
             "connections",
-            "MLLP connections open, by direction; one to a receiver counts from its first answer",
+            "Number of open MLLP connections, by direction. A connection to a receiver is counted from its first response",
             self.connections.clone(),
         );
-        r.register("frames", "Frames received", self.frames.clone());
+        r.register(
+            "frames",
+            "Number of MLLP frames received from senders, valid or not",
+            self.frames.clone(),
+        );
         r.register(
             "refusals",
-            "Messages that were not taken, by reason",
+            "Number of inbound messages that were refused, by reason",
             self.refusals.clone(),
         );
         r.register(
             "duplicates",
-            "Messages that the cluster had already",
+            "Number of inbound messages that the cluster recognized as duplicates",
             self.duplicates.clone(),
         );
         r.register_with_unit(
             "accept",
-            "From a frame's end to its message being on disk on a quorum",
+            "Time in seconds from the end of an inbound frame until its message is on disk on a quorum",
             Unit::Seconds,
             self.accept_seconds.clone(),
         );
         r.register_with_unit(
             "ack",
-            "From the beginning of a sending to the receiver's answer",
+            "Time in seconds from the start of sending a message until the receiver's acknowledgement",
             Unit::Seconds,
             self.ack_seconds.clone(),
         );
         r.register(
             "repeats",
-            "Messages sent again after a try without an answer",
+            "Number of times a message was resent after an attempt without a response",
             self.repeats.clone(),
         );
         r.register(
             "unavailable",
-            "Tries in which a receiver could not be reached or gave no answer",
+            "Number of delivery attempts in which the receiver was unreachable, did not respond or reported that it is unavailable",
             self.unavailable.clone(),
         );
         r.register(
             "surplus_replies",
-            "Replies of receivers that settled nothing",
+            "Number of replies from receivers that were ignored because they were duplicates or matched no message",
             self.surplus_replies.clone(),
         );
         r.register(
             "late_replies",
-            "Replies of receivers to messages that were settled before, by MSA-1",
+            "Number of replies from receivers to messages that were already settled, by MSA-1 code",
             self.late_replies.clone(),
         );
         r.register(
             "unanswered",
-            "Messages that receivers took (CA) and their applications did not answer in time",
+            "Number of messages that a receiver committed (CA) without sending an application acknowledgement in time",
             self.unanswered.clone(),
         );
         r.register(
             "repeat_alarms",
-            "Messages sent repeats_max times without an answer",
+            "Number of messages that reached outbound.repeats_max attempts without a response",
             self.repeat_alarms.clone(),
         );
         r.register_with_unit(
             "waiting",
-            "How long the longest-waiting sender (in) or message in hand (out) has waited",
+            "Longest current wait in seconds: of a sender for its acknowledgement (in), or of a message for its receiver (out)",
             Unit::Seconds,
             self.waiting_seconds.clone(),
         );
         r.register(
             "cluster_reached",
-            "1 where a leader that a quorum confirms has answered lately",
+            "Whether a leader confirmed by a quorum has responded recently (1) or not (0)",
             self.cluster_reached.clone(),
         );
         self.registry = registry;

@@ -97,7 +97,7 @@ pub enum FrameError {
     },
     /// Text in UTF-16, in which any byte may be a framing byte.
     #[error(
-        "UTF-16: the text of the MLLP frame begun at byte {frame_offset} is in UTF-16; send UTF-8 or a character set of single bytes"
+        "UTF-16: the text of the MLLP frame begun at byte {frame_offset} is in UTF-16; send UTF-8 or a single-byte character set"
     )]
     Utf16 {
         /// Offset of the frame.
@@ -133,7 +133,7 @@ pub enum MllpError {
     Frame(#[from] FrameError),
     /// The message to send contains a byte that would break the frame.
     #[error(
-        "the message can't be framed: it holds the framing byte 0x{byte:02x} at byte {position}"
+        "the message can't be framed: it contains the framing byte 0x{byte:02x} at byte {position}"
     )]
     Unframable {
         /// The offending byte, VT or FS.

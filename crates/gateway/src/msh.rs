@@ -39,7 +39,7 @@ pub enum MshError {
     },
     /// Text in UTF-16.
     #[error(
-        "the message is in UTF-16, which is not read; send UTF-8 or a character set of single bytes"
+        "the message is in UTF-16, which is not supported; send UTF-8 or a single-byte character set"
     )]
     Utf16,
     /// A batch or file envelope.

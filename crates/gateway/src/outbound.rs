@@ -69,7 +69,7 @@ const NOTE_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Time for storing the remaining late replies when the gateway stops.
 const NOTES_END_MAX: Duration = Duration::from_secs(1);
 /// Reason given when the cluster has been silent for so long that another consumer may hold the grant.
-const REVOKED: &str = "given up: the grant may be another consumer's by now";
+const REVOKED: &str = "given up: the grant may have been assigned to another consumer";
 /// Reason given when the gateway has stopped and its time for messages in flight is over.
 const CUT_OFF: &str = "given up: the gateway stopped before the receiver answered";
 
@@ -193,7 +193,7 @@ impl Outbound {
                     destination,
                     ..
                 } = &self.to;
-                tracing::warn!(interface, destination, %error, "nothing can be delivered for now; it is tried again");
+                tracing::warn!(interface, destination, %error, "cannot receive deliveries from the cluster; retrying");
                 told = Some(text);
             }
             tokio::select! {
@@ -241,7 +241,7 @@ impl Outbound {
                 destination,
                 ..
             } = &self.to;
-            tracing::info!(interface, destination, sequence, %error, "the receiver's answer came too late for this grant");
+            tracing::info!(interface, destination, sequence, %error, "the receiver's response arrived after the grant ended; the message will be delivered again");
         }
     }
 
@@ -470,7 +470,7 @@ impl Outbound {
                         destination,
                         address,
                         sequence,
-                        "the receiver took a message (CA) and its application does not answer; it is held until that answers or a person decides"
+                        "the receiver committed a message (CA) but sent no application acknowledgement; the message is held until one arrives or an operator acts (see `ordo held`)"
                     );
                 }
                 // Counted as a try that arrived: by that it is known once a person has it sent again.
@@ -536,7 +536,7 @@ impl Outbound {
                 interface,
                 destination,
                 address,
-                "the receiver answers again"
+                "the receiver is available again"
             );
         }
     }
@@ -562,7 +562,7 @@ impl Outbound {
                 address,
                 sequence,
                 repeats,
-                "a message was sent again and again without an answer; nothing passes it until the receiver answers or a person decides"
+                "a message was resent repeats_max times without a response; later messages wait until the receiver responds or an operator acts"
             );
         }
         often
@@ -580,7 +580,7 @@ impl Outbound {
             let unsettled = self.unsettled.get_mut(&position.interface_id);
             let unsettled = unsettled.filter(|there| there.sequence == position.sequence);
             if let Some(held) = unsettled.and_then(|there| there.held.take()) {
-                tracing::info!(?held, "the receiver answered a message that is held");
+                tracing::info!(?held, "the receiver responded to a held message");
                 self.keep_late(Late::Settles(held));
             }
         }
@@ -589,7 +589,7 @@ impl Outbound {
     fn keep_late(&self, late: Late) {
         let waits = self.notes.as_ref().map(|notes| notes.try_send(late));
         if let Some(Err(error)) = waits {
-            tracing::warn!(%error, "too many late replies wait to be told to the cluster; one is dropped");
+            tracing::warn!(%error, "too many late replies are waiting to be stored in the cluster; dropping one");
         }
     }
 
@@ -600,7 +600,7 @@ impl Outbound {
             tracing::debug!(interface, destination, sequence, %code, "the application confirmed a message");
         } else {
             // The message was already acknowledged to the cluster.
-            tracing::error!(interface, destination, sequence, %code, "the receiver refused a message that it had accepted; a person has to look");
+            tracing::error!(interface, destination, sequence, %code, "the receiver refused a message that it had accepted earlier; check the message at the receiver");
         }
     }
 }
@@ -619,7 +619,7 @@ async fn keeping_notes(
         () = &mut keeping => return,
     }
     if timeout(NOTES_END_MAX, keeping).await.is_err() {
-        tracing::debug!("late replies that could not be kept yet are dropped");
+        tracing::debug!("dropping late replies that were not yet stored");
     }
 }
 
@@ -647,7 +647,7 @@ async fn keep_notes(consumer: &Consumer, destination: &str, mut notes: mpsc::Rec
             match kept.await {
                 Ok(()) => break,
                 Err(error) if attempt == NOTE_ATTEMPTS_MAX => {
-                    tracing::info!(interface = %interface, destination, sequence, code, %error, "what the receiver said late could not be kept");
+                    tracing::info!(interface = %interface, destination, sequence, code, %error, "could not store the receiver's late reply in the message's history");
                 }
                 Err(_) => sleep(pauses.next()).await,
             }
@@ -661,7 +661,7 @@ async fn resume(consumer: &Consumer, held: &Held) {
     let mut pauses = Backoff::new(NOTE_PAUSE_MIN, NOTE_PAUSE_MAX);
     while let Err(error) = consumer.resume(held).await {
         if matches!(error, CallError::Refused(_)) {
-            tracing::info!(?held, %error, "a held message that its receiver has answered could not be resumed");
+            tracing::info!(?held, %error, "could not resume a held message after its receiver responded");
             return;
         }
         sleep(pauses.next()).await;

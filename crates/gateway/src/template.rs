@@ -11,8 +11,8 @@ pub(crate) use ordo_wire::limits::INTERFACE_NAME_BYTES_MAX as NAME_BYTES_MAX;
 
 /// Fields of MSH that a template may use: the last one in HL7 2.9 is MSH-25.
 const FIELDS: std::ops::RangeInclusive<usize> = 3..=25;
-const ALLOWED: &str = "fields of MSH from {MSH-3} to {MSH-25} or their components, as {MSH-4.1}, and text of \
-                       A-Z a-z 0-9 . _ / - around them, some between any two of them";
+const ALLOWED: &str = "fields of MSH from {MSH-3} to {MSH-25} or their components, such as {MSH-4.1}, and text of \
+                       A-Z a-z 0-9 . _ / -, with at least one character between any two fields";
 
 /// Returns true if a name may contain this byte.
 pub(crate) fn is_name_byte(byte: u8) -> bool {
@@ -183,7 +183,7 @@ impl Template {
                 return Err(field.refusal(ErrorCondition::RequiredFieldMissing, "is empty"));
             }
             if value.iter().any(|byte| self.separators.contains(byte)) {
-                let why = "holds a character that separates it from another field there";
+                let why = "contains a character that separates the fields of the template";
                 return Err(field.refusal(ErrorCondition::DataType, why));
             }
             made.extend_from_slice(value);
@@ -195,13 +195,13 @@ impl Template {
     pub(crate) fn check(&self, msh: &Msh<'_>, made: &[u8]) -> Result<(), Refusal> {
         for field in self.values() {
             if !field.value(msh).iter().copied().all(is_name_byte) {
-                let why = "holds a character that is none of A-Z a-z 0-9 . _ / -";
+                let why = "contains a character other than A-Z a-z 0-9 . _ / -";
                 return Err(field.refusal(ErrorCondition::DataType, why));
             }
         }
         if made.len() > NAME_BYTES_MAX {
             let text = format!(
-                "{} make an interface's name of {} bytes, past the {NAME_BYTES_MAX}",
+                "{} give an interface name of {} bytes; the limit is {NAME_BYTES_MAX}",
                 self.fields(),
                 made.len()
             );
@@ -253,23 +253,23 @@ mod tests {
             ("||LAB", "MSH-4 can't name an interface: it is empty"),
             (
                 "|A.B|LAB",
-                "MSH-4 can't name an interface: it holds a character that separates it from another field there",
+                "MSH-4 can't name an interface: it contains a character that separates the fields of the template",
             ),
             (
                 "|A B|LAB",
-                "MSH-4 can't name an interface: it holds a character that is none of A-Z a-z 0-9 . _ / -",
+                "MSH-4 can't name an interface: it contains a character other than A-Z a-z 0-9 . _ / -",
             ),
             (
                 "|A^B|LAB",
-                "MSH-4 can't name an interface: it holds a character that is none of A-Z a-z 0-9 . _ / -",
+                "MSH-4 can't name an interface: it contains a character other than A-Z a-z 0-9 . _ / -",
             ),
             (
                 "|A|LÄB",
-                "MSH-6 can't name an interface: it holds a character that is none of A-Z a-z 0-9 . _ / -",
+                "MSH-6 can't name an interface: it contains a character other than A-Z a-z 0-9 . _ / -",
             ),
             (
                 "|A|\"\"",
-                "MSH-6 can't name an interface: it holds a character that is none of A-Z a-z 0-9 . _ / -",
+                "MSH-6 can't name an interface: it contains a character other than A-Z a-z 0-9 . _ / -",
             ),
         ];
         for (fields, expected) in refused {
@@ -284,7 +284,7 @@ mod tests {
         let long = format!("MSH|^~\\&|HIS|{}|LIS|LAB||\r", "A".repeat(252));
         assert_eq!(
             name("{MSH-4}.{MSH-6}", &long).unwrap_err(),
-            "MSH-4 and MSH-6 make an interface's name of 256 bytes, past the 255"
+            "MSH-4 and MSH-6 give an interface name of 256 bytes; the limit is 255"
         );
     }
 

@@ -265,7 +265,7 @@ async fn one_address_takes_messages_for_many_interfaces_and_one_receiver_gets_th
         }
         let (code, text) = sender.send(&order("D", 1)).await.unwrap();
         assert_eq!(code, "AR");
-        assert!(text.contains("there are 4 already"), "{text}");
+        assert!(text.contains("its limit of 4 interfaces"), "{text}");
         let (code, text) = sender.send(&order("A.LAB", 1)).await.unwrap();
         assert_eq!(code, "AR");
         assert!(text.starts_with("MSH-4 can't name"), "{text}");

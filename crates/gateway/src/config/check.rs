@@ -9,7 +9,7 @@ use crate::template::{NAME_BYTES_MAX, Template, is_name_byte};
 /// The cluster's own rule for names.
 const NAME_ALLOWED: &str = "1 to 255 bytes of A-Z a-z 0-9 . _ / -";
 const PLAINTEXT_ALLOWED: &str =
-    "a loopback address: MLLP is not encrypted; where that is meant, set allow_plaintext = true";
+    "a loopback address, or allow_plaintext = true on a trusted network: MLLP is not encrypted";
 /// Range for the payload limit: no interface may allow a larger payload.
 const PAYLOAD_BYTES: std::ops::RangeInclusive<usize> =
     1_024..=ordo_wire::limits::PAYLOAD_BYTES_MAX as usize;
@@ -27,14 +27,14 @@ impl GatewayConfig {
                 problems.push(Problem::new(
                     format!("cluster[{i}]"),
                     format!("{address:?}"),
-                    "host:port, as \"127.0.0.1:7400\"",
+                    "host:port, such as \"127.0.0.1:7400\"",
                 ));
             }
         }
         if self.listen.is_empty() && self.send.is_empty() {
             problems.push(Problem::new(
                 "the configuration",
-                "without a [[listen]] and without a [[send]]",
+                "missing both [[listen]] and [[send]]",
                 "at least one of them",
             ));
         }
@@ -58,8 +58,8 @@ impl GatewayConfig {
                 ));
             }
             if taken.iter().any(|other| collide(*other, address)) {
-                let found = format!("{address}, which another [[listen]] has");
-                let allowed = "an address of its own for each interface";
+                let found = format!("{address}, which another [[listen]] uses");
+                let allowed = "a different address for each [[listen]]";
                 problems.push(Problem::new(key("address"), found, allowed));
             }
             taken.push(address);
@@ -67,8 +67,12 @@ impl GatewayConfig {
         if let Some(http) = self.http
             && taken.iter().any(|other| collide(*other, http))
         {
-            let found = format!("{http}, which a [[listen]] has");
-            problems.push(Problem::new("http", found, "an address of its own"));
+            let found = format!("{http}, which a [[listen]] uses");
+            problems.push(Problem::new(
+                "http",
+                found,
+                "an address that no other listener uses",
+            ));
         }
     }
 
@@ -88,7 +92,7 @@ impl GatewayConfig {
                 problems.push(Problem::new(
                     key("address"),
                     found,
-                    "host:port, as \"127.0.0.1:2576\"",
+                    "host:port, such as \"127.0.0.1:2576\"",
                 ));
             } else if !self.allow_plaintext && !is_loopback(&send.address) {
                 let found = format!("{:?}", send.address);
@@ -97,7 +101,7 @@ impl GatewayConfig {
             let earlier = &self.send[..i];
             if earlier.iter().any(|other| overlap(other, send)) {
                 let found = format!(
-                    "{:?}, which another [[send]] has for this interface",
+                    "{:?}, which another [[send]] uses for this interface",
                     send.destination
                 );
                 let allowed = "one address for each (interface, destination)";
@@ -171,12 +175,12 @@ fn check_interfaces(
 ) {
     if !Template::is_meant(&listen.interface) {
         check_name(key("interface"), &listen.interface, problems);
-        let allowed = "only with an interface that is a template, as \"{MSH-4}.{MSH-6}\"";
+        let allowed = "only if interface is a template, such as \"{MSH-4}.{MSH-6}\"";
         if !listen.names.is_empty() {
-            problems.push(Problem::new(key("names"), "given", allowed));
+            problems.push(Problem::new(key("names"), "set", allowed));
         }
         if listen.unknown != Unknown::Refuse {
-            problems.push(Problem::new(key("unknown"), "given", allowed));
+            problems.push(Problem::new(key("unknown"), "set", allowed));
         }
         return;
     }

@@ -15,21 +15,20 @@ use crate::charset::Charset;
 /// Ranges are left to `check`, which also sees configurations that were built in code.
 const ANY: std::ops::RangeInclusive<u64> = 0..=u64::MAX;
 
-const ADDRESS_ALLOWED: &str = "an IP address and port, as \"127.0.0.1:2575\"";
+const ADDRESS_ALLOWED: &str = "an IP address and port, such as \"127.0.0.1:2575\"";
 const MATCH_ALLOWED: &str = "\"strict\", \"lenient\" or \"any\"";
 const AWAIT_ALLOWED: &str = "\"commit\" or \"application\"";
 const ON_REPLY_ALLOWED: &str = "\"retry\", \"reject\" or \"unavailable\"";
 const CONNECTION_ALLOWED: &str = "\"keep\" or \"per_message\"";
 const UNKNOWN_ALLOWED: &str =
     "\"refuse\" or { template = \"the name of an interface\", cap = a number }";
-const CHARSET_ALLOWED: &str =
-    "the name of a character set but UTF-16, as \"ISO IR87\", \"8859/1\" or \"Shift_JIS\"";
+const CHARSET_ALLOWED: &str = "the name of a character set other than UTF-16, such as \"ISO IR87\", \"8859/1\" or \"Shift_JIS\"";
 const IDENTITY_ALLOWED: &str = "\"control_id\", \"control_id_and_time\", \"content\" or \"none\"";
-const IGNORED_ALLOWED: &str = "a list of fields, as [\"MSH-7\"], without MSH-1 and MSH-2";
+const IGNORED_ALLOWED: &str = "a list of fields, such as [\"MSH-7\"], except MSH-1 and MSH-2";
 const HEADERS_ALLOWED: &str =
-    "a list of fields or components, as [\"MSH-10\", \"ORC-2.1\"], but MSH-1 and MSH-2";
+    "a list of fields or components, such as [\"MSH-10\", \"ORC-2.1\"], except MSH-1 and MSH-2";
 const KEY_ALLOWED: &str =
-    "a field or a component of one, as \"PID-3\" or \"PID-3.1\", but MSH-1 and MSH-2";
+    "a field or a component of one, such as \"PID-3\" or \"PID-3.1\", except MSH-1 and MSH-2";
 
 /// Reads the configuration, with defaults in place of unusable values, and returns those as problems.
 pub(super) fn read(layer: Layer) -> (GatewayConfig, Vec<Problem>) {

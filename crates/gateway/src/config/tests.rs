@@ -281,15 +281,16 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
         "#,
     );
     let name = "1 to 255 bytes of A-Z a-z 0-9 . _ / -";
-    let charset =
-        "the name of a character set but UTF-16, as \"ISO IR87\", \"8859/1\" or \"Shift_JIS\"";
-    let fields = "a list of fields, as [\"MSH-7\"], without MSH-1 and MSH-2";
-    let key = "a field or a component of one, as \"PID-3\" or \"PID-3.1\", but MSH-1 and MSH-2";
-    let plaintext = "a loopback address: MLLP is not encrypted; where that is meant, set allow_plaintext = true";
+    let charset = "the name of a character set other than UTF-16, such as \"ISO IR87\", \"8859/1\" or \"Shift_JIS\"";
+    let fields = "a list of fields, such as [\"MSH-7\"], except MSH-1 and MSH-2";
+    let key =
+        "a field or a component of one, such as \"PID-3\" or \"PID-3.1\", except MSH-1 and MSH-2";
+    let plaintext =
+        "a loopback address, or allow_plaintext = true on a trusted network: MLLP is not encrypted";
     let expected = [
         format!("shutdown_ms is \"soon\"; allowed: a number of milliseconds, or a string with a unit ({})", milliseconds("soon").unwrap_err()),
         "cluste is not a key of the configuration; allowed: cluster, allow_plaintext, shutdown_ms, state, http, listen, send, inbound, outbound".to_owned(),
-        "listen[0].address is \"127.0.0.1\"; allowed: an IP address and port, as \"127.0.0.1:2575\"".to_owned(),
+        "listen[0].address is \"127.0.0.1\"; allowed: an IP address and port, such as \"127.0.0.1:2575\"".to_owned(),
         format!("listen[1].charset is \"UTF-16\"; allowed: {charset}"),
         "listen[1].batch is \"join\"; allowed: \"refuse\" or \"split\"".to_owned(),
         "listen[1].identity is 1; allowed: \"control_id\", \"control_id_and_time\", \"content\" or \"none\"".to_owned(),
@@ -303,10 +304,10 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
         "send[2].connection is 1; allowed: \"keep\" or \"per_message\"".to_owned(),
         format!("inbound.payload_bytes is -1; allowed: a number of bytes, or a string such as {SIZE_EXAMPLES}"),
         "outbound.hold_after_repeats is 1; allowed: true or false".to_owned(),
-        "cluster[0] is \"nowhere\"; allowed: host:port, as \"127.0.0.1:7400\"".to_owned(),
+        "cluster[0] is \"nowhere\"; allowed: host:port, such as \"127.0.0.1:7400\"".to_owned(),
         format!("listen[1].interface is \"R D\"; allowed: {name}"),
         format!("listen[1].address is 10.0.0.1:2575; allowed: {plaintext}"),
-        "send[1].address is \"mllp://lab:2576\"; allowed: host:port, as \"127.0.0.1:2576\"".to_owned(),
+        "send[1].address is \"mllp://lab:2576\"; allowed: host:port, such as \"127.0.0.1:2576\"".to_owned(),
         format!("send[2].destination is \"\"; allowed: {name}"),
         format!("send[2].address is \"lab:2576\"; allowed: {plaintext}"),
         "inbound.connections is 0; allowed: a number from 1 to 10000".to_owned(),
@@ -349,10 +350,10 @@ fn addresses_and_destinations_are_not_shared() {
     assert_eq!(
         found,
         [
-            "listen[1].address is 127.0.0.1:2575, which another [[listen]] has; allowed: an address of its own for each interface",
-            "listen[3].address is 0.0.0.0:2575, which another [[listen]] has; allowed: an address of its own for each interface",
-            "http is 0.0.0.0:2574, which a [[listen]] has; allowed: an address of its own",
-            "send[1].destination is \"default\", which another [[send]] has for this interface; allowed: one address for each (interface, destination)",
+            "listen[1].address is 127.0.0.1:2575, which another [[listen]] uses; allowed: a different address for each [[listen]]",
+            "listen[3].address is 0.0.0.0:2575, which another [[listen]] uses; allowed: a different address for each [[listen]]",
+            "http is 0.0.0.0:2574, which a [[listen]] uses; allowed: an address that no other listener uses",
+            "send[1].destination is \"default\", which another [[send]] uses for this interface; allowed: one address for each (interface, destination)",
         ]
     );
 }
@@ -365,8 +366,8 @@ fn what_is_no_configuration_at_all_is_told_so() {
         [
             "listen[0] is 1; allowed: a table: [[listen]]",
             "inbound is 2; allowed: a table: [inbound]",
-            "the configuration is without a [[listen]] and without a [[send]]; allowed: at least one of them",
-            "cluster is empty; allowed: addresses of the cluster's nodes, as [\"127.0.0.1:7400\"]",
+            "the configuration is missing both [[listen]] and [[send]]; allowed: at least one of them",
+            "cluster is empty; allowed: addresses of the cluster's nodes, such as [\"127.0.0.1:7400\"]",
         ]
     );
     let error = GatewayConfig::load(Path::new("no/such/gateway.toml"), |_| {}).unwrap_err();
@@ -446,19 +447,19 @@ fn names_and_creation_are_for_templates_and_templates_have_a_form() {
         "#,
     );
     let name = "1 to 255 bytes of A-Z a-z 0-9 . _ / -";
-    let template = "only with an interface that is a template, as \"{MSH-4}.{MSH-6}\"";
+    let template = "only if interface is a template, such as \"{MSH-4}.{MSH-6}\"";
     let expected = [
-        "http is \"here\"; allowed: an IP address and port, as \"127.0.0.1:2575\"".to_owned(),
+        "http is \"here\"; allowed: an IP address and port, such as \"127.0.0.1:2575\"".to_owned(),
         "listen[1].unknown is \"create\"; allowed: \"refuse\" or { template = \"the name of an interface\", cap = a number }".to_owned(),
         "send[0].connections is \"some\"; allowed: \"each\" or \"shared\"".to_owned(),
-        format!("listen[0].names is given; allowed: {template}"),
-        format!("listen[0].unknown is given; allowed: {template}"),
-        "listen[1].interface is \"{MSH-4}{MSH-6}\"; allowed: fields of MSH from {MSH-3} to {MSH-25} or their components, as {MSH-4.1}, and text of A-Z a-z 0-9 . _ / - around them, some between any two of them".to_owned(),
+        format!("listen[0].names is set; allowed: {template}"),
+        format!("listen[0].unknown is set; allowed: {template}"),
+        "listen[1].interface is \"{MSH-4}{MSH-6}\"; allowed: fields of MSH from {MSH-3} to {MSH-25} or their components, such as {MSH-4.1}, and text of A-Z a-z 0-9 . _ / -, with at least one character between any two fields".to_owned(),
         format!("listen[2].names.\"A\" is \"B C\"; allowed: {name}"),
         format!("listen[2].unknown.template is \"\"; allowed: {name}"),
         "listen[2].unknown.cap is 0; allowed: a number from 1 to 1000000".to_owned(),
         format!("send[0].interface is \"R*D\"; allowed: {name}"),
-        "send[2].destination is \"default\", which another [[send]] has for this interface; allowed: one address for each (interface, destination)".to_owned(),
+        "send[2].destination is \"default\", which another [[send]] uses for this interface; allowed: one address for each (interface, destination)".to_owned(),
     ];
     assert_eq!(found, expected);
 }

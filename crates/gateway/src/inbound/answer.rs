@@ -304,8 +304,7 @@ fn check_controls(payload: &[u8]) -> Result<(), Refusal> {
     Err(Refusal::new(
         ErrorCondition::DataType,
         format!(
-            "a control byte inside the text of the message: 0x{:02x} at byte {at}; allowed are line ends, ESC, SO, SI and \
-             tabulators",
+            "a control byte inside the text of the message: 0x{:02x} at byte {at}; allowed: line ends, ESC, SO, SI and tabs",
             payload[at]
         ),
     ))

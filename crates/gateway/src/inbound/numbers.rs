@@ -96,7 +96,7 @@ impl Number {
                 ..Refusal::new(
                     ErrorCondition::DataType,
                     format!(
-                        "MSH-13 sequence number is {}; allowed are -1, 0 and numbers up to {NUMBER_MAX}",
+                        "MSH-13 sequence number is {}; allowed: -1, 0 and numbers up to {NUMBER_MAX}",
                         shown(field)
                     ),
                 )
@@ -239,7 +239,7 @@ fn shown(field: &[u8]) -> String {
     let is_plain = |byte: &u8| byte.is_ascii_digit() || b"+-.".contains(byte);
     match field.iter().all(is_plain) {
         true => printable(field, 20),
-        false => format!("{} bytes that are no number", field.len()),
+        false => format!("{} bytes that are not a number", field.len()),
     }
 }
 

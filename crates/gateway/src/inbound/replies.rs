@@ -55,7 +55,7 @@ pub(super) fn outcome(interface: &str, identity: Identity, error: &SendError) ->
             Reason::InvalidField => return rejected(ErrorCondition::DataType, &refusal.text),
             Reason::UnknownInterface => {
                 format!(
-                    "interface {interface} does not exist yet; it has to be created before it takes messages"
+                    "interface {interface} does not exist yet; create it, then send the message again"
                 )
             }
             _ => refusal.text.clone(),
@@ -64,12 +64,11 @@ pub(super) fn outcome(interface: &str, identity: Identity, error: &SendError) ->
             return rejected(ErrorCondition::DataType, &error.to_string());
         }
         SendError::OutcomeUnknown(_) if identity == Identity::None => {
-            "it is not known whether the message was accepted; sent again it is a new one"
+            "it is not known whether the message was accepted; if it is sent again, it is stored as a new message"
                 .to_owned()
         }
         SendError::OutcomeUnknown(_) => {
-            "it is not known whether the message was accepted: send it again, it is \
-                                         recognized by its control id"
+            "it is not known whether the message was accepted: send it again; a duplicate is recognized by its control id"
                 .to_owned()
         }
         SendError::Closed => "the gateway is stopping; send the message again".to_owned(),
@@ -85,7 +84,7 @@ fn rejected(condition: ErrorCondition, text: &str) -> Outcome {
 fn number(refusal: &ordo_client::Refusal) -> String {
     let expected = refusal.expected_producer_sequence.unwrap_or_default();
     format!(
-        "MSH-13 sequence number is not the one that is expected, which is {expected}; 0 asks for it, -1 begins anew"
+        "MSH-13 sequence number is not the expected one, which is {expected}; send 0 to query it, or -1 to reset it"
     )
 }
 

@@ -98,7 +98,7 @@ impl Route {
         let fields = self.template.fields();
         self.refusal(
             ErrorCondition::UnknownKey,
-            format!("{fields} name an interface that does not exist and is not created here"),
+            format!("{fields} name an interface that does not exist, and this listener does not create interfaces"),
         )
     }
 
@@ -196,14 +196,14 @@ impl<K: Sink> RoutedInterfaces<K> {
             Found::Full { cap } => {
                 let fields = self.route.template.fields();
                 let text = format!(
-                    "{fields} name an interface that does not exist, and no more are created: there are {cap} already"
+                    "{fields} name an interface that does not exist, and this listener has reached its limit of {cap} interfaces (unknown.cap)"
                 );
                 Err(Outcome::Rejected(
                     self.route.refusal(ErrorCondition::UnknownKey, text),
                 ))
             }
             Found::NoTemplate => {
-                let text = "the interface that new ones are made like does not exist";
+                let text = "the template interface (unknown.template) does not exist; create it";
                 Err(Outcome::Failed(
                     self.route
                         .refusal(ErrorCondition::Internal, text.to_owned()),
@@ -288,7 +288,7 @@ impl ClusterDirectory {
         let Some(mut config) = self.exists(template).await? else {
             tracing::warn!(
                 template,
-                "the interface that new ones are made like does not exist"
+                "the template interface (unknown.template) does not exist; create it"
             );
             return Ok(Found::NoTemplate);
         };
@@ -296,7 +296,11 @@ impl ClusterDirectory {
         config.paused = false;
         match self.admin.create_interface(name, config).await {
             Ok(_) => {
-                tracing::info!(interface = name, template, "created for a new sender");
+                tracing::info!(
+                    interface = name,
+                    template,
+                    "created an interface for a new sender"
+                );
                 now.count += 1;
             }
             // Another gateway created it meanwhile.

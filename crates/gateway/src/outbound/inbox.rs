@@ -154,7 +154,7 @@ impl Inbox {
             }
             Reply::Commits(position) => self.set(*position, HeadState::Committed),
             Reply::Follows(note) => self.notes.push(note.clone()),
-            Reply::Repeated => self.surplus(session, "it repeats what was heard already"),
+            Reply::Repeated => self.surplus(session, "it duplicates an earlier reply"),
             Reply::Unrecognized(why) => self.surplus(session, why),
         }
         Some(reply)
@@ -176,7 +176,7 @@ impl Inbox {
                 destination,
                 address,
                 why,
-                "a reply that settles no message is ignored; further ones on this connection are counted only"
+                "ignoring a reply that settles no message; further ones on this connection are counted but not logged"
             );
         }
     }
@@ -252,7 +252,7 @@ fn failed(error: &ReadError) -> String {
         ReadError::Frame(FrameError::StartExpected { .. }) => {
             format!("the receiver answered without an MLLP frame: {error}")
         }
-        ReadError::Frame(_) => format!("the reply is not framed as MLLP asks: {error}"),
+        ReadError::Frame(_) => format!("the reply is not a valid MLLP frame: {error}"),
         ReadError::Idle | ReadError::Slow(_) | ReadError::Io(_) => {
             format!("no acknowledgement: {error}")
         }

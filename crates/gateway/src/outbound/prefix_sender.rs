@@ -75,7 +75,7 @@ impl PrefixSender {
                 }
                 // The next look is near, and a missing leader is reported elsewhere.
                 Err(error) => {
-                    tracing::debug!(interfaces = self.to.interface, %error, "which interfaces there are could not be asked");
+                    tracing::debug!(interfaces = self.to.interface, %error, "could not list the interfaces");
                 }
             }
             sleep(ASKED_EVERY).await;
@@ -204,7 +204,7 @@ impl PrefixSender {
                 None => return,
                 Some(Err(error)) => {
                     // Deleted, most of the time. If not, it is found again.
-                    tracing::info!(interface = name, destination = self.to.destination, %error, "nothing more is delivered for now");
+                    tracing::info!(interface = name, destination = self.to.destination, %error, "delivery stopped for this interface; it restarts if the interface still exists");
                     ended.insert(name);
                 }
                 Some(Ok(delivery)) => {
@@ -248,7 +248,7 @@ impl PrefixSender {
         if interfaces.is_empty() {
             return;
         }
-        let why = "the receiver of the shared connection answers again";
+        let why = "the receiver of the shared connection is available again";
         let admin = self.admin.clone().on_behalf_of("gateway", why);
         let (to, stop) = (self.to.clone(), self.stop.clone());
         self.tasks.spawn(async move {

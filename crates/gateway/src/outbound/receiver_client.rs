@@ -258,7 +258,7 @@ impl<D: Dial> ReceiverClient<D> {
                 Some(Reply::Follows(_) | Reply::Settles(..)) => return,
                 Some(_) => {}
                 None => {
-                    tracing::debug!("the idle connection to the receiver is over");
+                    tracing::debug!("the idle connection to the receiver ended");
                     self.session = None;
                     return;
                 }
@@ -330,7 +330,7 @@ impl<D: Dial> ReceiverClient<D> {
             }
             self.inbox.take(session, read);
         }
-        Err("the receiver does not stop talking unasked".to_owned())
+        Err("the receiver keeps sending unsolicited data".to_owned())
     }
 
     /// Closes a connection; if an application reply may still arrive on it, waits for a short while first.
@@ -446,7 +446,7 @@ impl<D: Dial> ReceiverClient<D> {
             address,
             sequence,
             ?until,
-            "no acknowledgement yet; it is waited for"
+            "no acknowledgement yet; still waiting"
         );
     }
 
@@ -460,7 +460,7 @@ impl<D: Dial> ReceiverClient<D> {
     ) -> SendOutcome {
         match self.inbox.is_out(position) {
             true => SendOutcome::Nothing { reason, sent: true },
-            false if expect.commit == Commit::Waits => unanswered("and has ended the connection"),
+            false if expect.commit == Commit::Waits => unanswered("and has closed the connection"),
             false => self.taken(session, position),
         }
     }
@@ -481,7 +481,7 @@ impl<D: Dial> ReceiverClient<D> {
                 session.spent |= self.to.matching != Match::Strict;
                 let reason = match unrecognized {
                     Some(unrecognized) => {
-                        format!("{unrecognized}; nothing else came within {waited:?}")
+                        format!("{unrecognized}; nothing else arrived within {waited:?}")
                     }
                     None => format!("no acknowledgement within {waited:?}"),
                 };
@@ -536,7 +536,7 @@ where
 
 fn unanswered(what: &str) -> SendOutcome {
     let reason = format!(
-        "committed, unanswered: the receiver took the message (CA) {what}; it is not sent again by itself"
+        "committed, unanswered: the receiver committed the message (CA) {what}; it is not resent automatically"
     );
     SendOutcome::Unanswered { reason }
 }

@@ -199,7 +199,9 @@ impl SentMessages {
         let ack = match read {
             Ok(ack) => ack,
             Err(error @ AckError::CodeInLowerCase) => {
-                return Reply::Unrecognized(format!("{error}; match = \"lenient\" would take it"));
+                return Reply::Unrecognized(format!(
+                    "{error}; match = \"lenient\" would accept it"
+                ));
             }
             Err(error) => return Reply::Unrecognized(error.to_string()),
         };
@@ -266,16 +268,16 @@ impl SentMessages {
         let Some(sent) = self.recent.back() else {
             return "the receiver sent a reply before any message".to_owned();
         };
-        let lenient = "match = \"lenient\" would take it";
-        let any = "match = \"any\" would take it";
-        let several = "another message sent on this connection may be meant";
+        let lenient = "match = \"lenient\" would accept it";
+        let any = "match = \"any\" would accept it";
+        let several = "it may refer to another message sent on this connection";
         match (self.matching, is_blank(msa_2)) {
             (Match::Strict, true) => format!("MSA-2 of the reply is empty; {lenient}"),
             (Match::Lenient, true) => format!("MSA-2 of the reply is empty, and {several}"),
             (Match::Strict, false) if is_alike(msa_2, &sent.id) => {
                 match trimmed(msa_2) == trimmed(&sent.id) {
                     true => format!(
-                        "MSA-2 of the reply is MSH-10 with other blanks around it; {lenient}"
+                        "MSA-2 of the reply is MSH-10 with different surrounding spaces; {lenient}"
                     ),
                     false => format!(
                         "MSA-2 of the reply is MSH-10 cut to {CUT_CHARACTERS} characters; {lenient}"

@@ -47,7 +47,7 @@ impl SharedPause {
     pub(super) fn failed(&mut self, interface: &str, pause: Duration, reason: &str) -> Duration {
         let now = Instant::now();
         let reason = format!(
-            "not sent: the shared connection is paused after a try for interface {interface}: {reason}"
+            "not sent: the shared connection is paused after a failed attempt for interface {interface}: {reason}"
         );
         self.pause = Some((now + pause, reason));
         self.is_draining = true;

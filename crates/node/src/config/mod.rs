@@ -253,15 +253,14 @@ impl Config {
         ];
         for (key, address) in listeners {
             if !address.ip().is_loopback() && !self.allow_plaintext {
-                let allowed = "a loopback address, or allow_plaintext = true inside a network that is trusted: \
-                               nothing here is encrypted";
+                let allowed = "a loopback address, or allow_plaintext = true on a trusted network: traffic is not encrypted";
                 problems.push(Problem::new(key, address.to_string(), allowed));
             }
         }
         for (i, (key, address)) in listeners.iter().enumerate() {
             let taken = listeners[..i].iter().any(|(_, other)| other == address);
             if address.port() != 0 && taken {
-                let allowed = "an address of its own";
+                let allowed = "an address that no other listener uses";
                 problems.push(Problem::new(*key, address.to_string(), allowed));
             }
         }
@@ -273,20 +272,23 @@ impl Config {
             if !seen.0.insert(peer.node_id) {
                 problems.push(Problem::new(
                     format!("peers[{i}].node_id"),
-                    format!("{} twice", peer.node_id),
+                    format!("{}, a duplicate", peer.node_id),
                     "distinct numbers",
                 ));
             }
             if !seen.1.insert(peer.peer.as_str()) {
                 problems.push(Problem::new(
                     format!("peers[{i}].peer"),
-                    format!("{:?} twice", peer.peer),
+                    format!("{:?}, a duplicate", peer.peer),
                     "distinct addresses",
                 ));
             }
         }
         if !self.peers.is_empty() && !seen.0.contains(&self.node_id) {
-            let allowed = format!("a list that has this node too (node_id = {})", self.node_id);
+            let allowed = format!(
+                "a list that includes this node (node_id = {})",
+                self.node_id
+            );
             problems.push(Problem::new(
                 "peers",
                 format!("nodes {:?}", seen.0),

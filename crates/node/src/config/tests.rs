@@ -189,7 +189,7 @@ fn each_wrong_value_is_named_with_its_place_and_what_is_allowed() {
         ),
         (
             "http = \"127.0.0.1:7400\"",
-            "http is 127.0.0.1:7400; allowed: an address of its own",
+            "http is 127.0.0.1:7400; allowed: an address that no other listener uses",
         ),
         (
             "colour = \"red\"",
@@ -245,7 +245,7 @@ fn each_wrong_value_is_named_with_its_place_and_what_is_allowed() {
         ),
         (
             "peers = [{ node_id = 2, peer = \"a:1\", public = \"b:2\" }]",
-            "peers is nodes {2}; allowed: a list that has this node",
+            "peers is nodes {2}; allowed: a list that includes this node",
         ),
         (
             "peers = [{ node_id = 1, peer = \"a\", public = \"b:2\" }]",
@@ -257,7 +257,7 @@ fn each_wrong_value_is_named_with_its_place_and_what_is_allowed() {
         ),
         (
             "peers = [{ node_id = 1, peer = \"a:1\", public = \"b:2\" }, { node_id = 1, peer = \"c:1\", public = \"b:2\" }]",
-            "peers[1].node_id is 1 twice; allowed: distinct numbers",
+            "peers[1].node_id is 1, a duplicate; allowed: distinct numbers",
         ),
     ];
     for (line, expected) in table {

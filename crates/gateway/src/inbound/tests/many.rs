@@ -137,7 +137,7 @@ async fn each_message_goes_to_the_interface_that_its_header_names() {
     );
     assert_eq!(
         text,
-        "MSH-4 and MSH-6 name an interface that does not exist and is not created here"
+        "MSH-4 and MSH-6 name an interface that does not exist, and this listener does not create interfaces"
     );
 }
 
@@ -172,15 +172,17 @@ async fn an_interface_that_does_not_exist_is_rejected_and_opened_once_it_does() 
     let expected = [
         (
             AckCode::ApplicationReject,
-            format!("{fields} and is not created here"),
+            format!("{fields}, and this listener does not create interfaces"),
         ),
         (
             AckCode::ApplicationReject,
-            format!("{fields}, and no more are created: there are 7 already"),
+            format!(
+                "{fields}, and this listener has reached its limit of 7 interfaces (unknown.cap)"
+            ),
         ),
         (
             AckCode::ApplicationError,
-            "the interface that new ones are made like does not exist".to_owned(),
+            "the template interface (unknown.template) does not exist; create it".to_owned(),
         ),
     ];
     for reply in expected {

@@ -140,13 +140,13 @@ async fn what_is_no_number_is_refused_by_its_name() {
     for (number, shown) in [
         ("-2", "-2"),
         ("1.5", "1.5"),
-        ("one", "3 bytes that are no number"),
+        ("one", "3 bytes that are not a number"),
         ("1000000000000000", "1000000000000000"),
     ] {
         listener.sees(("A", number), "AR", "").await;
         let row = listener.inbound.refusals.list().pop().unwrap();
         let expected = format!(
-            "MSH-13 sequence number is {shown}; allowed are -1, 0 and numbers up to 999999999999999"
+            "MSH-13 sequence number is {shown}; allowed: -1, 0 and numbers up to 999999999999999"
         );
         assert_eq!(row.reason, expected);
     }

@@ -152,7 +152,7 @@ async fn what_was_not_answered_is_sent_again_on_a_new_connection() {
     });
     let reasons = [
         "no acknowledgement within 500ms",
-        "the reply acknowledges another message (MSA-2 is not MSH-10); match = \"any\" would take it; nothing else came within 500ms",
+        "the reply acknowledges another message (MSA-2 is not MSH-10); match = \"any\" would accept it; nothing else arrived within 500ms",
         "the receiver closed the connection without an acknowledgement",
     ];
     for (control_id, reason) in ["RAD-1", "RAD-2", "RAD-3"].into_iter().zip(reasons) {
@@ -247,7 +247,7 @@ async fn what_cannot_be_sent_is_told_without_asking_the_receiver() {
         ),
         (
             with_framing_byte,
-            "the message can't be framed: it holds the framing byte 0x1c at byte ",
+            "the message can't be framed: it contains the framing byte 0x1c at byte ",
         ),
     ];
     for (payload, text) in cases {
@@ -508,7 +508,7 @@ async fn a_reply_that_is_none_is_told_and_the_next_one_counts() {
         ),
         (
             b"\x0bMSH|^~\\&|LIS|LAB\rMSA|AA|RAD-2\r\x1c\r",
-            "the reply acknowledges another message (MSA-2 is not MSH-10); match = \"any\" would take it; nothing else came within 30s",
+            "the reply acknowledges another message (MSA-2 is not MSH-10); match = \"any\" would accept it; nothing else arrived within 30s",
             30,
         ),
         (
@@ -581,7 +581,7 @@ async fn a_receiver_that_takes_nothing_is_given_up_in_time() {
     }
     let mut client = ReceiverClient::new(Narrow, &SendConfig::default(), OutboundConfig::default());
     let begin = Instant::now();
-    let reason = "the peer did not take the message within 30s".to_owned();
+    let reason = "the peer did not read the message within 30s".to_owned();
     let sent = false;
     assert_eq!(
         deliver(&mut client, 1, &message("RAD-1")).await,
@@ -657,7 +657,7 @@ async fn replies_as_laboratories_send_them_settle_one_delivery() {
         let (outcome, elapsed) = exchange(&mut client, 1, &message(id), answer).await;
         match matching {
             Match::Strict => {
-                let reason = "MSA-2 of the reply is MSH-10 cut to 20 characters; match = \"lenient\" would take it; nothing else came within 30s";
+                let reason = "MSA-2 of the reply is MSH-10 cut to 20 characters; match = \"lenient\" would accept it; nothing else arrived within 30s";
                 assert_eq!((nothing(outcome).as_str(), elapsed), (reason, 30), "ack-09");
             }
             Match::Lenient | Match::Any => assert_eq!((outcome, elapsed), (ACCEPTED, 0), "ack-09"),

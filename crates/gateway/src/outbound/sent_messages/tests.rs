@@ -78,32 +78,32 @@ fn what_cannot_be_taken_says_what_came_and_which_setting_would_take_it() {
         (
             Strict,
             "",
-            "MSA-2 of the reply is empty; match = \"lenient\" would take it",
+            "MSA-2 of the reply is empty; match = \"lenient\" would accept it",
         ),
         (
             Strict,
             cut,
-            "MSA-2 of the reply is MSH-10 cut to 20 characters; match = \"lenient\" would take it",
+            "MSA-2 of the reply is MSH-10 cut to 20 characters; match = \"lenient\" would accept it",
         ),
         (
             Strict,
             " LONGER-CONTROL-ID-0001 ",
-            "MSA-2 of the reply is MSH-10 with other blanks around it; match = \"lenient\" would take it",
+            "MSA-2 of the reply is MSH-10 with different surrounding spaces; match = \"lenient\" would accept it",
         ),
         (
             Strict,
             "X",
-            "the reply acknowledges another message (MSA-2 is not MSH-10); match = \"any\" would take it",
+            "the reply acknowledges another message (MSA-2 is not MSH-10); match = \"any\" would accept it",
         ),
         (
             Lenient,
             "X",
-            "the reply acknowledges another message (MSA-2 is not MSH-10); match = \"any\" would take it",
+            "the reply acknowledges another message (MSA-2 is not MSH-10); match = \"any\" would accept it",
         ),
         (
             Lenient,
             "LONGER",
-            "the reply acknowledges another message (MSA-2 is not MSH-10); match = \"any\" would take it",
+            "the reply acknowledges another message (MSA-2 is not MSH-10); match = \"any\" would accept it",
         ),
     ] {
         let mut sent_messages = sent_messages(matching, &[LONG]);
@@ -127,7 +127,7 @@ fn what_cannot_be_taken_says_what_came_and_which_setting_would_take_it() {
         );
     }
     let lower = b"MSH|^~\\&|LIS\rMSA|aa|LONGER-CONTROL-ID-0001\r";
-    let why = "MSA-1 of the reply is in lower case; match = \"lenient\" would take it";
+    let why = "MSA-1 of the reply is in lower case; match = \"lenient\" would accept it";
     assert_eq!(
         unrecognized(sent_messages(Strict, &[LONG]).hear(lower)),
         why
@@ -137,12 +137,12 @@ fn what_cannot_be_taken_says_what_came_and_which_setting_would_take_it() {
         (
             Lenient,
             "",
-            "MSA-2 of the reply is empty, and another message sent on this connection may be meant",
+            "MSA-2 of the reply is empty, and it may refer to another message sent on this connection",
         ),
         (
             Any,
             "X",
-            "MSA-2 of the reply is not MSH-10, and another message sent on this connection may be meant",
+            "MSA-2 of the reply is not MSH-10, and it may refer to another message sent on this connection",
         ),
     ] {
         let mut sent_messages = sent_messages(matching, &["1", "2"]);
