@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
-use ordo_wire::units::{DURATION_EXAMPLES, SIZE_EXAMPLES};
+use ordo_wire::units::{SIZE_EXAMPLES, milliseconds};
 
 use super::*;
 
@@ -281,15 +281,16 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
         "#,
     );
     let name = "1 to 255 bytes of A-Z a-z 0-9 . _ / -";
-    let charset =
-        "the name of a character set but UTF-16, as \"ISO IR87\", \"8859/1\" or \"Shift_JIS\"";
-    let fields = "a list of fields, as [\"MSH-7\"], without MSH-1 and MSH-2";
-    let key = "a field or a component of one, as \"PID-3\" or \"PID-3.1\", but MSH-1 and MSH-2";
-    let plaintext = "a loopback address: MLLP is not encrypted; where that is meant, set allow_plaintext = true";
+    let charset = "the name of a character set other than UTF-16, such as \"ISO IR87\", \"8859/1\" or \"Shift_JIS\"";
+    let fields = "a list of fields, such as [\"MSH-7\"], except MSH-1 and MSH-2";
+    let key =
+        "a field or a component of one, such as \"PID-3\" or \"PID-3.1\", except MSH-1 and MSH-2";
+    let plaintext =
+        "a loopback address, or allow_plaintext = true on a trusted network: MLLP is not encrypted";
     let expected = [
-        format!("shutdown_ms is \"soon\"; allowed: a number of milliseconds, or a string such as {DURATION_EXAMPLES}"),
-        "cluste is not a key that exists; allowed: cluster, allow_plaintext, shutdown_ms, state, http, listen, send, inbound, outbound".to_owned(),
-        "listen[0].address is \"127.0.0.1\"; allowed: an IP address and port, as \"127.0.0.1:2575\"".to_owned(),
+        format!("shutdown_ms is \"soon\"; allowed: a number of milliseconds, or a string with a unit ({})", milliseconds("soon").unwrap_err()),
+        "cluste is not a key of the configuration; allowed: cluster, allow_plaintext, shutdown_ms, state, http, listen, send, inbound, outbound".to_owned(),
+        "listen[0].address is \"127.0.0.1\"; allowed: an IP address and port, such as \"127.0.0.1:2575\"".to_owned(),
         format!("listen[1].charset is \"UTF-16\"; allowed: {charset}"),
         "listen[1].batch is \"join\"; allowed: \"refuse\" or \"split\"".to_owned(),
         "listen[1].identity is 1; allowed: \"control_id\", \"control_id_and_time\", \"content\" or \"none\"".to_owned(),
@@ -297,16 +298,16 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
         format!("listen[1].ignored is \"MSH-2\"; allowed: {fields}"),
         format!("listen[1].ignored is \"PID\"; allowed: {fields}"),
         "send[0].address is missing; allowed: \"host:port\"".to_owned(),
-        "send[0].adress is not a key that exists; allowed: interface, destination, address, charset, match, await, on_ae, on_ar, connection, connections".to_owned(),
+        "send[0].adress is not a key of the configuration; allowed: interface, destination, address, charset, match, await, on_ae, on_ar, connection, connections".to_owned(),
         "send[2].match is \"loose\"; allowed: \"strict\", \"lenient\" or \"any\"".to_owned(),
         "send[2].await is \"CA\"; allowed: \"commit\" or \"application\"".to_owned(),
         "send[2].connection is 1; allowed: \"keep\" or \"per_message\"".to_owned(),
         format!("inbound.payload_bytes is -1; allowed: a number of bytes, or a string such as {SIZE_EXAMPLES}"),
         "outbound.hold_after_repeats is 1; allowed: true or false".to_owned(),
-        "cluster[0] is \"nowhere\"; allowed: host:port, as \"127.0.0.1:7400\"".to_owned(),
+        "cluster[0] is \"nowhere\"; allowed: host:port, such as \"127.0.0.1:7400\"".to_owned(),
         format!("listen[1].interface is \"R D\"; allowed: {name}"),
         format!("listen[1].address is 10.0.0.1:2575; allowed: {plaintext}"),
-        "send[1].address is \"mllp://lab:2576\"; allowed: host:port, as \"127.0.0.1:2576\"".to_owned(),
+        "send[1].address is \"mllp://lab:2576\"; allowed: host:port, such as \"127.0.0.1:2576\"".to_owned(),
         format!("send[2].destination is \"\"; allowed: {name}"),
         format!("send[2].address is \"lab:2576\"; allowed: {plaintext}"),
         "inbound.connections is 0; allowed: a number from 1 to 10000".to_owned(),
@@ -349,29 +350,31 @@ fn addresses_and_destinations_are_not_shared() {
     assert_eq!(
         found,
         [
-            "listen[1].address is 127.0.0.1:2575, which another [[listen]] has; allowed: an address of its own for each interface",
-            "listen[3].address is 0.0.0.0:2575, which another [[listen]] has; allowed: an address of its own for each interface",
-            "http is 0.0.0.0:2574, which a [[listen]] has; allowed: an address of its own",
-            "send[1].destination is \"default\", which another [[send]] has for this interface; allowed: one address for each (interface, destination)",
+            "listen[1].address is 127.0.0.1:2575, which another [[listen]] uses; allowed: a different address for each [[listen]]",
+            "listen[3].address is 0.0.0.0:2575, which another [[listen]] uses; allowed: a different address for each [[listen]]",
+            "http is 0.0.0.0:2574, which a [[listen]] uses; allowed: an address that no other listener uses",
+            "send[1].destination is \"default\", which another [[send]] uses for this interface; allowed: one address for each (interface, destination)",
         ]
     );
 }
 
 #[test]
 fn what_is_no_configuration_at_all_is_told_so() {
-    assert!(problems("cluster = [")[0].starts_with("the configuration is "));
+    assert!(problems("cluster = [")[0].starts_with("the configuration file is not valid TOML: "));
     assert_eq!(
         problems("listen = 1\ninbound = 2"),
         [
-            "listen[0] is 1; allowed: tables, as [[listen]]",
-            "inbound is 2; allowed: a table, as [inbound]",
-            "the configuration is without a [[listen]] and without a [[send]]; allowed: at least one of them",
-            "cluster is empty; allowed: addresses of the cluster's nodes, as [\"127.0.0.1:7400\"]",
+            "listen[0] is 1; allowed: a table: [[listen]]",
+            "inbound is 2; allowed: a table: [inbound]",
+            "the configuration is missing both [[listen]] and [[send]]; allowed: at least one of them",
+            "cluster is empty; allowed: addresses of the cluster's nodes, such as [\"127.0.0.1:7400\"]",
         ]
     );
     let error = GatewayConfig::load(Path::new("no/such/gateway.toml"), |_| {}).unwrap_err();
     assert!(
-        error.to_string().starts_with("no/such/gateway.toml is "),
+        error
+            .to_string()
+            .contains("(no/such/gateway.toml); allowed: a readable TOML file"),
         "{error}"
     );
 }
@@ -380,7 +383,7 @@ fn what_is_no_configuration_at_all_is_told_so() {
 fn what_is_added_to_a_file_is_checked_with_it() {
     let text = "cluster = [\"127.0.0.1:7400\"]";
     assert_eq!(problems(text).len(), 1, "it has nothing to do");
-    let config = GatewayConfig::parse_with(text, |config| {
+    let config = GatewayConfig::read(Layer::text(text).unwrap(), |config| {
         let address = SocketAddr::from(([10, 0, 0, 1], 2575));
         config.listen.push(ListenConfig::new(address, "RAD"));
         config.allow_plaintext = true;
@@ -402,7 +405,11 @@ fn a_program_may_listen_on_free_ports() {
 #[test]
 fn a_key_without_a_name_is_told_by_its_quotes() {
     let errors = GatewayConfig::parse("\"\" = 1").unwrap_err();
-    assert!(errors.to_string().contains("\"\" is not a key that exists"));
+    assert!(
+        errors
+            .to_string()
+            .contains("\"\" is not a key of the configuration")
+    );
 }
 
 #[test]
@@ -440,19 +447,19 @@ fn names_and_creation_are_for_templates_and_templates_have_a_form() {
         "#,
     );
     let name = "1 to 255 bytes of A-Z a-z 0-9 . _ / -";
-    let template = "only with an interface that is a template, as \"{MSH-4}.{MSH-6}\"";
+    let template = "only if interface is a template, such as \"{MSH-4}.{MSH-6}\"";
     let expected = [
-        "http is \"here\"; allowed: an IP address and port, as \"127.0.0.1:2575\"".to_owned(),
+        "http is \"here\"; allowed: an IP address and port, such as \"127.0.0.1:2575\"".to_owned(),
         "listen[1].unknown is \"create\"; allowed: \"refuse\" or { template = \"the name of an interface\", cap = a number }".to_owned(),
         "send[0].connections is \"some\"; allowed: \"each\" or \"shared\"".to_owned(),
-        format!("listen[0].names is given; allowed: {template}"),
-        format!("listen[0].unknown is given; allowed: {template}"),
-        "listen[1].interface is \"{MSH-4}{MSH-6}\"; allowed: fields of MSH from {MSH-3} to {MSH-25} or their components, as {MSH-4.1}, and text of A-Z a-z 0-9 . _ / - around them, some between any two of them".to_owned(),
+        format!("listen[0].names is set; allowed: {template}"),
+        format!("listen[0].unknown is set; allowed: {template}"),
+        "listen[1].interface is \"{MSH-4}{MSH-6}\"; allowed: fields of MSH from {MSH-3} to {MSH-25} or their components, such as {MSH-4.1}, and text of A-Z a-z 0-9 . _ / -, with at least one character between any two fields".to_owned(),
         format!("listen[2].names.\"A\" is \"B C\"; allowed: {name}"),
         format!("listen[2].unknown.template is \"\"; allowed: {name}"),
         "listen[2].unknown.cap is 0; allowed: a number from 1 to 1000000".to_owned(),
         format!("send[0].interface is \"R*D\"; allowed: {name}"),
-        "send[2].destination is \"default\", which another [[send]] has for this interface; allowed: one address for each (interface, destination)".to_owned(),
+        "send[2].destination is \"default\", which another [[send]] uses for this interface; allowed: one address for each (interface, destination)".to_owned(),
     ];
     assert_eq!(found, expected);
 }
