@@ -3,7 +3,8 @@
 use crate::bugs::{self, Bug};
 use crate::points::Point;
 use crate::sim_host::{DiskFault, SimHost};
-use ordo_storage::{Disk, DiskFile, MemDisk};
+use ordo_storage::{Disk, DiskFile};
+use ordo_test_support::MemDisk;
 use std::io;
 use std::sync::Arc;
 

@@ -120,7 +120,7 @@ async fn start(
                 ..LogOptions::default()
             },
             delay: Box::new(move || busy.disk_delay()),
-            state: boot.memory,
+            state: Arc::new(boot.memory),
         }),
     };
     let parts = Instrumented {

@@ -6,7 +6,7 @@ use crate::run::Notes;
 use ordo_core::{Key, Row};
 use ordo_node::config::{Config, PeerConfig, RaftTiming};
 use ordo_node::context::Context;
-use ordo_storage::{Flawed, MemDisk, MemoryState};
+use ordo_test_support::{Flawed, MemDisk, MemoryState};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::path::{Path, PathBuf};

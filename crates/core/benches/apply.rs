@@ -1,11 +1,8 @@
 //! Time that apply takes for the whole lives of a hundred messages, the rows that it gives out for the store included.
 
-#[path = "../tests/common/traffic.rs"]
-mod traffic;
-
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
 use ordo_core::{Effect, Entry, Mutation, Production, Reply, State};
-use traffic::{MESSAGES, Traffic};
+use ordo_test_support::traffic::{MESSAGES, Traffic};
 
 const STAGES: u8 = 3;
 

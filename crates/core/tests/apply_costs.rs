@@ -12,12 +12,9 @@
     reason = "what is measured is said, and by the clock"
 )]
 
-#[path = "common/traffic.rs"]
-mod traffic;
-
 use ordo_core::{Command, Entry, Production, Reply, State, invariants};
+use ordo_test_support::traffic::Traffic;
 use std::time::{Duration, Instant};
-use traffic::Traffic;
 
 const STAGES: u8 = 2;
 

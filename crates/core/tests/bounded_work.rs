@@ -1,9 +1,6 @@
 //! Every command in the state that is worst for it: one entry does a bounded amount of work, and `Continue` does the rest
 //! (guarantee 15). `ORDO_TEST_BACKLOG=10000000` runs it at the limits; the bound is the same.
 
-mod common;
-
-use common::scenario::{Scenario, Words, digest_of};
 use ordo_core::limits::{ORDER_ITEMS_MAX, STEPS_PER_ENTRY};
 use ordo_core::{
     AbandonOrder, AddItems, BeginOrder, BodyId, ClusterTime, Command, Continue, DeadLetterKey,
@@ -12,6 +9,7 @@ use ordo_core::{
     QuarantineInterface, RecordAction, RedriveDeadLetters, RepairInterface, Reply, Report, Resend,
     ResendMessage, Row, Sequence, StageNumber, State, Turn, WallTime, invariants,
 };
+use ordo_test_support::state_machine::scenario::{Scenario, Words, digest_of};
 use std::collections::BTreeSet;
 use uuid::Uuid;
 

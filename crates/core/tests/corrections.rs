@@ -1,8 +1,6 @@
-//! Another payload under an id whose dead letter was discarded, in words (see `common/scenario.rs` for the language).
+//! Another payload under an id whose dead letter was discarded, in words (see `state_machine::scenario` for the language).
 
-mod common;
-
-use common::scenario::run;
+use ordo_test_support::state_machine::scenario::run;
 
 #[test]
 fn what_was_discarded_comes_again_corrected_under_its_id() {

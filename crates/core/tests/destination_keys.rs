@@ -1,9 +1,7 @@
-//! Keys that are held for one destination, consumers that vanish, and refusals in a row (see `common/scenario.rs` for the
+//! Keys that are held for one destination, consumers that vanish, and refusals in a row (see `state_machine::scenario` for the
 //! language).
 
-mod common;
-
-use common::scenario::run;
+use ordo_test_support::state_machine::scenario::run;
 
 /// Three messages of one key and one of another, with the first refused by `his`.
 const REFUSED: &str = "

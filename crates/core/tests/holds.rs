@@ -1,8 +1,6 @@
-//! What failures hold, who decides, and what is cancelled (see `common/scenario.rs` for the language).
+//! What failures hold, who decides, and what is cancelled (see `state_machine::scenario` for the language).
 
-mod common;
-
-use common::scenario::run;
+use ordo_test_support::state_machine::scenario::run;
 
 #[test]
 fn a_failed_message_is_held_for_a_time() {

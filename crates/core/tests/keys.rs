@@ -1,9 +1,7 @@
-//! Messages of one patient or order: what waits behind a failure, and how it comes again (see `common/scenario.rs` for
+//! Messages of one patient or order: what waits behind a failure, and how it comes again (see `state_machine::scenario` for
 //! the language).
 
-mod common;
-
-use common::scenario::run;
+use ordo_test_support::state_machine::scenario::run;
 
 #[test]
 fn a_failure_holds_its_key_and_nobody_else() {

@@ -1,9 +1,7 @@
-//! What feature level 3 corrects about order, ids and payloads (see `common/scenario.rs` for the language).
+//! What feature level 3 corrects about order, ids and payloads (see `state_machine::scenario` for the language).
 
-mod common;
-
-use common::scenario::{play, run};
 use ordo_core::{DestinationNumber, Sequence};
+use ordo_test_support::state_machine::scenario::{play, run};
 
 #[test]
 fn a_bulk_redrive_is_in_order_of_origin() {

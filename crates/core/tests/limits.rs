@@ -1,15 +1,13 @@
 //! Limits and numbers that are too large for a scenario in words.
 
-mod common;
-
-use common::scenario::{digest_of, id_of};
-use common::store::Store;
 use ordo_core::{
     Answer, AnswerKind, ClusterTime, Command, ConsumerId, CreateInterface, Decision,
     DestinationNumber, Edit, Entry, Epoch, Grant, Ingest, InterfaceConfig, InterfaceId, MessageId,
     MessageKey, Outcome, ProducerSession, Production, Refusal, Reply, Report, Resolve, RunPosition,
     Sequence, StageConfig, StageNumber, State, Turn, Wait, WallTime, limits,
 };
+use ordo_test_support::state_machine::scenario::{digest_of, id_of};
+use ordo_test_support::state_machine::store::Store;
 use std::num::NonZeroU64;
 
 /// Applies the commands to `state` as one entry.

@@ -1,12 +1,10 @@
 //! Random command sequences against the naive model.
 #![allow(clippy::unwrap_used, reason = "a test may stop at the first surprise")]
 
-mod common;
-
-use common::bench::Replica;
-use common::driver::Driver;
-use common::key_order::KeyOrder;
-use common::ops::{
+use ordo_test_support::state_machine::bench::Replica;
+use ordo_test_support::state_machine::driver::Driver;
+use ordo_test_support::state_machine::key_order::KeyOrder;
+use ordo_test_support::state_machine::ops::{
     Change, Choice, DERIVED, How, IDS, Named, Off, Op, Part, Place, Shape, Step, What,
 };
 use proptest::prelude::*;

@@ -1,9 +1,7 @@
-//! Stages that are suspended, how they are tried, and messages that their stages defer (see `common/scenario.rs` for the
+//! Stages that are suspended, how they are tried, and messages that their stages defer (see `state_machine::scenario` for the
 //! language).
 
-mod common;
-
-use common::scenario::run;
+use ordo_test_support::state_machine::scenario::run;
 
 #[test]
 fn an_outage_suspends_its_stage_and_costs_no_attempt() {

@@ -1,10 +1,6 @@
 //! A broken invariant of one interface does nothing to the others, nor to a state that contains it.
 #![allow(clippy::unwrap_used, reason = "a test may stop at the first surprise")]
 
-mod common;
-
-use common::scenario::{digest_of, id_of};
-use common::store::Store;
 use ordo_core::{
     ClusterTime, Command, ConsumerId, CreateInterface, DeadLetterKey, DestinationConfig,
     DestinationNumber, Effect, Entry, ForgetFinished, Grant, Ingest, Interface, InterfaceConfig,
@@ -12,6 +8,8 @@ use ordo_core::{
     Refusal, RepairInterface, Reply, Report, Row, Rules, RunPosition, Sequence, Slot, StageConfig,
     StageNumber, State, Status, Turn, WallTime, invariants,
 };
+use ordo_test_support::state_machine::scenario::{digest_of, id_of};
+use ordo_test_support::state_machine::store::Store;
 
 /// A state with its store, and a replica that restarts from that store after every command.
 #[derive(Default)]

@@ -1,15 +1,13 @@
 //! What people ask later: what became of messages, which of them have a key, a header or an id, and what operators did
-//! (see `common/scenario.rs` for the language).
+//! (see `state_machine::scenario` for the language).
 
-mod common;
-
-use common::scenario::{Scenario, digest_of, id_of, play, run};
-use common::store::Store;
 use ordo_core::{
     Answer, AnswerKind, ClusterTime, Command, ConsumerId, CreateInterface, DestinationNumber,
     Entry, Epoch, Grant, Ingest, InterfaceConfig, InterfaceId, Key, MessageId, MessageKey,
     Production, Reply, RunPosition, Sequence, State, WallTime, limits,
 };
+use ordo_test_support::state_machine::scenario::{Scenario, digest_of, id_of, play, run};
+use ordo_test_support::state_machine::store::Store;
 
 #[test]
 fn a_watch_is_told_how_each_message_ends_for_each_destination() {

@@ -1,9 +1,7 @@
-//! Many dead letters at once, messages sent once more, and what is kept for that (see `common/scenario.rs` for the
+//! Many dead letters at once, messages sent once more, and what is kept for that (see `state_machine::scenario` for the
 //! language).
 
-mod common;
-
-use common::scenario::run;
+use ordo_test_support::state_machine::scenario::run;
 
 #[test]
 fn dead_letters_are_redriven_all_or_none() {

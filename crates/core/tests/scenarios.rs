@@ -1,8 +1,6 @@
-//! Ingest, stages and release, in words (see `common/scenario.rs` for the language).
+//! Ingest, stages and release, in words (see `state_machine::scenario` for the language).
 
-mod common;
-
-use common::scenario::run;
+use ordo_test_support::state_machine::scenario::run;
 
 /// The first worked example of the original design.
 #[test]

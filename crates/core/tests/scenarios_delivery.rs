@@ -1,8 +1,6 @@
 //! Grants, answers, destinations, dead letters and changes of an interface, in words.
 
-mod common;
-
-use common::scenario::run;
+use ordo_test_support::state_machine::scenario::run;
 
 #[test]
 fn answers_carry_the_epoch_of_the_grant_held() {

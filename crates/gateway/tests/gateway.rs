@@ -1,10 +1,6 @@
 //! A whole gateway between MLLP and a node whose streams are played by the test.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
-#[path = "../../client/tests/client/support.rs"]
-#[allow(dead_code, reason = "not every kind of stream is played here")]
-mod support;
-
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -20,6 +16,7 @@ use ordo_gateway::msh::Msh;
 use ordo_gateway::orders::{Order, OrderGenerator};
 use ordo_gateway::refusals;
 use ordo_gateway::time::Hl7Time;
+use ordo_test_support::scripted_node::{Deliver, Ingest, Node, within};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::answer::Answer as Kind;
 use ordo_wire::v1::delivery::Content;
@@ -32,8 +29,6 @@ use ordo_wire::v1::{
 };
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::codec::Framed;
-
-use crate::support::{Deliver, Ingest, Node, within};
 
 const FREE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
 /// Time without any bytes that counts as silence.

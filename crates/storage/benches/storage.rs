@@ -4,9 +4,6 @@
     reason = "a benchmark may stop at the first surprise"
 )]
 
-#[path = "../../core/tests/common/traffic.rs"]
-mod traffic;
-
 use bytes::Bytes;
 use criterion::{BatchSize, BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
 use futures_util::stream;
@@ -17,10 +14,10 @@ use ordo_storage::{
     Entry, EntryPayload, FileDisk, LeaderId, LogId, Machine, MachineOptions, StateStore, Step,
     StepWatch, StoreOptions, decode_key, encode_key,
 };
+use ordo_test_support::traffic::{MESSAGES, Traffic};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use traffic::{MESSAGES, Traffic};
 use uuid::Uuid;
 
 /// Times [`MESSAGES`] whose rows are flushed together.

@@ -1,17 +1,17 @@
 //! Durable storage of a node: the Raft log, the state and its snapshots.
 //!
 //! - `log`: the Raft log's segment files; `raft_log` gives them to openraft.
-//! - `store`: the state on the disk, in RocksDB or, for simulations, in memory.
+//! - `store`: the state on the disk, in RocksDB; `engine` is the interface for another map in its place.
 //! - `snapshot`: snapshots of the store: built, sent, received, kept.
 //! - `machine`: the thread that owns the state in memory and applies entries to it.
 
 mod disk;
 mod driver;
+pub mod engine;
 mod error;
 mod lock;
 pub mod log;
 mod machine;
-mod mem_disk;
 mod raft_log;
 mod runtime;
 mod snapshot;
@@ -26,23 +26,22 @@ pub use machine::raft::Builder as SnapshotBuilder;
 pub use machine::{
     ApplyBatch, Machine, MachineHandle, MachineOptions, Observer, Step, StepWatch, Stopped, View,
 };
-pub use mem_disk::MemDisk;
 pub use raft_log::{APPEND_BYTES, LogEntries, RaftLog};
 pub use runtime::OrdoRuntime;
 pub use snapshot::Sending;
 pub use snapshot::receive::{ReceivedSnapshot, SnapshotHeld, SnapshotReceiver};
 pub use snapshot::send::{SnapshotChunk, SnapshotReader};
+pub use store::bodies::Body;
 pub use store::engine::RangeEstimate;
 pub use store::folder::{disk_bytes, disk_free_bytes};
 pub use store::hash::{StateHash, StateHasher};
 pub use store::keys::{KeyError, decode as decode_key, encode as encode_key};
-pub use store::memory::{Flawed, MemoryRows, MemoryState};
 pub use store::meta::Applied;
 pub use store::rocks::wait_until_closed;
 pub use store::rows::RowError;
 pub use store::space::StoreUsage;
 pub use store::warm::BodyLocation;
-pub use store::{Body, StateStore, StoreOptions, StoreStats};
+pub use store::{StateStore, StoreOptions, StoreStats};
 pub use types::{
     Entry, EntryData, EntryPayload, EntryReply, LeaderId, LogId, Member, Membership, Snapshot,
     SnapshotFolder, SnapshotMeta, StoredMembership, TypeConfig, Vote,

@@ -1,10 +1,7 @@
 //! Frames are decoded to what prost decodes them to, whatever is in them.
 
-#[path = "common/damage.rs"]
-mod damage;
-
 use bytes::Bytes;
-use damage::{Damage, damage};
+use ordo_test_support::damage::{Damage, damage};
 use ordo_wire::codec::decode;
 use ordo_wire::v1::{self, work_report};
 use proptest::array::{uniform3, uniform7};

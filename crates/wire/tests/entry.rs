@@ -1,12 +1,6 @@
 //! Log entries are decoded to what was encoded, and their bytes are those that prost writes and mean what prost reads.
 
-#[path = "common/by_prost.rs"]
-mod by_prost;
-#[path = "common/damage.rs"]
-mod damage;
-
 use bytes::Bytes;
-use damage::damage;
 use ordo_core::{
     AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, BodyId, Cancel, ClusterTime, Command,
     ConsumerId, CreateInterface, DeadLetterKey, Decision, DeleteInterface, DestinationConfig,
@@ -18,6 +12,8 @@ use ordo_core::{
     ResolveKey, ResumeDelivery, RunPosition, Sequence, SetProducerSequence, SkipDelivery,
     StageConfig, StageNumber, Turn, UpdateInterface, WallTime,
 };
+use ordo_test_support::by_prost;
+use ordo_test_support::damage::damage;
 use ordo_wire::entry::{DecodeError, ENTRY_VERSION, decode, encode};
 use proptest::prelude::*;
 use std::num::NonZeroU64;

@@ -2,14 +2,13 @@
 //! after every entry, and every invariant holds.
 #![no_main]
 
-#[path = "../../../crates/core/tests/common/mod.rs"]
-mod common;
-
-use common::bench::Replica;
-use common::driver::Driver;
-use common::ops::{Change, Choice, How, IDS, Named, Off, Op, Part, Place, Shape, Step, What};
 use libfuzzer_sys::arbitrary::{Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
+use ordo_test_support::state_machine::bench::Replica;
+use ordo_test_support::state_machine::driver::Driver;
+use ordo_test_support::state_machine::ops::{
+    Change, Choice, How, IDS, Named, Off, Op, Part, Place, Shape, Step, What,
+};
 
 /// Most steps in a sequence: everything is compared after each step, so longer sequences cost more than they find.
 const STEPS_MAX: usize = 64;

@@ -2,12 +2,10 @@
 //! reading it again. Either way it is what prost alone makes of it.
 #![no_main]
 
-#[path = "../../../crates/wire/tests/common/by_prost.rs"]
-mod by_prost;
-
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
 use ordo_core::Entry;
+use ordo_test_support::by_prost;
 use ordo_wire::entry::{DecodeError, ENTRY_VERSION, decode, encode};
 
 /// That of 0.1.0, and today's.

@@ -6,13 +6,15 @@ use bytes::Bytes;
 use libfuzzer_sys::arbitrary::{self, Arbitrary};
 use libfuzzer_sys::fuzz_target;
 use ordo_storage::{
-    MemoryState, Snapshot, SnapshotChunk, SnapshotReceiver, StateStore, StoreError, StoreOptions,
+    Snapshot, SnapshotChunk, SnapshotReceiver, StateStore, StoreError, StoreOptions,
 };
+use ordo_test_support::MemoryState;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use tempfile::TempDir;
 
@@ -89,7 +91,7 @@ fuzz_target!(|transfer: Transfer| run(transfer));
 fn run(transfer: Transfer) {
     let folder = TempDir::new().expect("the temporary folder takes another");
     let memory = MemoryState::default();
-    let store = StateStore::open_in_memory(memory, folder.path(), StoreOptions::default());
+    let store = StateStore::open_with(Arc::new(memory), folder.path(), StoreOptions::default());
     let store = store.expect("an empty folder is opened");
     let (chunks, files, (count, bytes)) = prepared(&transfer);
     let received = received(&store, &chunks, count, bytes);

@@ -1,6 +1,6 @@
-use crate::support::{Node, within};
 use ordo_client::proto::InterfaceConfig;
 use ordo_client::{CallError, Cluster, ConnectError, Reason};
+use ordo_test_support::scripted_node::{Node, within};
 use ordo_wire::status::Failure;
 use std::net::TcpListener;
 use std::time::Duration;

@@ -1,10 +1,10 @@
-use crate::support::{Deliver, Node, until, within};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use ordo_client::{
     Answer, AnswerError, ConsumeError, Consumer, Delivery, GrantState, Position, Reason,
     SkipReason, SubscribeTo, Subscription, Uuid,
 };
+use ordo_test_support::scripted_node::{Deliver, Node, until, within};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::answer::Answer as Kind;
 use ordo_wire::v1::delivery::Content;

@@ -5,5 +5,4 @@
 mod admin;
 mod consumer;
 mod producer;
-mod support;
 mod worker;

@@ -1,6 +1,6 @@
-use crate::support::{Node, until, within};
 use futures_util::FutureExt;
 use ordo_client::{Accepted, Cluster, Message, OnRefusal, Producer, Reason, SendError, Uuid};
+use ordo_test_support::scripted_node::{Node, until, within};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::ingest_result::Result as Item;
 use ordo_wire::v1::{IngestAccepted, IngestRefused, IngestRequest, IngestResponse, IngestResult};

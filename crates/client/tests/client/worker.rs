@@ -1,5 +1,5 @@
-use crate::support::{Node, Work, until, within};
 use ordo_client::{Assignment, ConfigError, Outcome, Reason, WorkError, Worker, WorkerBuilder};
+use ordo_test_support::scripted_node::{Node, Work, until, within};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::work_report::Outcome as Reported;
 use ordo_wire::v1::{

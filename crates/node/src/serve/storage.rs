@@ -6,9 +6,10 @@ use crate::disk_space::DiskLimits;
 use crate::error::ServeError;
 use crate::identity::Identity;
 use openraft::storage::RaftLogStorage;
+use ordo_storage::engine::EngineFactory;
 use ordo_storage::log::{Log, LogOptions, LogThread};
 use ordo_storage::{
-    Disk, FileDisk, LogId, MachineLoop, MemoryState, Observer, RaftLog, StateStore, StoreOptions,
+    Disk, FileDisk, LogId, MachineLoop, Observer, RaftLog, StateStore, StoreOptions,
 };
 use std::fmt;
 use std::sync::Arc;
@@ -25,7 +26,7 @@ pub struct SimulatedStorage {
     /// Returns the time that the disk is busy before it takes the next group of writes.
     pub delay: Box<dyn FnMut() -> Duration + Send>,
     /// The part of the state that survives a crash.
-    pub state: MemoryState,
+    pub state: Arc<dyn EngineFactory>,
 }
 
 impl fmt::Debug for SimulatedStorage {
@@ -100,7 +101,7 @@ pub(super) async fn open_storage(
         Some(simulated) => {
             let (log, writer) = Log::open(simulated.disk, simulated.log).map_err(storage_failed)?;
             let snapshots = identity.folder("snapshots");
-            let store = StateStore::open_in_memory(simulated.state, &snapshots, options)
+            let store = StateStore::open_with(simulated.state, &snapshots, options)
                 .map_err(storage_failed)?;
             tokio::spawn(writer.run_as_task(simulated.delay));
             let raft_log = RaftLog::open(log.clone()).map_err(storage_failed)?;

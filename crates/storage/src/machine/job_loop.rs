@@ -3,9 +3,10 @@
 use super::raft::entry_bytes;
 use super::{ApplyBatch, MachineOptions, Observer, Step, View};
 use crate::error::StoreError;
+use crate::store::StateStore;
 use crate::store::hash::{StateHash, hash};
 use crate::store::meta::Applied;
-use crate::store::{Adopted, ReplacedStore, StateStore};
+use crate::store::snapshots::{Adopted, ReplacedStore};
 use crate::types::{Entry, EntryPayload, EntryReply, StoredMembership, TypeConfig};
 use openraft::storage::ApplyResponder;
 use ordo_core::{Effect, Mutation, Reply, State, invariants};

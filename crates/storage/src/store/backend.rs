@@ -1,8 +1,7 @@
-//! Backends of a state store: RocksDB in a folder, or a map in memory.
+//! Backends of a state store: RocksDB in a folder, or an engine that the caller supplies.
 
-use super::engine::Engine;
+use super::engine::{Engine, EngineFactory};
 use super::folder::StateFolder;
-use super::memory::MemoryState;
 use super::write_buffer::WriteBuffer;
 use crate::driver::Driver;
 use crate::error::StoreError;
@@ -13,15 +12,15 @@ use tokio::sync::oneshot;
 
 /// Size at which a table of changed rows is written to the disk, in bytes.
 const TABLE_BYTES: usize = 64 << 20;
-/// The same in a simulation, where little is written.
-const SIMULATED_TABLE_BYTES: usize = 64 << 10;
+/// The same for an external engine, which holds little data.
+const EXTERNAL_TABLE_BYTES: usize = 64 << 10;
 
 /// Backend of a state store.
 pub(crate) enum Backend {
     /// RocksDB, in a folder.
     Folder(StateFolder),
-    /// A map in memory, held by a simulation.
-    Memory(MemoryState),
+    /// Engines that the caller supplies.
+    External(Arc<dyn EngineFactory>),
 }
 
 impl Backend {
@@ -29,7 +28,7 @@ impl Backend {
     pub(crate) fn open_current(&self) -> Result<Arc<WriteBuffer>, StoreError> {
         Ok(match self {
             Self::Folder(folder) => self.buffered(Arc::new(folder.open_current()?)),
-            Self::Memory(memory) => self.buffered(Arc::new(memory.open_current())),
+            Self::External(factory) => self.buffered(factory.open_current()?),
         })
     }
 
@@ -46,10 +45,10 @@ impl Backend {
                 let (engine, loaded) = folder.install(from, files, load)?;
                 (self.buffered(Arc::new(engine)), loaded)
             }
-            Self::Memory(memory) => {
-                let engine = memory.install(from)?;
-                let loaded = load(&engine)?;
-                (self.buffered(Arc::new(engine)), loaded)
+            Self::External(factory) => {
+                let engine = factory.install(from)?;
+                let loaded = load(&*engine)?;
+                (self.buffered(engine), loaded)
             }
         })
     }
@@ -57,7 +56,7 @@ impl Backend {
     fn buffered(&self, engine: Arc<dyn Engine>) -> Arc<WriteBuffer> {
         let table_bytes_max = match self.driver() {
             Driver::Threads => TABLE_BYTES,
-            Driver::Tasks => SIMULATED_TABLE_BYTES,
+            Driver::Tasks => EXTERNAL_TABLE_BYTES,
         };
         Arc::new(WriteBuffer::new(engine, table_bytes_max, self.driver()))
     }
@@ -66,7 +65,7 @@ impl Backend {
     pub(crate) fn driver(&self) -> Driver {
         match self {
             Self::Folder(_) => Driver::Threads,
-            Self::Memory(_) => Driver::Tasks,
+            Self::External(_) => Driver::Tasks,
         }
     }
 
@@ -74,7 +73,7 @@ impl Backend {
     pub(crate) fn open_to_read(&self, checkpoint: &Path) -> Result<Arc<dyn Engine>, StoreError> {
         Ok(match self {
             Self::Folder(folder) => Arc::new(folder.open_to_read(checkpoint)?),
-            Self::Memory(_) => Arc::new(MemoryState::open_to_read(checkpoint)?),
+            Self::External(factory) => factory.open_to_read(checkpoint)?,
         })
     }
 
@@ -82,7 +81,7 @@ impl Backend {
     pub(crate) fn name(&self) -> String {
         match self {
             Self::Folder(folder) => folder.path().display().to_string(),
-            Self::Memory(_) => "memory".to_owned(),
+            Self::External(factory) => factory.name(),
         }
     }
 
@@ -93,14 +92,14 @@ impl Backend {
         }
     }
 
-    /// Runs long work on a thread of its own. In a simulation it runs at once on the calling task, since the time at
-    /// which a thread finishes depends on no seed.
+    /// Runs long work on a thread of its own. With an external engine it runs at once on the calling task, which
+    /// keeps the order of events deterministic.
     pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         name: &'static str,
         run: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        if matches!(self, Self::Memory(_)) {
+        if matches!(self, Self::External(_)) {
             return run();
         }
         let (done, result) = oneshot::channel();

@@ -5,7 +5,7 @@ use super::{keys, rows};
 use ordo_core::{Key, Mutation, Row};
 
 /// Decodes a stored pair, or describes the problem with it.
-pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<(Key, Row), String> {
+pub fn decode(key: &[u8], value: &[u8]) -> Result<(Key, Row), String> {
     let key = keys::decode(key).map_err(|error| error.to_string())?;
     match rows::decode(&key, value) {
         Ok(row) => Ok((key, row)),
@@ -14,7 +14,7 @@ pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<(Key, Row), String> {
 }
 
 /// Adds the changes of an apply batch to a write batch, in their order.
-pub(crate) fn put_mutations(mutations: &[Mutation], batch: &mut dyn Batch) {
+pub fn put_mutations(mutations: &[Mutation], batch: &mut dyn Batch) {
     let (mut key_bytes, mut row_bytes) = (Vec::with_capacity(64), Vec::with_capacity(512));
     for (at, mutation) in mutations.iter().enumerate() {
         if at.is_multiple_of(READ_AHEAD) {

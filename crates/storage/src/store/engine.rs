@@ -1,6 +1,6 @@
 //! The seam below the state store: an ordered map from bytes to bytes with atomic batches.
 //!
-//! RocksDB implements it ([`super::rocks`]); simulations use another map, which has crashes of its own.
+//! RocksDB implements it ([`super::rocks`]); an [`EngineFactory`] supplies another implementation.
 
 use crate::error::StoreError;
 use ordo_core::Mutation;
@@ -10,8 +10,24 @@ use std::sync::Arc;
 /// Rows for which memory is read ahead at once: they are in no processor's caches, and it waits for many in the time of one.
 pub(crate) const READ_AHEAD: usize = 64;
 
+/// Opens the engines of a store that does not use RocksDB. Such a store starts no threads: all of its work runs on the
+/// calling task.
+pub trait EngineFactory: Send + Sync + 'static {
+    /// The store's name in error messages.
+    fn name(&self) -> String;
+
+    /// Opens the engine in use, as of its last durable write.
+    fn open_current(&self) -> Result<Arc<dyn Engine>, StoreError>;
+
+    /// Opens a checkpoint as the engine that replaces the one in use at [`Engine::take_over`].
+    fn install(&self, checkpoint: &Path) -> Result<Arc<dyn Engine>, StoreError>;
+
+    /// Opens a checkpoint for reading, without changing anything in it.
+    fn open_to_read(&self, checkpoint: &Path) -> Result<Arc<dyn Engine>, StoreError>;
+}
+
 /// An ordered map on a disk.
-pub(crate) trait Engine: Send + Sync + 'static {
+pub trait Engine: Send + Sync + 'static {
     /// Writes the batch that `fill` builds, and makes it durable. After a crash either all of it is there or nothing.
     ///
     /// `fill` adds something, each key once and in ascending order. The ranges that it deletes are deleted first.
@@ -36,7 +52,6 @@ pub(crate) trait Engine: Send + Sync + 'static {
     fn read_in_background(self: Arc<Self>, done: ReadJob);
 
     /// Called with each batch that was written to a buffer in front of this engine, from where it comes here later.
-    /// Simulations keep an account of them.
     fn is_buffered(&self, _fill: &mut dyn FnMut(&mut dyn Batch)) {}
 
     /// Called when the engine becomes the one in use.
@@ -95,13 +110,13 @@ pub struct RangeEstimate {
 }
 
 /// Callback that gets a cursor over an unchanging view of the map.
-pub(crate) type ReadJob = Box<dyn FnOnce(&mut dyn Cursor) -> AfterRead + Send>;
+pub type ReadJob = Box<dyn FnOnce(&mut dyn Cursor) -> AfterRead + Send>;
 
 /// Runs after the view is released: whoever it notifies may close the store and open it again.
-pub(crate) type AfterRead = Box<dyn FnOnce() + Send>;
+pub type AfterRead = Box<dyn FnOnce() + Send>;
 
 /// Changes that are written atomically.
-pub(crate) trait Batch {
+pub trait Batch {
     /// Reads a little of the memory that these changes will touch, which come next.
     fn read_ahead(&self, _mutations: &[Mutation]) {}
     /// Writes a value.
@@ -117,7 +132,7 @@ pub(crate) trait Batch {
 }
 
 /// A position in the map.
-pub(crate) trait Cursor {
+pub trait Cursor {
     /// Moves to the first key at or after `key`.
     fn seek(&mut self, key: &[u8]);
     /// Moves to the next key.

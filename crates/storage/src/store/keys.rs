@@ -53,7 +53,7 @@ pub(crate) const APPLIED: &[u8] = &[0x00];
 /// The last applied membership.
 pub(crate) const MEMBERSHIP: &[u8] = &[0x01];
 /// First byte of the state's own rows.
-pub(crate) const STATE_FROM: &[u8] = &[0x10];
+pub const STATE_FROM: &[u8] = &[0x10];
 /// End of the state's rows, exclusive.
 pub(crate) const STATE_TO: &[u8] = &[0xff];
 
@@ -129,7 +129,7 @@ pub(crate) const WITH_NAMES: &[u8] = &[
 ];
 
 /// The kinds of rows that are only written before a flush: until then the state in memory is ahead of them.
-pub(crate) const OF_MEMORY: &[u8] = &[CLOCK, CONFIG, COUNTERS, HOURS, STAGE, DESTINATION, SLOT];
+pub const OF_MEMORY: &[u8] = &[CLOCK, CONFIG, COUNTERS, HOURS, STAGE, DESTINATION, SLOT];
 
 /// Marks a dead letter that failed in a stage, for all destinations.
 const NO_DESTINATION: u8 = 0x00;

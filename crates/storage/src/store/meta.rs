@@ -165,7 +165,7 @@ pub(crate) fn read(engine: &dyn Engine, folder: &str) -> Result<Applied, StoreEr
 mod tests {
     use super::*;
     use crate::store::engine::Batch;
-    use crate::store::memory::MemoryState;
+    use crate::store::test_engine::TestEngine;
 
     fn applied(index: u64, membership_set_by: u64) -> Applied {
         let log_id = |index| {
@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn a_membership_of_a_later_entry_than_the_last_one_is_damage() {
-        let engine = MemoryState::default().open_current();
+        let engine = TestEngine::default();
         let write = |rows: Vec<(&'static [u8], Vec<u8>)>| {
             let put =
                 |(key, value): &(&[u8], Vec<u8>), batch: &mut dyn Batch| batch.put(key, value);

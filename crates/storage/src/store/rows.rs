@@ -59,7 +59,7 @@ pub enum RowError {
 }
 
 /// Replaces the contents of `out` by the encoded `row`. Most payloads need no encoding, and go to the store without
-/// this copy (see [`is_plain`]).
+/// this copy (see `is_plain`).
 pub fn encode(row: &Row, out: &mut Vec<u8>) {
     match row {
         Row::Clock(row) => encode_fields(row, out),

@@ -60,7 +60,7 @@ impl StateStore {
         let mut files = Files::default();
         let state_tables = match self.backend() {
             Backend::Folder(folder) => files.add_directories(folder.path()),
-            Backend::Memory(_) => sizes.tables,
+            Backend::External(_) => sizes.tables,
         };
         let newest = self.snapshots().newest_kept();
         let pinned_bytes = newest.map_or(0, |newest| files.add(&newest.path));

@@ -7,8 +7,9 @@
 use crate::log_support::{
     Outcome, Random, append, drain, flat, open, point, read_all, record, vote,
 };
+use ordo_storage::LogError;
 use ordo_storage::log::{Log, LogWriter, PurgePoint, Vote};
-use ordo_storage::{LogError, MemDisk};
+use ordo_test_support::MemDisk;
 use std::collections::BTreeMap;
 
 /// Contents of a log: tag and length of each record.

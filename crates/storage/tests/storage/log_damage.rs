@@ -5,7 +5,8 @@ use crate::log_support::{
     append, drain, fill, flat, open, point, read_all, record, segments, vote,
 };
 use ordo_storage::log::Step;
-use ordo_storage::{Disk, LogError, MemDisk};
+use ordo_storage::{Disk, LogError};
+use ordo_test_support::MemDisk;
 
 /// A folder with several segments, a truncation, a purge, a vote, and a marker over all of it. The second value is the
 /// offset of the marker, which is the last batch, in the last segment.

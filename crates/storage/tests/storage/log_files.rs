@@ -5,7 +5,8 @@ use crate::log_support::{
     tiny, vote,
 };
 use ordo_storage::log::{Log, LogOptions, Record, Step};
-use ordo_storage::{FileDisk, LogError, MemDisk};
+use ordo_storage::{FileDisk, LogError};
+use ordo_test_support::MemDisk;
 use std::sync::Arc;
 use std::sync::mpsc::channel;
 use std::time::Duration;

@@ -12,9 +12,10 @@ use openraft::vote::RaftLeaderId;
 use openraft::{OptionalSend, StorageError};
 use ordo_storage::log::{Log, LogThread};
 use ordo_storage::{
-    Entry, EntryData, EntryPayload, EntryReply, LeaderId, LogError, LogId, MemDisk, Member,
-    Membership, RaftLog, Snapshot, SnapshotFolder, SnapshotMeta, StoredMembership, TypeConfig,
+    Entry, EntryData, EntryPayload, EntryReply, LeaderId, LogError, LogId, Member, Membership,
+    RaftLog, Snapshot, SnapshotFolder, SnapshotMeta, StoredMembership, TypeConfig,
 };
+use ordo_test_support::MemDisk;
 use std::io;
 use std::sync::Arc;
 

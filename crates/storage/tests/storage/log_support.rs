@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use ordo_storage::log::{Done, Head, Log, LogOptions, LogWriter, PurgePoint, Record, Step, Vote};
-use ordo_storage::{Disk, LogError, MemDisk};
+use ordo_storage::{Disk, LogError};
+use ordo_test_support::MemDisk;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -15,9 +15,10 @@ use ordo_core::{BodyId, Command, Reply, Sequence};
 use ordo_storage::log::LogThread;
 use ordo_storage::{
     ApplyBatch, Entry, EntryData, EntryPayload, LeaderId, LogId, Machine, MachineHandle,
-    MachineOptions, Member, MemoryState, Observer, RaftLog, Snapshot, SnapshotFolder, StateStore,
-    StoreOptions, TypeConfig, View, Vote,
+    MachineOptions, Member, Observer, RaftLog, Snapshot, SnapshotFolder, StateStore, StoreOptions,
+    TypeConfig, View, Vote,
 };
+use ordo_test_support::MemoryState;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::Path;
@@ -78,8 +79,12 @@ impl StoreBuilder<TypeConfig, RaftLog, Machine<std::convert::Infallible>, Guard>
         &self,
     ) -> Result<(Guard, RaftLog, Machine<std::convert::Infallible>), StorageError<TypeConfig>> {
         Ok(build(&self.0, |folder| {
-            StateStore::open_in_memory(MemoryState::default(), folder, StoreOptions::default())
-                .unwrap()
+            StateStore::open_with(
+                Arc::new(MemoryState::default()),
+                folder,
+                StoreOptions::default(),
+            )
+            .unwrap()
         }))
     }
 }

@@ -5,9 +5,10 @@ use bytes::Bytes;
 use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use ordo_core::InterfaceConfig;
 use ordo_storage::{
-    Machine, MachineOptions, MemoryState, Snapshot, SnapshotChunk, SnapshotHeld, SnapshotReader,
+    Machine, MachineOptions, Snapshot, SnapshotChunk, SnapshotHeld, SnapshotReader,
     SnapshotReceiver, StateStore, StoreError, StoreOptions,
 };
+use ordo_test_support::MemoryState;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};

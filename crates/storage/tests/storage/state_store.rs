@@ -5,9 +5,10 @@ use bytes::Bytes;
 use openraft::storage::RaftStateMachine;
 use ordo_core::{BodyId, Command, Entry, PayloadRow, Sequence, State};
 use ordo_storage::{
-    ApplyBatch, BodyLocation, EntryPayload, Machine, MachineHandle, MachineOptions, MemoryState,
-    Observer, StateStore, Step, StepWatch, StoreError, StoreOptions, View,
+    ApplyBatch, BodyLocation, EntryPayload, Machine, MachineHandle, MachineOptions, Observer,
+    StateStore, Step, StepWatch, StoreError, StoreOptions, View,
 };
+use ordo_test_support::MemoryState;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, mpsc};
@@ -538,7 +539,8 @@ async fn an_idle_machine_hands_its_state_over_before_it_has_to() {
 async fn many_waiting_messages_are_handed_over_in_parts_to_the_end() {
     let folder = tempfile::tempdir().unwrap();
     let options = StoreOptions::default();
-    let store = StateStore::open_in_memory(MemoryState::default(), folder.path(), options).unwrap();
+    let store =
+        StateStore::open_with(Arc::new(MemoryState::default()), folder.path(), options).unwrap();
     let saved = Arc::new(Mutex::new(0));
     let count = Arc::clone(&saved);
     let watch = move |step: Step, _| *count.lock().unwrap() += usize::from(step == Step::Save);

@@ -15,9 +15,9 @@ use ordo_core::{
 use ordo_storage::log::{Log, LogOptions, LogThread};
 use ordo_storage::{
     EntryPayload, FileDisk, LeaderId, LogId, Machine, MachineHandle, MachineLoop, MachineOptions,
-    Member, Membership, MemoryRows, MemoryState, Observer, RaftLog, StateStore, StoreError,
-    StoreOptions,
+    Member, Membership, Observer, RaftLog, StateStore, StoreError, StoreOptions,
 };
+use ordo_test_support::{MemoryRows, MemoryState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::num::NonZeroU64;
@@ -495,7 +495,8 @@ impl Running<()> {
     }
 
     pub fn in_memory(memory: &MemoryState, folder: &Path) -> Self {
-        let store = StateStore::open_in_memory(memory.clone(), folder, StoreOptions::default());
+        let store =
+            StateStore::open_with(Arc::new(memory.clone()), folder, StoreOptions::default());
         Self::over(store.unwrap(), ()).unwrap()
     }
 }

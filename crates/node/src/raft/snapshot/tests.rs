@@ -11,8 +11,9 @@ use ordo_core::{
 };
 use ordo_storage::{
     Driver, Entry, EntryPayload, LeaderId, LogId, Machine, MachineHandle, MachineOptions, Member,
-    Membership, MemoryState, Snapshot, StateStore, StoreOptions, Vote,
+    Membership, Snapshot, StateStore, StoreOptions, Vote,
 };
+use ordo_test_support::MemoryState;
 use ordo_wire::internal::v1 as proto;
 use proto::install_snapshot_request::Part;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,7 +48,7 @@ impl Node {
     fn start() -> Self {
         let folder = tempfile::tempdir().unwrap();
         let (memory, options) = (MemoryState::default(), StoreOptions::default());
-        let store = StateStore::open_in_memory(memory, folder.path(), options).unwrap();
+        let store = StateStore::open_with(Arc::new(memory), folder.path(), options).unwrap();
         let (machine, run) = Machine::new(store.clone(), (), MachineOptions::default()).unwrap();
         tokio::spawn(run.run());
         Self {

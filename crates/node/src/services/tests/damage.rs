@@ -3,7 +3,7 @@
 use super::*;
 use ordo_core::Key;
 use ordo_storage::log::LogOptions;
-use ordo_storage::{Flawed, MemDisk, MemoryState};
+use ordo_test_support::{Flawed, MemDisk, MemoryState};
 
 /// A node that has accepted a message for an interface "a" with these stages, and lost its payload over a restart.
 async fn node_without_payload(names: &[&str]) -> Node {
@@ -13,7 +13,7 @@ async fn node_without_payload(names: &[&str]) -> Node {
         disk: disk.clone(),
         log: LogOptions::default(),
         delay: Box::new(|| Duration::ZERO),
-        state: state.clone(),
+        state: Arc::new(state.clone()),
     };
     let mut node = start_on(tempfile::tempdir().unwrap(), true, Some(storage())).await;
     let init = node.admin.init_cluster(v1::InitClusterRequest {});

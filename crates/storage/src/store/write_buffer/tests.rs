@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::store::engine::Sizes;
-use crate::store::memory::{MemoryEngine, MemoryState};
+use crate::store::test_engine::TestEngine;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::mpsc;
@@ -73,7 +73,7 @@ proptest! {
     /// Whatever was written, flushed and deleted, a reader sees what it would see in a plain map.
     #[test]
     fn it_reads_like_a_plain_map(steps in steps(), table_bytes_max in 100..4_000usize) {
-        let engine = Arc::new(MemoryState::default().open_current());
+        let engine = Arc::new(TestEngine::default());
         let buffer = WriteBuffer::new(engine, table_bytes_max, Driver::Tasks);
         let mut plain: BTreeMap<Vec<u8>, Vec<u8>> = BTreeMap::new();
         for step in steps {
@@ -130,7 +130,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// An engine on a disk that takes a table only when the test says so, and refuses it once the test has let go.
 struct SlowEngine {
-    engine: MemoryEngine,
+    engine: TestEngine,
     turns: Mutex<mpsc::Receiver<()>>,
 }
 
@@ -172,7 +172,7 @@ impl Engine for SlowEngine {
 fn slow_buffer() -> (WriteBuffer, mpsc::Sender<()>) {
     let (turn, turns) = mpsc::channel();
     let engine = SlowEngine {
-        engine: MemoryState::default().open_current(),
+        engine: TestEngine::default(),
         turns: Mutex::new(turns),
     };
     (

@@ -1,4 +1,4 @@
-//! Log entries as prost alone reads and writes them. The fuzz target `entry` includes this file by its path, too.
+//! Log entries as prost alone reads and writes them.
 
 use bytes::Bytes;
 use ordo_core::Entry;

@@ -1,5 +1,5 @@
-//! The log of a busy cluster: messages on their way through stages to a consumer. Whatever measures apply, log entries
-//! or the state store includes this file by its path, in other crates, too.
+//! The log of a busy cluster: messages on their way through stages to a consumer. The benchmarks of apply, log
+//! entries and the state store use it.
 
 use bytes::Bytes;
 use ordo_core::{

@@ -4,7 +4,7 @@
 //! and of the rest any selection of 512-byte sectors and folder operations. [`MemDisk::fail_after`] makes the disk fail
 //! at a chosen operation, so that a test can stop at any point.
 
-use crate::disk::{Disk, DiskFile};
+use ordo_storage::{Disk, DiskFile};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -4,21 +4,20 @@
 //! its last flush. Nothing here is asynchronous and no thread is started, so that a simulation's run depends on its
 //! seed alone.
 
-use super::codec::{self, put_mutations};
-use super::engine::{Batch, Cursor, Engine, ReadJob, Sizes};
-use super::folder::sync_folder;
-use super::hash::StateHasher;
-use super::{keys, rows};
-use crate::error::StoreError;
-use crate::lock::lock;
 use ordo_core::{Key, Mutation, Row};
+use ordo_storage::engine::{
+    Batch, Cursor, Engine, EngineFactory, OF_MEMORY, ReadJob, STATE_FROM, Sizes, decode_row,
+    encode_row, put_mutations,
+};
+use ordo_storage::{StateHasher, StoreError, decode_key};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::fs;
+use std::io;
 use std::ops::Bound;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
 
 /// Name of a checkpoint's only file.
 const ROWS: &str = "rows";
@@ -42,7 +41,7 @@ impl MemoryRows {
         put_mutations(mutations, self);
     }
 
-    /// The value that [`MachineHandle::state_hash`](crate::MachineHandle::state_hash) has for a store with these rows.
+    /// The value that [`MachineHandle::state_hash`](ordo_storage::MachineHandle::state_hash) has for a store with these rows.
     #[must_use]
     pub fn hash(&self) -> u128 {
         let mut hasher = StateHasher::new();
@@ -82,7 +81,7 @@ impl Batch for MemoryRows {
 
 /// Contribution of one row to a map's digest: nothing where replicas write it at different times.
 fn digest_of(key: &[u8], value: &[u8]) -> u128 {
-    if key < keys::STATE_FROM || keys::OF_MEMORY.contains(&key[0]) {
+    if key < STATE_FROM || OF_MEMORY.contains(&key[0]) {
         return 0;
     }
     let mut hasher = StateHasher::new();
@@ -156,7 +155,7 @@ impl MemoryState {
     /// The value that a snapshot has in place of `value`.
     fn in_snapshot<'a>(&self, key: &[u8], value: &'a [u8]) -> Cow<'a, [u8]> {
         let row = self.change.and_then(|change| {
-            let (_, mut row) = codec::decode(key, value).ok()?;
+            let (_, mut row) = decode_row(key, value).ok()?;
             change(&mut row);
             Some(row)
         });
@@ -164,7 +163,7 @@ impl MemoryState {
             None => Cow::Borrowed(value),
             Some(row) => {
                 let mut changed = Vec::new();
-                rows::encode(&row, &mut changed);
+                encode_row(&row, &mut changed);
                 Cow::Owned(changed)
             }
         }
@@ -172,7 +171,7 @@ impl MemoryState {
 
     fn affects(&self, what: Flawed, key: &[u8]) -> bool {
         let flaw = self.flaw.filter(|(flawed, _)| *flawed == what);
-        flaw.is_some_and(|(_, flaw)| keys::decode(key).is_ok_and(|key| flaw(&key)))
+        flaw.is_some_and(|(_, flaw)| decode_key(key).is_ok_and(|key| flaw(&key)))
     }
 
     /// The state that a crash at this moment leaves. Later changes of the store in use don't affect it.
@@ -187,40 +186,37 @@ impl MemoryState {
         }
     }
 
-    /// The store in use.
-    pub(crate) fn open_current(&self) -> MemoryEngine {
-        let rows = lock(&self.flushed).clone();
-        *lock(&self.digest) = rows.digest;
-        MemoryEngine {
+    fn engine(self, rows: MemoryRows) -> Arc<dyn Engine> {
+        Arc::new(MemoryEngine {
             rows: RwLock::new(rows),
             buffered: Mutex::default(),
             stale: Mutex::default(),
-            flushed: self.clone(),
-        }
-    }
-
-    /// Turns a checkpoint into the store in use, as soon as that takes over.
-    pub(crate) fn install(&self, folder: &Path) -> Result<MemoryEngine, StoreError> {
-        Ok(MemoryEngine {
-            rows: RwLock::new(read_rows(folder)?),
-            buffered: Mutex::default(),
-            stale: Mutex::default(),
-            flushed: self.clone(),
-        })
-    }
-
-    /// Opens a checkpoint for reading, without changing anything in it.
-    pub(crate) fn open_to_read(folder: &Path) -> Result<MemoryEngine, StoreError> {
-        Ok(MemoryEngine {
-            rows: RwLock::new(read_rows(folder)?),
-            buffered: Mutex::default(),
-            stale: Mutex::default(),
-            flushed: Self::default(),
+            flushed: self,
         })
     }
 }
 
-pub(crate) struct MemoryEngine {
+impl EngineFactory for MemoryState {
+    fn name(&self) -> String {
+        "memory".to_owned()
+    }
+
+    fn open_current(&self) -> Result<Arc<dyn Engine>, StoreError> {
+        let rows = lock(&self.flushed).clone();
+        *lock(&self.digest) = rows.digest;
+        Ok(self.clone().engine(rows))
+    }
+
+    fn install(&self, checkpoint: &Path) -> Result<Arc<dyn Engine>, StoreError> {
+        Ok(self.clone().engine(read_rows(checkpoint)?))
+    }
+
+    fn open_to_read(&self, checkpoint: &Path) -> Result<Arc<dyn Engine>, StoreError> {
+        Ok(Self::default().engine(read_rows(checkpoint)?))
+    }
+}
+
+struct MemoryEngine {
     rows: RwLock<MemoryRows>,
     /// What the rows will be once the buffer in front of this engine is written. The digest is of these: if the buffer
     /// loses a change, it is another one after the next crash.
@@ -284,7 +280,7 @@ impl Engine for MemoryEngine {
     }
 
     fn checkpoint(&self, folder: &Path) -> Result<(), StoreError> {
-        fs::create_dir(folder).map_err(StoreError::io("create", folder))?;
+        fs::create_dir(folder).map_err(io_error("create", folder))?;
         let mut bytes = Vec::new();
         let left_out = |key: &[u8]| self.flushed.affects(Flawed::Snapshots, key);
         for (key, value) in self.rows().rows.iter().filter(|(key, _)| !left_out(key)) {
@@ -295,8 +291,10 @@ impl Engine for MemoryEngine {
             }
         }
         let path = folder.join(ROWS);
-        fs::write(&path, bytes).map_err(StoreError::io("write", &path))?;
-        sync_folder(folder)
+        fs::write(&path, bytes).map_err(io_error("write", &path))?;
+        fs::File::open(folder)
+            .and_then(|file| file.sync_all())
+            .map_err(io_error("sync", folder))
     }
 
     fn read_in_background(self: Arc<Self>, done: ReadJob) {
@@ -328,7 +326,7 @@ impl Engine for MemoryEngine {
 
 fn read_rows(folder: &Path) -> Result<MemoryRows, StoreError> {
     let path = folder.join(ROWS);
-    let bytes = fs::read(&path).map_err(StoreError::io("read", &path))?;
+    let bytes = fs::read(&path).map_err(io_error("read", &path))?;
     let mut rows = MemoryRows::default();
     let mut rest = bytes.as_slice();
     let mut part = || {
@@ -339,8 +337,10 @@ fn read_rows(folder: &Path) -> Result<MemoryRows, StoreError> {
         Some(part.to_vec())
     };
     while let Some(key) = part() {
-        let value =
-            part().ok_or_else(|| StoreError::snapshot(folder, format!("{ROWS} is cut short")))?;
+        let value = part().ok_or_else(|| StoreError::SnapshotDamage {
+            folder: folder.display().to_string(),
+            what: format!("{ROWS} is cut short"),
+        })?;
         rows.digest ^= digest_of(&key, &value);
         rows.rows.insert(key, value);
     }
@@ -381,4 +381,17 @@ impl Cursor for MemoryCursor<'_> {
     fn status(&self) -> Result<(), StoreError> {
         Ok(())
     }
+}
+
+fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> StoreError {
+    let path = path.display().to_string();
+    move |error| StoreError::Io {
+        action,
+        path,
+        error: Arc::new(error),
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,0 +1,35 @@
+//! Commands for the audit log and the feature level.
+
+use super::Command;
+use crate::level::FeatureLevel;
+
+/// An operator's command. If it changes something, it leaves an audit row.
+#[derive(Clone, Debug)]
+pub struct Operate {
+    /// Who asks for it, as the caller says.
+    pub actor: String,
+    /// Why, as the caller says.
+    pub why: String,
+    /// The command.
+    pub command: Box<Command>,
+}
+
+/// Leaves an audit row about something that the state machine does not do itself: a change of the cluster's members.
+#[derive(Clone, Debug)]
+pub struct RecordAction {
+    /// Who asks for it, as the caller says.
+    pub actor: String,
+    /// Why, as the caller says.
+    pub why: String,
+    /// What is done, in a word.
+    pub action: String,
+    /// To what.
+    pub detail: String,
+}
+
+/// Raises the cluster's feature level. The leader proposes it only when every member supports that level.
+#[derive(Clone, Copy, Debug)]
+pub struct RaiseLevel {
+    /// The new level.
+    pub level: FeatureLevel,
+}

@@ -1,0 +1,127 @@
+//! Commands about a destination: grants, answers of consumers, and decisions about its deliveries.
+
+use crate::ids::{ConsumerId, DestinationNumber, Epoch, Incarnation, InterfaceId, Sequence, Turn};
+use std::fmt;
+
+/// Makes a consumer the holder of an (interface, destination), under a new epoch.
+#[derive(Clone, Debug)]
+pub struct Grant {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The destination.
+    pub destination: DestinationNumber,
+    /// The new holder.
+    pub consumer: ConsumerId,
+    /// Its name, for people.
+    pub name: String,
+    /// The last position that the receiver has stored, which counts as an acknowledgement.
+    pub position: Option<(Incarnation, Sequence)>,
+}
+
+/// Ends a grant: the consumer left, or was silent for too long.
+#[derive(Clone, Debug)]
+pub struct GrantEnd {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The destination.
+    pub destination: DestinationNumber,
+    /// The grant's epoch; a later grant stays.
+    pub epoch: Epoch,
+    /// The head, if the consumer vanished after it may have been sent.
+    pub lost: Option<Sequence>,
+}
+
+/// A consumer's answer to a delivery.
+#[derive(Clone, Debug)]
+pub struct Answer {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The destination.
+    pub destination: DestinationNumber,
+    /// The epoch under which the delivery was sent.
+    pub epoch: Epoch,
+    /// For an ack, the last sequence acknowledged; otherwise checkpoint + 1.
+    pub sequence: Sequence,
+    /// The answer itself.
+    pub kind: AnswerKind,
+}
+
+/// The kinds of answers.
+#[derive(Clone, Debug)]
+pub enum AnswerKind {
+    /// Everything through the sequence is done.
+    Ack,
+    /// The receiver answered that it can't now; counts as an attempt.
+    Retry {
+        /// The pause, in milliseconds.
+        after_ms: u64,
+        /// The reason.
+        reason: String,
+    },
+    /// The receiver will never take it.
+    Reject {
+        /// The reason.
+        reason: String,
+    },
+    /// The receiver can't be reached; counts no attempt.
+    Unavailable {
+        /// The pause, in milliseconds, or [`HOLD_MS`](crate::limits::HOLD_MS).
+        after_ms: u64,
+        /// True if it may have reached the receiver: sending it again is then counted as a repeat.
+        sent: bool,
+        /// The reason.
+        reason: String,
+    },
+}
+
+/// Gives up checkpoint + 1 for one destination, as a person decided. It becomes a dead letter, as after a reject.
+#[derive(Clone, Debug)]
+pub struct SkipDelivery {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The destination.
+    pub destination: DestinationNumber,
+    /// Checkpoint + 1.
+    pub sequence: Sequence,
+    /// The destination's turn that the person saw: if another answer or decision came first, nothing changes.
+    pub turn: Turn,
+}
+
+/// Ends a destination's pause, as a person decided.
+#[derive(Clone, Debug)]
+pub struct ResumeDelivery {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The destination.
+    pub destination: DestinationNumber,
+    /// The destination's turn that the person saw; `None` to end the pause in any case.
+    pub turn: Option<Turn>,
+}
+
+/// Keeps a receiver's reply about a message whose delivery is already settled.
+#[derive(Clone)]
+pub struct NoteDelivery {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The destination.
+    pub destination: DestinationNumber,
+    /// The message's sequence, at or below the destination's checkpoint.
+    pub sequence: Sequence,
+    /// The epoch under which it was delivered.
+    pub epoch: Epoch,
+    /// Code of the receiver's reply.
+    pub code: String,
+    /// Text of the reply.
+    pub text: String,
+}
+
+impl fmt::Debug for NoteDelivery {
+    // A receiver's words are not for logs.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "NoteDelivery({} {} {} {})",
+            self.interface, self.destination, self.sequence, self.code
+        )
+    }
+}

@@ -1,0 +1,127 @@
+//! Commands about messages in a stage: reports of workers, and what the leader observes.
+
+use super::Header;
+use crate::ids::{DestinationNumber, InterfaceId, MessageKey, Sequence, StageNumber, Turn};
+use bytes::Bytes;
+use std::fmt;
+
+/// A worker's report on an assignment.
+#[derive(Clone, Debug)]
+pub struct Report {
+    /// The message's interface.
+    pub interface: InterfaceId,
+    /// The message.
+    pub sequence: Sequence,
+    /// The stage it was assigned for.
+    pub stage: StageNumber,
+    /// The turn the assignment carried.
+    pub turn: Turn,
+    /// The result.
+    pub outcome: Outcome,
+}
+
+/// The results that a worker may report.
+#[derive(Clone)]
+pub enum Outcome {
+    /// The stage is done.
+    Complete {
+        /// Replaces the payload, if there is one.
+        payload: Option<Bytes>,
+        /// Headers set on top of the existing ones: a header replaces one of the same name, and an empty value removes
+        /// it. Stored as a row of their own, so that nothing is read to merge them.
+        headers: Vec<Header>,
+        /// Names the destinations; empty keeps what was named before.
+        destinations: Vec<DestinationNumber>,
+        /// Replaces the message's key, if there is one.
+        key: Option<MessageKey>,
+    },
+    /// Tried again after back-off, or FAILED at `max_attempts`.
+    Retry {
+        /// The reason, without patients' data.
+        reason: String,
+        /// Position of the back-off in the range of its jitter; drawn by the leader.
+        jitter: u16,
+    },
+    /// FAILED at once.
+    Reject {
+        /// The reason.
+        reason: String,
+    },
+    /// Skipped without a dead letter: the message is not wanted downstream.
+    Filter {
+        /// The reason.
+        reason: String,
+    },
+    /// Not done yet, and not an attempt: the stage begins again after a while.
+    Defer {
+        /// How long that is, in milliseconds.
+        after_ms: u64,
+        /// What the worker wants back then, [`DEFER_STATE_BYTES_MAX`](crate::limits::DEFER_STATE_BYTES_MAX) at most.
+        state: Bytes,
+    },
+    /// Something that the stage needs is unavailable, and not an attempt: the stage is suspended.
+    Unavailable {
+        /// The pause, in milliseconds; 0 for [`PAUSE_MS_DEFAULT`](crate::limits::PAUSE_MS_DEFAULT).
+        after_ms: u64,
+        /// The stage's generation that the assignment carried.
+        generation: u32,
+        /// The reason.
+        reason: String,
+    },
+}
+
+impl fmt::Debug for Outcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Complete { .. } => "Complete",
+            Self::Retry { .. } => "Retry",
+            Self::Reject { .. } => "Reject",
+            Self::Filter { .. } => "Filter",
+            Self::Defer { .. } => "Defer",
+            Self::Unavailable { .. } => "Unavailable",
+        })
+    }
+}
+
+/// The worker that held an assignment vanished, or its lease passed. Proposed by the leader.
+#[derive(Clone, Debug)]
+pub struct Loss {
+    /// The message's interface.
+    pub interface: InterfaceId,
+    /// The message.
+    pub sequence: Sequence,
+    /// The stage it was assigned for.
+    pub stage: StageNumber,
+    /// The turn the assignment carried.
+    pub turn: Turn,
+    /// The worker's name, and the cause of the loss.
+    pub reason: String,
+    /// True if the worker is there and its lease passed, false if it vanished.
+    pub timed_out: bool,
+}
+
+/// Tries a suspended stage with one message, after the pause. Proposed by the leader, which assigns only that message then.
+#[derive(Clone, Debug)]
+pub struct ProbeStage {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The suspended stage.
+    pub stage: StageNumber,
+    /// The stage's generation.
+    pub generation: u32,
+    /// The first message that is ready in the stage.
+    pub sequence: Sequence,
+}
+
+/// Fails a message whose stage has deferred it for longer than the stage's deadline allows. Proposed by the leader.
+#[derive(Clone, Debug)]
+pub struct ExpireDeadline {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The message.
+    pub sequence: Sequence,
+    /// The stage it is in.
+    pub stage: StageNumber,
+    /// The message's turn.
+    pub turn: Turn,
+}

@@ -1,0 +1,172 @@
+//! Reads the rows that answer queries: records, events, the search index, the watch log and the audit log.
+
+use super::engine::Cursor;
+use super::{StateStore, keys};
+use crate::error::StoreError;
+use bytes::Bytes;
+use ordo_core::{AuditRow, EventRow, IndexKey, InterfaceId, Key, Record, Row, Sequence, WatchRow};
+use std::collections::BTreeSet;
+
+impl StateStore {
+    /// The record of a message that is finished for every destination; `None` if it is unfinished or forgotten.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn record(
+        &self,
+        interface: InterfaceId,
+        sequence: Sequence,
+    ) -> Result<Option<Record>, StoreError> {
+        Ok(match self.get(&Key::Record(interface, sequence))? {
+            Some(Row::Record(record)) => Some(record),
+            _ => None,
+        })
+    }
+
+    /// What an order that came in parts was finished with; `None` for other messages, and once its record is gone.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn fingerprint(
+        &self,
+        interface: InterfaceId,
+        sequence: Sequence,
+    ) -> Result<Option<Bytes>, StoreError> {
+        Ok(match self.get(&Key::Fingerprint(interface, sequence))? {
+            Some(Row::Fingerprint(fingerprint)) => Some(fingerprint),
+            _ => None,
+        })
+    }
+
+    /// Unusual events in a message's life, in order.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn events(
+        &self,
+        interface: InterfaceId,
+        sequence: Sequence,
+    ) -> Result<Vec<EventRow>, StoreError> {
+        let (first, end) = keys::sequence_range(keys::EVENT, interface, sequence, sequence);
+        self.read(|engine| {
+            let mut cursor = engine.cursor();
+            let mut events = Vec::new();
+            cursor.seek(&first);
+            while let Some((key, value)) = cursor.item().filter(|(key, _)| *key < end.as_slice()) {
+                if let Row::Event(event) = self.decode(key, value)?.1 {
+                    events.push(event);
+                }
+                cursor.next();
+            }
+            cursor.status()?;
+            Ok(events)
+        })
+    }
+
+    /// Messages of an interface that have a term, after a sequence and in order, at most `limit`. What was forgotten may
+    /// be among them.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn messages_with(
+        &self,
+        interface: InterfaceId,
+        term: IndexKey,
+        after: Sequence,
+        limit: usize,
+    ) -> Result<Vec<Sequence>, StoreError> {
+        let Some(Row::Hours(hours)) = self.get(&Key::TermHours(interface))? else {
+            return Ok(Vec::new());
+        };
+        self.read(|engine| {
+            let (mut found, mut cursor) = (BTreeSet::new(), engine.cursor());
+            let mut from = Vec::with_capacity(48);
+            for hour in hours {
+                let first = Key::Term(interface, hour.hour, term, after.next());
+                keys::encode(&first, &mut from);
+                let prefix = from.len() - size_of::<u64>();
+                cursor.seek(&from);
+                while let Some((key, value)) = cursor.item()
+                    && key.starts_with(&from[..prefix])
+                {
+                    if let Key::Term(.., sequence) = self.decode(key, value)?.0 {
+                        found.insert(sequence);
+                        // What follows in this hour came later still.
+                        if found.len() > limit && found.pop_last() == Some(sequence) {
+                            break;
+                        }
+                    }
+                    cursor.next();
+                }
+            }
+            cursor.status()?;
+            Ok(found.into_iter().collect())
+        })
+    }
+
+    /// What the log decided about messages, in order: each row with its entry's index and the number of its first event
+    /// there, from such a place on, at most `limit` rows.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn watched(
+        &self,
+        (index, event): (u64, u32),
+        limit: usize,
+    ) -> Result<Vec<(u64, u32, WatchRow)>, StoreError> {
+        self.rows_from(&Key::Watch(index, event), limit, |key, row| {
+            match (key, row) {
+                (Key::Watch(index, first), Row::Watch(row)) => Some((index, first, row)),
+                _ => None,
+            }
+        })
+    }
+
+    /// The first log entry of which a watch still has everything.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn watched_from(&self) -> Result<u64, StoreError> {
+        Ok(match self.get(&Key::WatchHours)? {
+            Some(Row::Hours(hours)) => hours.first().map_or(0, |first| first.from.0),
+            _ => 0,
+        })
+    }
+
+    /// What operators did after the row of this number, in order, at most `limit` rows.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn audit_rows(&self, after: u64, limit: usize) -> Result<Vec<(u64, AuditRow)>, StoreError> {
+        let from = Key::Audit(after.saturating_add(1));
+        self.rows_from(&from, limit, |key, row| match (key, row) {
+            (Key::Audit(number), Row::Audit(row)) => Some((number, row)),
+            _ => None,
+        })
+    }
+
+    /// Rows from a key on, for as long as `take` takes them.
+    fn rows_from<T>(
+        &self,
+        from: &Key,
+        limit: usize,
+        take: impl Fn(Key, Row) -> Option<T>,
+    ) -> Result<Vec<T>, StoreError> {
+        let mut first = Vec::with_capacity(48);
+        keys::encode(from, &mut first);
+        self.read(|engine| {
+            let (mut taken, mut cursor) = (Vec::new(), engine.cursor());
+            cursor.seek(&first);
+            while let Some((key, value)) = cursor.item().filter(|_| taken.len() < limit) {
+                let (key, row) = self.decode(key, value)?;
+                let Some(row) = take(key, row) else {
+                    break;
+                };
+                taken.push(row);
+                cursor.next();
+            }
+            cursor.status()?;
+            Ok(taken)
+        })
+    }
+}

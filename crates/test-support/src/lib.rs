@@ -1,0 +1,30 @@
+//! Fakes and helpers that tests, benchmarks, simulations and fuzz targets share. The `ordo` program never depends on
+//! this crate.
+//!
+//! | Item | Feature | Purpose |
+//! | --- | --- | --- |
+//! | `state_machine` | | a reference model of the state machine, a command generator and a scenario language |
+//! | `traffic` | | the log entries of a busy cluster, for benchmarks |
+//! | `by_prost`, `damage` | `wire` | a reference codec for log entries, and corrupted protobuf messages |
+//! | `MemDisk`, `MemoryState` | `storage` | the log's disk and the state's engine in memory, with crashes and faults |
+//! | `scripted_node` | `client` | a gRPC server whose responses a test scripts |
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![allow(missing_docs, reason = "test code, which is public only to be shared")]
+
+#[cfg(feature = "wire")]
+pub mod by_prost;
+#[cfg(feature = "wire")]
+pub mod damage;
+#[cfg(feature = "storage")]
+mod mem_disk;
+#[cfg(feature = "storage")]
+mod memory_state;
+#[cfg(feature = "client")]
+pub mod scripted_node;
+pub mod state_machine;
+pub mod traffic;
+
+#[cfg(feature = "storage")]
+pub use mem_disk::MemDisk;
+#[cfg(feature = "storage")]
+pub use memory_state::{Flawed, MemoryRows, MemoryState};
