@@ -1,6 +1,6 @@
 //! The real node, client and storage code on a simulated network, clock and disk, broken on purpose.
 //!
-//! Everything in a run comes from one seed; see `docs/testing.md` for the fault model and the checks.
+//! Everything in a run comes from one seed; see `docs/internals/testing.md` for the fault model and the checks.
 
 #[cfg(not(tokio_unstable))]
 compile_error!(

@@ -485,7 +485,7 @@ impl InterfaceConfig {
             let allowed = format!("names of 1 to {NAME_BYTES_MAX} bytes");
             return Err(ConfigError::new(
                 field,
-                "an empty or a longer name",
+                "a name that is empty or too long",
                 allowed,
             ));
         }

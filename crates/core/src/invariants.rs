@@ -82,7 +82,7 @@ macro_rules! invariants {
 invariants![
     Invariant {
         name: "checkpoint_at_most_watermark",
-        sentence: "no destination has acknowledged what is not released",
+        sentence: "no destination has acknowledged an unreleased message",
         holds: Predicate::Counters(|i| {
             i.destinations
                 .iter()
@@ -91,7 +91,7 @@ invariants![
     },
     Invariant {
         name: "watermark_at_most_last",
-        sentence: "nothing is released that has no sequence",
+        sentence: "the release watermark is not beyond the last sequence",
         holds: Predicate::Counters(|i| i.watermark <= i.last_sequence),
     },
     Invariant {
@@ -103,7 +103,7 @@ invariants![
     },
     Invariant {
         name: IN_A_STAGE,
-        sentence: "a message is PENDING exactly while a stage is before it, READY exactly when none is",
+        sentence: "a PENDING message has a stage left to pass, and a READY message has none",
         holds: Predicate::Message(|i, _, slot| {
             let stages = i.config.stages.len();
             match slot.status {
@@ -134,7 +134,7 @@ invariants![
     },
     Invariant {
         name: "redriven_once",
-        sentence: "a dead letter being redriven names an unfinished message that names it",
+        sentence: "a dead letter being redriven and its unfinished message refer to each other",
         holds: Predicate::DeadLetter(|i, letter| match i.dead_letters.redriven_as(letter.at()) {
             None => true,
             Some(sequence) => i
@@ -144,7 +144,7 @@ invariants![
     },
     Invariant {
         name: COUNTED,
-        sentence: "the bytes counted are those of the dead letters, the bodies those of dead letters and messages made from others",
+        sentence: "the byte count matches the dead letters, and the body counts match the dead letters and derived messages",
         holds: Predicate::Sum(|i| {
             let bytes: u64 = i
                 .dead_letters
@@ -160,7 +160,7 @@ invariants![
     },
     Invariant {
         name: "edits_are_counted",
-        sentence: "nothing has contents of an edit that is not counted",
+        sentence: "every edited body is included in its message's edit count",
         holds: Predicate::Sum(|i| {
             let slots = i.slots().map(|(_, slot)| slot.body);
             let letters = i.dead_letters.iter().map(|letter| letter.body);
@@ -195,7 +195,7 @@ invariants![
     },
     Invariant {
         name: "suspended_stands_still",
-        sentence: "the clock of a stage stands still exactly while the stage is suspended",
+        sentence: "a stage's clock is stopped exactly while the stage is suspended",
         holds: Predicate::Counters(|i| {
             let mut stages = i.stages.values();
             stages.all(|stage| stage.outage.is_some() == stage.clock.is_stopped())
@@ -203,7 +203,7 @@ invariants![
     },
     Invariant {
         name: "probe_is_pending",
-        sentence: "a suspended stage is tried with a message that is in it, in the turn of its assignment",
+        sentence: "the probe of a suspended stage is a message in that stage, at the turn of its assignment",
         holds: Predicate::Counters(|i| {
             i.stages.iter().all(|(stage, state)| {
                 let probe = state.outage.as_ref().and_then(|outage| outage.probe);
@@ -218,12 +218,12 @@ invariants![
     },
     Invariant {
         name: "variants_are_known",
-        sentence: "of the messages that came under one id with different payloads those are kept that are known",
+        sentence: "messages that share an id but differ in payload are tracked only while they are known",
         holds: Predicate::Sum(|i| i.variants.sequences().all(|sequence| i.keeps(sequence))),
     },
     Invariant {
         name: "records_have_their_hours",
-        sentence: "the hours in which messages finished are those of exactly the messages that have a record",
+        sentence: "the index of finishing hours covers exactly the messages that have a record",
         holds: Predicate::Counters(|i| {
             let first = i.forgotten_through.next();
             i.hours.from() == (first <= i.finished_through()).then_some(first)
@@ -236,7 +236,7 @@ invariants![
     },
     Invariant {
         name: WAITS,
-        sentence: "the first unreleased message waits for a stage, a person, or room among the dead letters",
+        sentence: "the first unreleased message waits for a stage, an operator, or dead letter capacity",
         holds: Predicate::Counters(|i| {
             let head = i.slot(i.watermark.next());
             head.is_none_or(|slot| i.wait_of(slot).is_some() || i.has_work_left)
@@ -301,11 +301,11 @@ impl Interface {
         let sentence = sentence(invariant);
         let since = match self.quarantine.as_deref() {
             Some(quarantine) => format!("since log entry {}", quarantine.log_index),
-            None => "as soon as the log says so".to_owned(),
+            None => "as soon as the log records it".to_owned(),
         };
         Some(format!(
-            "interface {:?} is quarantined {since}: {invariant} does not hold ({sentence}). It takes nothing but reads \
-             and `ordo interface repair`; see docs/quarantine.md",
+            "interface {:?} is quarantined {since}: {invariant} does not hold ({sentence}). It accepts only reads \
+             and `ordo interface repair`; see docs/operating/troubleshooting.md",
             self.name
         ))
     }

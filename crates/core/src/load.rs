@@ -163,7 +163,8 @@ impl Loader {
                     .destination
                     .is_some_and(|number| interface.destination(number).is_none())
                 {
-                    let what = format!("interface {id} has a dead letter of no destination");
+                    let what =
+                        format!("interface {id} has a dead letter of an unknown destination");
                     return Err(LoadError(what));
                 }
                 interface.count_dead_letter(key.sequence, row.body, row.payload_bytes);
@@ -180,7 +181,7 @@ impl Loader {
                 let expected = finished.0 + 1 + interface.slots.len() as u64;
                 if sequence.0 != expected && interface.quarantine.is_none() {
                     return Err(LoadError(format!(
-                        "interface {id} has slot {sequence} where {expected} belongs"
+                        "interface {id} has slot {sequence} where {expected} is expected"
                     )));
                 }
                 if slot.origin() != sequence {

@@ -102,7 +102,7 @@ pub enum Reply {
 pub enum Refusal {
     #[error("interface {0} is unknown")]
     UnknownInterface(InterfaceId),
-    #[error("an interface called {0:?} exists already")]
+    #[error("an interface named {0:?} already exists")]
     InterfaceExists(String),
     #[error("sequence {0} is not known; the last one is {1}")]
     UnknownSequence(Sequence, Sequence),
@@ -110,34 +110,36 @@ pub enum Refusal {
     UnknownDestination(u8),
     #[error("stage number {0} does not exist")]
     UnknownStage(u8),
-    #[error("the message_id is known, as sequence {0}, with another payload")]
+    #[error(
+        "the message_id was already accepted as sequence {0} with another payload; use a new message_id"
+    )]
     ConflictingPayload(Sequence),
     #[error("producer_sequence {given} leaves a gap: {expected} is expected")]
     ProducerGap { given: u64, expected: u64 },
     #[error(
-        "producer_sequence {given} was used already for another message; {expected} is expected"
+        "producer_sequence {given} was already used for another message; {expected} is expected"
     )]
     ProducerSequenceUsed { given: u64, expected: u64 },
-    #[error("the message with producer_sequence {0} was refused for good")]
+    #[error("the message with producer_sequence {0} was permanently refused")]
     ProducerRefused(u64),
     #[error("the interface has {0} numbered producers, which is the limit")]
     ProducersFull(usize),
     #[error("an earlier proposal of this run was lost; send it again")]
     Superseded,
-    #[error("the report is of turn {given}, stage {stage}; it came too late and changed nothing")]
+    #[error("the report for turn {given}, stage {stage} came too late and changed nothing")]
     Stale { given: Turn, stage: u8 },
     #[error(
-        "the message's headers would be {count} with {bytes} bytes; at most {HEADERS_MAX} with {HEADER_BYTES_MAX} bytes"
+        "the message would have {count} headers with {bytes} bytes; the limit is {HEADERS_MAX} headers with {HEADER_BYTES_MAX} bytes"
     )]
     HeadersFull { count: usize, bytes: usize },
-    #[error("the answer is of epoch {given}; the grant's is {current}")]
+    #[error("the answer has epoch {given}, but the grant's epoch is {current}")]
     WrongEpoch { given: Epoch, current: Epoch },
     #[error("sequence {given} is beyond the release watermark {watermark}")]
     NotReleased {
         given: Sequence,
         watermark: Sequence,
     },
-    #[error("only checkpoint + 1, which is {head}, can be answered so, not {given}")]
+    #[error("this applies only to checkpoint + 1, which is {head}, not to sequence {given}")]
     NotHead { given: Sequence, head: Sequence },
     #[error("sequence {0} is a skip marker, which can only be acknowledged")]
     SkipMarker(Sequence),
@@ -146,7 +148,7 @@ pub enum Refusal {
     )]
     StaleDecision { given: Turn, current: Turn },
     #[error(
-        "sequence {given} is beyond the destination's checkpoint {checkpoint}: only what it has acknowledged is noted"
+        "sequence {given} is beyond the destination's checkpoint {checkpoint}: only an acknowledged delivery can have a note"
     )]
     NotAcknowledged {
         given: Sequence,
@@ -166,7 +168,9 @@ pub enum Refusal {
         undelivered: u64,
         dead_letters: u64,
     },
-    #[error("the interface's dead letters are at their cap: {count} with {bytes} bytes of payload")]
+    #[error(
+        "the interface's dead letters are at their cap: {count} with {bytes} bytes of payload; redrive or discard some"
+    )]
     DeadLettersFull { count: usize, bytes: u64 },
     #[error(
         "sequence {} has no dead letter of {}",
@@ -181,12 +185,12 @@ pub enum Refusal {
     )]
     Released(Sequence),
     #[error(
-        "the next {0} ids that the redrive could get are known already, sent by clients; once more tries those after them"
+        "the next {0} ids that the redrive would use were already sent by clients; retry to continue with the following ids"
     )]
     DerivedIdsKnown(u32),
     #[error(
-        "the interface is quarantined since log entry {log_index}: {invariant} does not hold ({}). It takes nothing but \
-         reads and `ordo interface repair`; see docs/quarantine.md",
+        "the interface is quarantined since log entry {log_index}: {invariant} does not hold ({}). It accepts only \
+         reads and `ordo interface repair`; see docs/operating/troubleshooting.md",
         crate::invariants::sentence(.invariant)
     )]
     Quarantined { invariant: String, log_index: u64 },
@@ -194,10 +198,10 @@ pub enum Refusal {
     DeferredTooLong { after_ms: u64, deadline_ms: u64 },
     #[error("sequence {0} has not failed: there is nothing to decide")]
     NotFailed(Sequence),
-    #[error("sequence {0} is not at the head, or the time for which it is held has not passed")]
+    #[error("sequence {0} is not at the head, or its hold time has not expired")]
     StillHeld(Sequence),
     #[error(
-        "sequence {0} is held, and the new configuration would release it; nothing changed: say release_held"
+        "sequence {0} is held, and the new configuration would release it; nothing changed. Set release_held to confirm"
     )]
     ReleasesHeld(Sequence),
     #[error(
@@ -212,14 +216,14 @@ pub enum Refusal {
     #[error("no message of that key is held")]
     KeyNotHeld,
     #[error(
-        "the key's hold has the number {current}, not {given}: another decision came first; nothing changed"
+        "the generation of the key's hold is {current}, not {given}: another decision came first; nothing changed"
     )]
     StaleHold { given: u64, current: u64 },
     #[error(
         "sequence {0} waits for a decision about its key: resolve the key, or cancel the message"
     )]
     KeyIsHeld(Sequence),
-    #[error("{count} messages would enter again, and the backlog holds {backlog} at most")]
+    #[error("{count} re-entering messages would exceed the backlog limit of {backlog}")]
     BlockTooLarge { count: u64, backlog: u64 },
     #[error("sequence {0} is not delivered yet")]
     NotFinished(Sequence),
@@ -227,12 +231,14 @@ pub enum Refusal {
     UnknownOrder(MessageId),
     #[error("message_id {0} belongs to an order that is not finished")]
     IsOrder(MessageId),
-    #[error("order {0} was left open for too long, and is kept for a person")]
+    #[error(
+        "order {0} was left open for too long and has expired; an operator must finish or abandon it"
+    )]
     OrderExpired(MessageId),
-    #[error("item {0:?} is there already, with another payload")]
+    #[error("item {0:?} already exists with another payload")]
     ConflictingItem(String),
     #[error(
-        "the order would have {items} items with {bytes} bytes; at most {ORDER_ITEMS_MAX} with {bytes_max} bytes"
+        "the order would have {items} items with {bytes} bytes; the limit is {ORDER_ITEMS_MAX} items with {bytes_max} bytes"
     )]
     OrderFull {
         items: usize,
@@ -242,15 +248,15 @@ pub enum Refusal {
     #[error("the order has {there} items, not {given}")]
     OrderItems { given: u64, there: u64 },
     #[error(
-        "the interface's orders without a sequence would have {0} bytes, which is past its dead_letter_bytes_max"
+        "the interface's unfinished orders would have {0} bytes, more than its dead_letter_bytes_max; finish or abandon some"
     )]
     OrdersLarge(u64),
-    #[error("the interface has {0} orders without a sequence, which is the limit")]
+    #[error("the interface has {0} unfinished orders, which is the limit; finish or abandon some")]
     OrdersFull(usize),
     #[error("the payload of sequence {0} is no longer kept")]
     Trimmed(Sequence),
     #[error(
-        "the producer's last number is {current}, not {given}: another came first; nothing changed"
+        "the producer's last number is {current}, not {given}: another request came first; nothing changed"
     )]
     StaleProducerSequence { given: u64, current: u64 },
     #[error(

@@ -85,7 +85,7 @@ fn a_block_that_is_refused_again_is_held_again_in_order() {
         ingest later key=k              -> 8
         refused his 5                   -> checkpoint 5
         held for=his                    -> k 2 5: 6 7 8
-        resolve_key k skip for=his hold=1 -> refused: the key's hold has the number 2, not 1: another decision came first; nothing changed
+        resolve_key k skip for=his hold=1 -> refused: the generation of the key's hold is 2, not 1: another decision came first; nothing changed
         resolve_key k skip for=his      -> 3 from 9
         letters                         -> 5/his DeliveryRejected, 6/his HeldKey as 9, 7/his HeldKey as 10, 8/his HeldKey as 11
     "));
@@ -144,8 +144,8 @@ fn refusals_in_a_row_halt_a_destination() {
         refused default 3               -> checkpoint 3
         refused default 4               -> checkpoint 3
         counts default                  -> delivered 1 skipped 2 attempts 1 until decided
-        resolve 4/default time_up       -> refused: sequence 4 is not at the head, or the time for which it is held has not passed
-        update version=1                -> refused: sequence 4 is held, and the new configuration would release it; nothing changed: say release_held
+        resolve 4/default time_up       -> refused: sequence 4 is not at the head, or its hold time has not expired
+        update version=1                -> refused: sequence 4 is held, and the new configuration would release it; nothing changed. Set release_held to confirm
         resolve 4/default skip          -> turn 4 released 0
         refused default 5               -> checkpoint 5
     ");

@@ -14,7 +14,7 @@ fn a_failed_message_is_held_for_a_time() {
         waits                           -> Until(1100)
         see default                     ->
         time +999
-        resolve 1 time_up               -> refused: sequence 1 is not at the head, or the time for which it is held has not passed
+        resolve 1 time_up               -> refused: sequence 1 is not at the head, or its hold time has not expired
         time +1
         resolve 1 time_up               -> turn 3 released 2
         see default                     -> skip 1, 2
@@ -35,10 +35,10 @@ fn the_time_of_a_hold_stands_still_while_the_interface_is_paused() {
         time +600
         update version=2 stages=check on_failure=hold:1000 paused   -> version 3
         time +9000
-        resolve 1 time_up               -> refused: sequence 1 is not at the head, or the time for which it is held has not passed
+        resolve 1 time_up               -> refused: sequence 1 is not at the head, or its hold time has not expired
         update version=3 stages=check on_failure=hold:1000  -> version 4
         time +399
-        resolve 1 time_up               -> refused: sequence 1 is not at the head, or the time for which it is held has not passed
+        resolve 1 time_up               -> refused: sequence 1 is not at the head, or its hold time has not expired
         time +1
         resolve 1 time_up               -> turn 3 released 1
     ");
@@ -54,7 +54,7 @@ fn of_two_decisions_the_first_counts() {
         reject 2 check                  -> done
         time +1000
         # Its time has passed, but it is not its turn.
-        resolve 2 time_up               -> refused: sequence 2 is not at the head, or the time for which it is held has not passed
+        resolve 2 time_up               -> refused: sequence 2 is not at the head, or its hold time has not expired
         resolve 1 retry turn=2          -> turn 3 released 0
         resolve 1 time_up turn=2        -> refused: the turn is 3, not 2: another answer or decision came first; nothing changed
         resolve 1 skip turn=2           -> refused: the turn is 3, not 2: another answer or decision came first; nothing changed
@@ -98,7 +98,7 @@ fn a_hold_that_ends_in_a_halt_is_ended_by_a_person() {
         reject 1 check                  -> done
         waits                           -> Person
         time +9000
-        resolve 1 time_up               -> refused: sequence 1 is not at the head, or the time for which it is held has not passed
+        resolve 1 time_up               -> refused: sequence 1 is not at the head, or its hold time has not expired
         discard 1                       -> done
         see default                     -> skip 1
         letters                         ->
@@ -170,7 +170,7 @@ fn an_outcome_that_is_no_failure_sets_the_count_of_failures_back() {
         watermark                       -> 3
         reject 4 check                  -> done
         waits                           -> Person
-        update version=1 stages=check halt_after=3  -> refused: sequence 4 is held, and the new configuration would release it; nothing changed: say release_held
+        update version=1 stages=check halt_after=3  -> refused: sequence 4 is held, and the new configuration would release it; nothing changed. Set release_held to confirm
         update version=1 stages=check halt_after=1  -> version 2
         update version=2 stages=check release_held  -> version 3
         watermark                       -> 4
@@ -190,9 +190,9 @@ fn an_edit_takes_the_place_of_what_failed_and_the_original_stays() {
         stored 1                        -> payload payload/1 headers0 headers1 headers0/1 Rejected Edited Redriven
         # Deduplication knows what was ingested.
         ingest a                        -> 1 again
-        ingest a payload=fixed          -> refused: the message_id is known, as sequence 1, with another payload
+        ingest a payload=fixed          -> refused: the message_id was already accepted as sequence 1 with another payload; use a new message_id
         # A report of the first try comes too late.
-        complete 1 send turn=2          -> refused: the report is of turn 2, stage 1; it came too late and changed nothing
+        complete 1 send turn=2          -> refused: the report for turn 2, stage 1 came too late and changed nothing
         reject 1 send                   -> done
         resolve 1 edit payload=again    -> turn 6 released 0
         stored 1                        -> payload payload/1 payload/2 headers0 headers1 headers0/1 Rejected Edited Redriven Rejected Edited Redriven
@@ -217,14 +217,14 @@ fn a_refusal_holds_its_destination_and_no_other() {
         ack ris 2                       -> checkpoint 2
         ingest c                        -> 3
         watermark                       -> 3
-        resolve 2/his skip              -> refused: only checkpoint + 1, which is 1, can be answered so, not 2
-        resolve 1/his time_up           -> refused: sequence 1 is not at the head, or the time for which it is held has not passed
+        resolve 2/his skip              -> refused: this applies only to checkpoint + 1, which is 1, not to sequence 2
+        resolve 1/his time_up           -> refused: sequence 1 is not at the head, or its hold time has not expired
         resolve 1/his retry turn=0      -> refused: the turn is 1, not 0: another answer or decision came first; nothing changed
         resolve 1/7 retry               -> refused: destination number 7 does not exist
         resolve 1/his retry             -> turn 2 released 0
         counts his                      -> delivered 0 skipped 0 attempts 0 until 0
         # The grant is the same; what was sent under its last epoch is void.
-        ack his 1 epoch=2               -> refused: the answer is of epoch 2; the grant's is 3
+        ack his 1 epoch=2               -> refused: the answer has epoch 2, but the grant's epoch is 3
         refused his 1                   -> checkpoint 0
         resolve 1/his skip              -> turn 4 released 0
         letters                         -> 1/his DeliveryRejected
@@ -245,7 +245,7 @@ fn used_up_attempts_hold_a_destination_like_a_refusal() {
         again default 1                 -> checkpoint 0
         counts default                  -> delivered 0 skipped 0 attempts 2 until decided
         time +999
-        resolve 1/default time_up       -> refused: sequence 1 is not at the head, or the time for which it is held has not passed
+        resolve 1/default time_up       -> refused: sequence 1 is not at the head, or its hold time has not expired
         time +1
         resolve 1/default time_up       -> turn 3 released 0
         letters                         -> 1/default DeliveryAttempts
@@ -301,11 +301,11 @@ fn a_change_that_would_release_what_is_held_says_so() {
         reject 2 check                  -> done
         complete 1 check                -> done
         time +1000
-        update version=1 stages=check delivery_on_failure=halt  -> refused: sequence 2 is held, and the new configuration would release it; nothing changed: say release_held
-        update version=1 stages=check delivery_on_failure=halt on_failure=hold:1000     -> refused: sequence 2 is held, and the new configuration would release it; nothing changed: say release_held
+        update version=1 stages=check delivery_on_failure=halt  -> refused: sequence 2 is held, and the new configuration would release it; nothing changed. Set release_held to confirm
+        update version=1 stages=check delivery_on_failure=halt on_failure=hold:1000     -> refused: sequence 2 is held, and the new configuration would release it; nothing changed. Set release_held to confirm
         update version=1 stages=check delivery_on_failure=halt on_failure=hold:1001     -> version 2
         refused default 1               -> checkpoint 0
-        update version=2 stages=check on_failure=halt   -> refused: sequence 1 is held, and the new configuration would release it; nothing changed: say release_held
+        update version=2 stages=check on_failure=halt   -> refused: sequence 1 is held, and the new configuration would release it; nothing changed. Set release_held to confirm
         update version=2 stages=check on_failure=halt release_held      -> version 3
         waits                           -> Person
         # Under skip a refusal holds nobody: the leader ends what is left of the hold.
@@ -337,7 +337,7 @@ fn a_cancelled_message_is_a_skip_marker_without_a_dead_letter() {
         letters                         ->
         resolve 3 retry                 -> refused: sequence 3 has not failed: there is nothing to decide
         cancel 1                        -> done
-        complete 1 check turn=1         -> refused: the report is of turn 1, stage 0; it came too late and changed nothing
+        complete 1 check turn=1         -> refused: the report for turn 1, stage 0 came too late and changed nothing
         see default                     -> skip 1, skip 2, skip 3, skip 4
         cancel 1                        -> refused: sequence 1 is released: it can only be redriven at the tail, or cancelled for one destination
         ingest a                        -> 1 again
@@ -361,7 +361,7 @@ fn a_released_message_is_cancelled_for_one_destination() {
         cancel 4/his                    -> refused: sequence 4 is beyond the release watermark 3
         cancel 2/9                      -> refused: destination number 9 does not exist
         # What was sent before is void.
-        ack his 1 epoch=1               -> refused: the answer is of epoch 1; the grant's is 2
+        ack his 1 epoch=1               -> refused: the answer has epoch 1, but the grant's epoch is 2
         # The laboratory is down: the order that it must not get is at the head.
         unavailable his 1 sent=1 after=hold -> checkpoint 0
         cancel 1/his                    -> done

@@ -37,7 +37,7 @@ fn a_resolved_key_comes_again_as_one_block() {
         complete 2 check                -> done
         reject 1 check                  -> done
         resolve_key other retry         -> refused: no message of that key is held
-        resolve_key k retry hold=2      -> refused: the key's hold has the number 1, not 2: another decision came first; nothing changed
+        resolve_key k retry hold=2      -> refused: the generation of the key's hold is 1, not 2: another decision came first; nothing changed
         resolve_key k retry             -> 2 from 4
         held                            ->
         letters                         -> 1 Rejected as 4, 2 HeldKey as 5
@@ -71,7 +71,7 @@ fn a_blocks_head_that_fails_again_holds_the_key_again() {
         reject 3 check                  -> done
         held                            -> k 2 3: 4 5
         letters                         -> 3 Rejected, 4 HeldKey, 5 HeldKey
-        resolve_key k retry hold=1      -> refused: the key's hold has the number 2, not 1: another decision came first; nothing changed
+        resolve_key k retry hold=1      -> refused: the generation of the key's hold is 2, not 1: another decision came first; nothing changed
         # What is given up stays a dead letter; the others go on.
         resolve_key k skip              -> 2 from 6
         see default                     -> skip 1, skip 2, skip 3, skip 4, skip 5, 6, 7
@@ -107,7 +107,7 @@ fn what_is_not_released_enters_again_in_the_stage_that_it_is_in() {
         slot 8                          -> pending send turn 3 attempts 0 losses 0 from 0
         slot 9                          -> pending check turn 1 attempts 0 losses 0 from 0
         slot 2                          -> parked send turn 3 attempts 0 losses 0 from 0
-        complete 2 send turn=2          -> refused: the report is of turn 2, stage 1; it came too late and changed nothing
+        complete 2 send turn=2          -> refused: the report for turn 2, stage 1 came too late and changed nothing
         cancel 2                        -> refused: sequence 2 is released: it can only be redriven at the tail, or cancelled for one destination
         cancel 4                        -> refused: sequence 4 is a skip marker, which can only be acknowledged
         redrive 4                       -> refused: the dead letter is being redriven as sequence 9
@@ -190,7 +190,7 @@ fn a_message_that_gets_its_key_from_a_stage_does_not_overtake_a_block_of_that_ke
         slot 6                          -> parked name turn 3 attempts 0 losses 0 from 0
         slot 7                          -> pending send turn 3 attempts 0 losses 0 from 0
         slot 8                          -> pending name turn 3 attempts 0 losses 0 from 0
-        complete 2 send                 -> refused: the report is of turn 3, stage 1; it came too late and changed nothing
+        complete 2 send                 -> refused: the report for turn 3, stage 1 came too late and changed nothing
         # Nobody of that key is behind this one that came before it.
         complete 4 name key=other       -> done
         complete 4 send                 -> done
@@ -334,7 +334,7 @@ fn a_block_may_go_beyond_the_window_and_not_beyond_the_backlog() {
         reject 1 check                  -> done
         ingest c                        -> 3
         complete 3 check                -> done
-        resolve_key k retry             -> refused: 2 messages would enter again, and the backlog holds 4 at most
+        resolve_key k retry             -> refused: 2 re-entering messages would exceed the backlog limit of 4
         held                            -> k 1 1: 2
         ack default 1                   -> checkpoint 1
         resolve_key k retry             -> 2 from 4
@@ -355,7 +355,7 @@ fn a_key_stays_held_when_keys_are_not_held_any_more() {
         held                            -> k 1 1: 2
         waits                           -> Person
         # Under hold_key it would not be held.
-        update version=2 stages=check on_failure=halt hold_key  -> refused: sequence 3 is held, and the new configuration would release it; nothing changed: say release_held
+        update version=2 stages=check on_failure=halt hold_key  -> refused: sequence 3 is held, and the new configuration would release it; nothing changed. Set release_held to confirm
         update version=2 stages=check on_failure=halt hold_key release_held     -> version 3
         held                            -> k 1 1: 2, l 2 3:
     ");

@@ -44,15 +44,15 @@ fn a_suspended_stage_is_tried_with_one_message_after_the_pause() {
         interface lab stages=check      -> version 1
         ingest a                        -> 1
         ingest b                        -> 2
-        probe 1 check                   -> refused: the report is of turn 1, stage 0; it came too late and changed nothing
+        probe 1 check                   -> refused: the report for turn 1, stage 0 came too late and changed nothing
         outage 1 check after=500        -> done
-        probe 1 check                   -> refused: the report is of turn 2, stage 0; it came too late and changed nothing
+        probe 1 check                   -> refused: the report for turn 2, stage 0 came too late and changed nothing
         time +500
-        probe 1 check generation=0      -> refused: the report is of turn 2, stage 0; it came too late and changed nothing
-        probe 3 check                   -> refused: the report is of turn 0, stage 0; it came too late and changed nothing
+        probe 1 check generation=0      -> refused: the report for turn 2, stage 0 came too late and changed nothing
+        probe 3 check                   -> refused: the report for turn 0, stage 0 came too late and changed nothing
         probe 1 check                   -> done
         stage check                     -> suspended until 500 probes 0 tried with 1 generation 1
-        probe 2 check                   -> refused: the report is of turn 1, stage 0; it came too late and changed nothing
+        probe 2 check                   -> refused: the report for turn 1, stage 0 came too late and changed nothing
         complete 1 check                -> done
         stage check                     -> open generation 2
     ");
@@ -133,7 +133,7 @@ fn a_late_report_says_nothing_about_an_outage() {
         outage 2 check generation=0     -> done
         stage check                     -> open generation 2
         slot 2                          -> pending check turn 2 attempts 0 losses 0 from 0
-        outage 2 check turn=1           -> refused: the report is of turn 1, stage 0; it came too late and changed nothing
+        outage 2 check turn=1           -> refused: the report for turn 1, stage 0 came too late and changed nothing
         outage 2 check after=500        -> done
         stage check                     -> suspended until 1000 probes 0 generation 3
     ");
@@ -151,7 +151,7 @@ fn another_message_is_tried_when_the_probe_goes_on_otherwise() {
         probe 1 check                   -> done
         cancel 1                        -> done
         stage check                     -> suspended until 500 probes 0 generation 1
-        complete 1 check turn=3         -> refused: the report is of turn 3, stage 0; it came too late and changed nothing
+        complete 1 check turn=3         -> refused: the report for turn 3, stage 0 came too late and changed nothing
         probe 2 check                   -> done
         # The work of an earlier assignment is done after all. It may have been done before the outage.
         complete 2 check turn=1         -> done
@@ -172,7 +172,7 @@ fn a_deferred_message_waits_and_its_worker_gets_its_state_back() {
         slot 1                          -> pending book turn 2 attempts 0 losses 0 from 400
         state 1                         -> parcel-7
         defer 1 book after=1001         -> refused: a deferral of 1001 ms is beyond the stage's deadline of 1000 ms
-        defer 1 book after=9 turn=1     -> refused: the report is of turn 1, stage 0; it came too late and changed nothing
+        defer 1 book after=9 turn=1     -> refused: the report for turn 1, stage 0 came too late and changed nothing
         slot 1                          -> pending book turn 2 attempts 0 losses 0 from 400
         defer 1 book after=300 state=parcel-8   -> done
         state 1                         -> parcel-8
@@ -188,15 +188,15 @@ fn a_message_fails_at_the_deadline_that_its_first_deferral_began() {
     run("
         interface lab stages=book deadline=1000 on_failure=halt -> version 1
         ingest a                        -> 1
-        expire 1 book                   -> refused: the report is of turn 1, stage 0; it came too late and changed nothing
+        expire 1 book                   -> refused: the report for turn 1, stage 0 came too late and changed nothing
         time +100
         defer 1 book after=600 state=parcel-7   -> done
         time +600
         defer 1 book after=600 state=parcel-7   -> done
         time +399
-        expire 1 book                   -> refused: the report is of turn 3, stage 0; it came too late and changed nothing
+        expire 1 book                   -> refused: the report for turn 3, stage 0 came too late and changed nothing
         time +1
-        expire 1 book turn=2            -> refused: the report is of turn 2, stage 0; it came too late and changed nothing
+        expire 1 book turn=2            -> refused: the report for turn 2, stage 0 came too late and changed nothing
         expire 1 book                   -> done
         slot 1                          -> failed book Deadline turn 4 attempts 0 losses 0 from 1300
         letters                         -> 1 Deadline
@@ -204,7 +204,7 @@ fn a_message_fails_at_the_deadline_that_its_first_deferral_began() {
         redrive 1                       -> in place
         state 1                         -> parcel-7
         time +5000
-        expire 1 book                   -> refused: the report is of turn 5, stage 0; it came too late and changed nothing
+        expire 1 book                   -> refused: the report for turn 5, stage 0 came too late and changed nothing
         defer 1 book after=1000         -> done
         time +1000
         # The worker defers it once more at the same moment.
@@ -224,16 +224,16 @@ fn a_deadline_stands_still_while_the_stage_is_suspended_or_the_interface_paused(
         time +100
         outage 2 book after=500         -> done
         time +5000
-        expire 1 book                   -> refused: the report is of turn 2, stage 0; it came too late and changed nothing
+        expire 1 book                   -> refused: the report for turn 2, stage 0 came too late and changed nothing
         probe 2 book                    -> done
         complete 2 book                 -> done
         time +100
         update version=1 stages=book deadline=1000 paused   -> version 2
         time +3000
-        expire 1 book                   -> refused: the report is of turn 2, stage 0; it came too late and changed nothing
+        expire 1 book                   -> refused: the report for turn 2, stage 0 came too late and changed nothing
         update version=2 stages=book deadline=1000  -> version 3
         time +799
-        expire 1 book                   -> refused: the report is of turn 2, stage 0; it came too late and changed nothing
+        expire 1 book                   -> refused: the report for turn 2, stage 0 came too late and changed nothing
         time +1
         expire 1 book                   -> done
         letters                         -> 1 Deadline

@@ -48,7 +48,7 @@ fn a_block_of_dead_letters_has_room_in_the_backlog() {
         ingest b                        -> 2
         reject 1 check                  -> done
         reject 2 check                  -> done
-        redrive_all 1,2                 -> refused: 2 messages would enter again, and the backlog holds 3 at most
+        redrive_all 1,2                 -> refused: 2 re-entering messages would exceed the backlog limit of 3
         redrive_all 1                   -> in place above 2, 1 from 3
     ");
 }
@@ -162,7 +162,7 @@ fn an_id_is_known_while_anything_made_of_its_message_can_be_delivered() {
         ingest a                        -> 1 again
         ingest b                        -> 2 again
         ingest c                        -> 3 again
-        ingest c payload=other          -> refused: the message_id is known, as sequence 3, with another payload
+        ingest c payload=other          -> refused: the message_id was already accepted as sequence 3 with another payload; use a new message_id
         discard 6                       -> done
         ingest a                        -> 10
     ");

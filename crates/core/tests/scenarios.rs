@@ -78,13 +78,13 @@ fn a_known_id_gets_its_first_answer() {
         ingest a                        -> 1
         ingest b                        -> 2
         ingest a                        -> 1 again
-        ingest a payload=other          -> refused: the message_id is known, as sequence 1, with another payload
+        ingest a payload=other          -> refused: the message_id was already accepted as sequence 1 with another payload; use a new message_id
         complete 1 check                -> done
         ingest a                        -> 1 again
         grant default                   -> epoch 1 after 0
         ack default 1                   -> checkpoint 1
         ingest a                        -> 1 again
-        ingest a payload=other          -> refused: the message_id is known, as sequence 1, with another payload
+        ingest a payload=other          -> refused: the message_id was already accepted as sequence 1 with another payload; use a new message_id
         ingest c                        -> 3
     ");
 }
@@ -145,7 +145,7 @@ fn a_producer_may_replay_what_it_has_not_heard_of_whatever_others_send() {
         known x                         -> no
         known 1                         -> no
         ingest a session=1:1            -> 2 again
-        ingest a payload=other session=1:1  -> refused: the message_id is known, as sequence 2, with another payload
+        ingest a payload=other session=1:1  -> refused: the message_id was already accepted as sequence 2 with another payload; use a new message_id
         ingest b session=1:1            -> 3 again
         # With the next new message it says that it has heard.
         ingest c session=1:3            -> 9
@@ -253,7 +253,7 @@ fn undelivered_ids_and_those_of_dead_letters_stay_known() {
         ack default 4                   -> checkpoint 4
         time +172800000
         ingest dead                     -> 1 again
-        ingest dead payload=other       -> refused: the message_id is known, as sequence 1, with another payload
+        ingest dead payload=other       -> refused: the message_id was already accepted as sequence 1 with another payload; use a new message_id
         ingest waiting                  -> 5 again
         discard 1                       -> done
         known dead                      -> no
@@ -310,8 +310,8 @@ fn a_producers_numbers_are_dense_and_used_once() {
         ingest b by=p:3                 -> refused: producer_sequence 3 leaves a gap: 2 is expected
         ingest b by=p:2                 -> 2
         ingest b by=p:2                 -> 2 again
-        ingest x by=p:2                 -> refused: producer_sequence 2 was used already for another message; 3 is expected
-        ingest a by=p:2                 -> refused: producer_sequence 2 was used already for another message; 3 is expected
+        ingest x by=p:2                 -> refused: producer_sequence 2 was already used for another message; 3 is expected
+        ingest a by=p:2                 -> refused: producer_sequence 2 was already used for another message; 3 is expected
         # A replay of several: each gets its own answer.
         ingest a by=p:1                 -> 1 again
         # Another producer counts for itself.
@@ -320,7 +320,7 @@ fn a_producers_numbers_are_dense_and_used_once() {
         ingest a by=p:3                 -> 1 again
         ingest d by=p:4                 -> 4
         # A conflict as well.
-        ingest a by=p:5 payload=other   -> refused: the message_id is known, as sequence 1, with another payload
+        ingest a by=p:5 payload=other   -> refused: the message_id was already accepted as sequence 1 with another payload; use a new message_id
         ingest e by=p:6                 -> 5
         ack default 5                   -> checkpoint 5
         # The last number remembers its message for good.
@@ -330,7 +330,7 @@ fn a_producers_numbers_are_dense_and_used_once() {
         ack default 8                   -> checkpoint 8
         known e                         -> no
         ingest e by=p:6                 -> 5 again
-        ingest d by=p:4                 -> refused: producer_sequence 4 was used already for another message; 7 is expected
+        ingest d by=p:4                 -> refused: producer_sequence 4 was already used for another message; 7 is expected
     ");
 }
 
@@ -339,10 +339,10 @@ fn a_permanent_refusal_consumes_its_number() {
     run("
         interface lab                   -> version 1
         refuse big by=p:2               -> refused: producer_sequence 2 leaves a gap: 1 is expected
-        refuse big by=p:1               -> refused: the message with producer_sequence 1 was refused for good
-        refuse big by=p:1               -> refused: the message with producer_sequence 1 was refused for good
-        ingest big by=p:1               -> refused: the message with producer_sequence 1 was refused for good
-        ingest other by=p:1             -> refused: producer_sequence 1 was used already for another message; 2 is expected
+        refuse big by=p:1               -> refused: the message with producer_sequence 1 was permanently refused
+        refuse big by=p:1               -> refused: the message with producer_sequence 1 was permanently refused
+        ingest big by=p:1               -> refused: the message with producer_sequence 1 was permanently refused
+        ingest other by=p:1             -> refused: producer_sequence 1 was already used for another message; 2 is expected
         ingest a by=p:2                 -> 1
         refuse a by=p:2                 -> 1 again
     ");
@@ -355,9 +355,9 @@ fn a_producers_numbers_may_begin_anywhere_and_anew() {
         ingest a by=p:4711              -> refused: producer_sequence 4711 leaves a gap: 1 is expected
         renumber p 0 4710               -> done
         # Another did the same at the same time.
-        renumber p 0 4710               -> refused: the producer's last number is 4710, not 0: another came first; nothing changed
+        renumber p 0 4710               -> refused: the producer's last number is 4710, not 0: another request came first; nothing changed
         ingest a by=p:4711              -> 1
-        ingest x by=p:4710              -> refused: producer_sequence 4710 was used already for another message; 4712 is expected
+        ingest x by=p:4710              -> refused: producer_sequence 4710 was already used for another message; 4712 is expected
         ingest a by=p:4711              -> 1 again
         ingest b by=p:4713              -> refused: producer_sequence 4713 leaves a gap: 4712 is expected
         # One that was refused elsewhere is used up.
@@ -379,7 +379,7 @@ fn stages_follow_each_other_and_may_change_the_message() {
         interface lab stages=check,enrich   -> version 1
         ingest a headers=from:ward          -> 1
         stored 1                            -> payload headers0
-        complete 1 enrich                   -> refused: the report is of turn 1, stage 1; it came too late and changed nothing
+        complete 1 enrich                   -> refused: the report for turn 1, stage 1 came too late and changed nothing
         complete 1 check payload=aa headers=from:lab,by:check  -> done
         slot 1                              -> pending enrich turn 2 attempts 0 losses 0 from 0
         stored 1                            -> payload headers0 headers1
@@ -400,20 +400,20 @@ fn complete_counts_from_an_earlier_turn_and_nothing_else_does() {
         ingest a                        -> 1
         retry 1 check                   -> done
         slot 1                          -> pending check turn 2 attempts 1 losses 0 from 100
-        retry 1 check turn=1            -> refused: the report is of turn 1, stage 0; it came too late and changed nothing
-        reject 1 check turn=1           -> refused: the report is of turn 1, stage 0; it came too late and changed nothing
-        filter 1 check turn=1           -> refused: the report is of turn 1, stage 0; it came too late and changed nothing
-        lose 1 check turn=1             -> refused: the report is of turn 1, stage 0; it came too late and changed nothing
-        complete 1 check turn=3         -> refused: the report is of turn 3, stage 0; it came too late and changed nothing
+        retry 1 check turn=1            -> refused: the report for turn 1, stage 0 came too late and changed nothing
+        reject 1 check turn=1           -> refused: the report for turn 1, stage 0 came too late and changed nothing
+        filter 1 check turn=1           -> refused: the report for turn 1, stage 0 came too late and changed nothing
+        lose 1 check turn=1             -> refused: the report for turn 1, stage 0 came too late and changed nothing
+        complete 1 check turn=3         -> refused: the report for turn 3, stage 0 came too late and changed nothing
         complete 1 check turn=1         -> done
         slot 1                          -> pending enrich turn 3 attempts 0 losses 0 from 0
-        complete 1 check turn=2         -> refused: the report is of turn 2, stage 0; it came too late and changed nothing
-        complete 1 enrich turn=2        -> refused: the report is of turn 2, stage 1; it came too late and changed nothing
+        complete 1 check turn=2         -> refused: the report for turn 2, stage 0 came too late and changed nothing
+        complete 1 enrich turn=2        -> refused: the report for turn 2, stage 1 came too late and changed nothing
         complete 1 enrich               -> done
-        complete 1 enrich               -> refused: the report is of turn 4, stage 1; it came too late and changed nothing
+        complete 1 enrich               -> refused: the report for turn 4, stage 1 came too late and changed nothing
         complete 2 check                -> refused: sequence 2 is not known; the last one is 1
         complete 1 7                    -> refused: stage number 7 does not exist
-        complete 1 check for=5          -> refused: the report is of turn 4, stage 0; it came too late and changed nothing
+        complete 1 check for=5          -> refused: the report for turn 4, stage 0 came too late and changed nothing
     ");
 }
 
@@ -427,7 +427,7 @@ fn after_a_redrive_only_its_own_turns_complete() {
         reject 2 check                  -> done
         redrive 2                       -> in place
         slot 2                          -> pending check turn 4 attempts 0 losses 0 from 0
-        complete 2 check turn=3         -> refused: the report is of turn 3, stage 0; it came too late and changed nothing
+        complete 2 check turn=3         -> refused: the report for turn 3, stage 0 came too late and changed nothing
         complete 2 check turn=4         -> done
     ");
 }
@@ -506,7 +506,7 @@ fn headers_have_a_limit_and_past_it_nothing_changes() {
         "
         interface lab stages=check      -> version 1
         ingest a headers={}             -> 1
-        complete 1 check headers={}     -> refused: the message's headers would be 65 with 250 bytes; at most 64 with 16384 bytes
+        complete 1 check headers={}     -> refused: the message would have 65 headers with 250 bytes; the limit is 64 headers with 16384 bytes
         slot 1                          -> pending check turn 1 attempts 0 losses 0 from 0
         complete 1 check headers={}     -> done
         ",
@@ -536,9 +536,9 @@ fn interfaces_have_names_of_their_own_and_unknown_ones_are_refused() {
         interface lab                   -> version 1
         ingest a                        -> 1
         # One must not take another's place by its id either.
-        interface ward as=lab           -> refused: an interface called \"lab\" exists already
+        interface ward as=lab           -> refused: an interface named \"lab\" already exists
         see default                     -> 1
-        interface lab as=another        -> refused: an interface called \"lab\" exists already
+        interface lab as=another        -> refused: an interface named \"lab\" already exists
         ingest a interface=nowhere      -> refused: interface 5c3a004a-acfa-52f5-b757-d9d338921ca2 is unknown
     ");
 }

@@ -8,18 +8,18 @@ fn answers_carry_the_epoch_of_the_grant_held() {
         interface lab                   -> version 1
         ingest a                        -> 1
         ingest b                        -> 2
-        ack default 1                   -> refused: the answer is of epoch 0; the grant's is 0
+        ack default 1                   -> refused: the answer has epoch 0, but the grant's epoch is 0
         grant default as=one            -> epoch 1 after 0
         ack default 1                   -> checkpoint 1
         grant default as=two            -> epoch 2 after 1
-        ack default 2 epoch=1           -> refused: the answer is of epoch 1; the grant's is 2
-        ack default 2 epoch=3           -> refused: the answer is of epoch 3; the grant's is 2
+        ack default 2 epoch=1           -> refused: the answer has epoch 1, but the grant's epoch is 2
+        ack default 2 epoch=3           -> refused: the answer has epoch 3, but the grant's epoch is 2
         ack default 3                   -> refused: sequence 3 is beyond the release watermark 2
         # An end of an older grant ends nothing.
         end default epoch=1             -> done
         ack default 2                   -> checkpoint 2
         end default                     -> done
-        ack default 2                   -> refused: the answer is of epoch 2; the grant's is 2
+        ack default 2                   -> refused: the answer has epoch 2, but the grant's epoch is 2
         grant 3                         -> refused: destination number 3 does not exist
         ack 3 1                         -> refused: destination number 3 does not exist
     ");
@@ -68,14 +68,14 @@ fn a_delivery_is_tried_again_after_a_pause_and_then_given_up() {
         ingest a                        -> 1
         ingest b                        -> 2
         grant default                   -> epoch 1 after 0
-        again default 2                 -> refused: only checkpoint + 1, which is 1, can be answered so, not 2
-        refused default 2               -> refused: only checkpoint + 1, which is 1, can be answered so, not 2
-        unavailable default 2           -> refused: only checkpoint + 1, which is 1, can be answered so, not 2
+        again default 2                 -> refused: this applies only to checkpoint + 1, which is 1, not to sequence 2
+        refused default 2               -> refused: this applies only to checkpoint + 1, which is 1, not to sequence 2
+        unavailable default 2           -> refused: this applies only to checkpoint + 1, which is 1, not to sequence 2
         time +100
         again default 1 after=400       -> checkpoint 0
         counts default                  -> delivered 0 skipped 0 attempts 1 until 500
         # What was sent before is void.
-        ack default 1 epoch=1           -> refused: the answer is of epoch 1; the grant's is 2
+        ack default 1 epoch=1           -> refused: the answer has epoch 1, but the grant's epoch is 2
         # A laboratory that is down costs no attempts.
         unavailable default 1 after=1000    -> checkpoint 0
         unavailable default 1 after=2000    -> checkpoint 0
@@ -116,7 +116,7 @@ fn a_refused_delivery_is_a_dead_letter_for_that_destination() {
         grant ris                       -> epoch 1 after 0
         refused his 1                   -> checkpoint 1
         letters                         -> 1/his DeliveryRejected
-        ack his 2 epoch=1               -> refused: the answer is of epoch 1; the grant's is 2
+        ack his 2 epoch=1               -> refused: the answer has epoch 1, but the grant's epoch is 2
         ack his 2                       -> checkpoint 2
         see ris                         -> 1, 2
         ack ris 2                       -> checkpoint 2
@@ -407,8 +407,8 @@ fn a_delivery_is_not_given_up_while_the_dead_letters_are_past_their_cap() {
         complete 1 check                -> done
         reject 3 check                  -> done
         reject 2 check                  -> done
-        refused default 1               -> refused: the interface's dead letters are at their cap: 2 with 2 bytes of payload
-        again default 1                 -> refused: the interface's dead letters are at their cap: 2 with 2 bytes of payload
+        refused default 1               -> refused: the interface's dead letters are at their cap: 2 with 2 bytes of payload; redrive or discard some
+        again default 1                 -> refused: the interface's dead letters are at their cap: 2 with 2 bytes of payload; redrive or discard some
         # A refusal changes nothing.
         counts default                  -> delivered 0 skipped 0 attempts 0 until 0
         ack default 1 epoch=1           -> checkpoint 1
@@ -496,7 +496,7 @@ fn a_destination_that_comes_back_under_its_name_goes_on_with_higher_epochs() {
         grant ris                       -> epoch 1 after 0
         update version=1 to=ris         -> version 2
         # What remembers it is voided by it; there is nothing under way.
-        ack ris 0 epoch=1               -> refused: the answer is of epoch 1; the grant's is 3
+        ack ris 0 epoch=1               -> refused: the answer has epoch 1, but the grant's epoch is 3
         ack ris 0                       -> checkpoint 0
         update version=2 to=lis         -> version 3
         update version=3 to=lis,his     -> version 4
@@ -600,7 +600,7 @@ fn a_person_gives_up_the_head_for_one_destination_and_of_two_only_the_first_coun
         ingest b                        -> 2
         grant his                       -> epoch 1 after 0
         unavailable his 1 after=5000 sent=1     -> checkpoint 0
-        skip his 2                      -> refused: only checkpoint + 1, which is 1, can be answered so, not 2
+        skip his 2                      -> refused: this applies only to checkpoint + 1, which is 1, not to sequence 2
         skip his 3                      -> refused: sequence 3 is beyond the release watermark 2
         skip his 1 turn=0               -> refused: the turn is 1, not 0: another answer or decision came first; nothing changed
         counts his                      -> delivered 0 skipped 0 attempts 0 until 5000
@@ -611,7 +611,7 @@ fn a_person_gives_up_the_head_for_one_destination_and_of_two_only_the_first_coun
         see his                         -> 2
         see ris                         -> 1, 2
         # What was sent before is void, and a late answer changes nothing.
-        ack his 1 epoch=2               -> refused: the answer is of epoch 2; the grant's is 3
+        ack his 1 epoch=2               -> refused: the answer has epoch 2, but the grant's epoch is 3
     ");
 }
 
@@ -667,10 +667,10 @@ fn what_a_receiver_says_later_is_kept_with_what_is_settled() {
         ingest a                        -> 1
         ingest b                        -> 2
         grant default                   -> epoch 1 after 0
-        note default 1                  -> refused: sequence 1 is beyond the destination's checkpoint 0: only what it has acknowledged is noted
+        note default 1                  -> refused: sequence 1 is beyond the destination's checkpoint 0: only an acknowledged delivery can have a note
         ack default 1                   -> checkpoint 1
         note default 1                  -> done
-        note default 1 epoch=2          -> refused: the answer is of epoch 2; the grant's is 1
+        note default 1 epoch=2          -> refused: the answer has epoch 2, but the grant's epoch is 1
         note default 0                  -> refused: the record of sequence 0 is no longer kept
         stored 1                        -> record Noted
     ");

@@ -63,7 +63,7 @@ pub enum LogError {
     },
     /// An earlier write or sync failed. Nothing is written any more, even if the disk works again: after a failed sync
     /// its contents are unknown.
-    #[error("the log takes no more writes after an earlier failure: {0}")]
+    #[error("the log accepts no more writes after an earlier failure: {0}")]
     Failed(Arc<LogError>),
     /// The log's writer ended in a panic, which was printed. This is a bug.
     #[error("the log's writer panicked")]
@@ -175,7 +175,7 @@ pub enum StoreError {
     },
     /// The log begins after the stored state: the entries in between are lost.
     #[error(
-        "the state is at log index {applied}, but the log is purged through {purged}: the state folder is not the one that belongs to this log"
+        "the state is at log index {applied}, but the log is purged through {purged}: the state directory does not belong to this log"
     )]
     Behind {
         /// The last applied index.
@@ -184,13 +184,13 @@ pub enum StoreError {
         purged: u64,
     },
     /// An earlier operation failed; nothing is written any more.
-    #[error("the state takes no more changes after an earlier failure: {0}")]
+    #[error("the state accepts no more changes after an earlier failure: {0}")]
     Failed(Arc<StoreError>),
     /// The machine thread ended in a panic, which was printed. This is a bug.
     #[error("the state machine panicked")]
     Panicked,
     /// The state machine has ended.
-    #[error("the state machine has ended")]
+    #[error("the state machine has stopped")]
     Stopped,
 }
 

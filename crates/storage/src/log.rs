@@ -18,7 +18,7 @@
 //!   above the highest marker may be torn, and is cut.
 //! - The first failed write or sync is the last one: it is reported to everybody who waits, and to all later callers.
 //!
-//! `FORMAT.md` beside the sources has the layout byte by byte.
+//! `docs/internals/storage-format.md` has the layout byte by byte.
 
 mod format;
 mod meta;

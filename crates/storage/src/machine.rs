@@ -168,7 +168,7 @@ impl Default for MachineOptions {
 
 /// The machine has ended, or stopped after a failure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the state machine has ended")]
+#[error("the state machine has stopped")]
 pub struct Stopped;
 
 /// Sends jobs to the machine thread from any other thread. Cheap to clone.

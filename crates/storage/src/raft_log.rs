@@ -180,9 +180,7 @@ fn decode(record: Record) -> Result<Entry, LogError> {
         return Err(unreadable("it is too short"));
     }
     if head[0] != RECORD_VERSION {
-        return Err(unreadable(
-            "it was written by a version this one does not know",
-        ));
+        return Err(unreadable("it has an unknown format version"));
     }
     let number = |at: usize| {
         u64::from_le_bytes(

@@ -280,7 +280,7 @@ mod tests {
             "log entry 17",
             "ids_are_known does not hold (the id of every unfinished message is known under its sequence)",
             "ordo interface repair",
-            "docs/quarantine.md",
+            "docs/operating/troubleshooting.md",
         ] {
             assert!(
                 failure.text.contains(part),

@@ -1,4 +1,4 @@
-//! Byte format of the log's files. `FORMAT.md` beside this crate's sources describes it in tables; keep both in step.
+//! Byte format of the log's files. `docs/internals/storage-format.md` describes it in tables; keep both in step.
 //!
 //! All integers are little-endian. Every written byte is covered by a checksum or must be zero, so that no flipped bit
 //! below the highest marker goes unnoticed.
@@ -82,10 +82,10 @@ impl SegmentHeader {
 
     pub fn decode(block: &[u8]) -> Result<Self, &'static str> {
         if block.len() < BLOCK as usize {
-            return Err("the segment header is cut short");
+            return Err("the segment header is truncated");
         }
         if block[..8] != SEGMENT_MAGIC {
-            return Err("the segment header does not begin as one");
+            return Err("the segment header has the wrong magic number");
         }
         if u32_at(block, 56) != crc32c::crc32c(&block[..56])
             || !is_zero(&block[SEGMENT_HEADER_BYTES..BLOCK as usize])
@@ -93,7 +93,7 @@ impl SegmentHeader {
             return Err("the segment header's checksum does not match");
         }
         if u32_at(block, 8) != VERSION {
-            return Err("the segment was written by a version this one does not know");
+            return Err("the segment has an unknown format version");
         }
         Ok(Self {
             chain_seed: u32_at(block, 12),
@@ -305,7 +305,7 @@ pub(crate) fn read_batch(data: &[u8], at: usize) -> Result<RawBatch, &'static st
         cursor += payload_length;
     }
     if cursor != length || records_crc != header.records_crc {
-        return Err("the records are not those the batch's header names");
+        return Err("the records do not match the batch's header");
     }
     if !is_zero(&data_here[length..padded]) {
         return Err("the batch's padding is not zero");

@@ -124,7 +124,7 @@ impl MetaFile {
         if has_segments {
             return Err(LogError::Missing {
                 file: META_NAME.to_owned(),
-                what: "there are segments, so votes were cast",
+                what: "the log has segments, so this file with the vote must exist",
             });
         }
         let meta = Meta {
@@ -146,7 +146,7 @@ impl MetaFile {
         disk.rename(META_TEMPORARY, META_NAME)
             .map_err(LogError::io("rename", META_TEMPORARY))?;
         disk.sync_folder()
-            .map_err(LogError::io("sync the folder of", META_NAME))?;
+            .map_err(LogError::io("sync the directory of", META_NAME))?;
         Ok(Self { file, meta })
     }
 
@@ -161,7 +161,7 @@ impl MetaFile {
             return Err(LogError::damage(
                 META_NAME,
                 length.min(Self::BYTES),
-                "the file does not have its length",
+                "the file has the wrong length",
             ));
         }
         let mut both = vec![0u8; 2 * SLOT_BYTES];
@@ -187,7 +187,7 @@ impl MetaFile {
             [Some(only), None] | [None, Some(only)] => {
                 tracing::warn!(
                     file = META_NAME,
-                    "one slot of the log's meta file was torn or bad; the other serves"
+                    "one slot of the log's meta file is torn or damaged; using the other slot"
                 );
                 only
             }

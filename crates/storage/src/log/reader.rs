@@ -72,7 +72,7 @@ impl ReadPlan {
         if reading.records.is_empty() {
             return Err(LogError::Unreadable {
                 index: start,
-                what: "no segment holds it".to_owned(),
+                what: "no segment contains it".to_owned(),
             });
         }
         Ok(reading.records)
@@ -132,7 +132,7 @@ impl Reading {
                     return Err(LogError::damage(
                         name,
                         offset,
-                        format!("record {} is not there", self.next),
+                        format!("record {} is missing", self.next),
                     ));
                 }
                 self.take(Record {
@@ -144,7 +144,7 @@ impl Reading {
             at += batch.padded;
         }
         if self.next < region.index_end && !self.is_full() {
-            let what = format!("record {} is not there", self.next);
+            let what = format!("record {} is missing", self.next);
             return Err(LogError::damage(name, region.offset, what));
         }
         Ok(())

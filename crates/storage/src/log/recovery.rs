@@ -23,7 +23,7 @@ pub(super) fn open(
 ) -> Result<(Arc<SharedLog>, LogWriter), LogError> {
     let names = disk
         .list()
-        .map_err(LogError::io("list the folder of", "segments"))?;
+        .map_err(LogError::io("list the directory of", "segments"))?;
     let mut numbers: Vec<u64> = names
         .iter()
         .filter_map(|name| segment_number(name))
@@ -50,7 +50,7 @@ pub(super) fn open(
         .unwrap_or(0);
     // The data just read, names included, may be in the page cache only.
     disk.sync_folder()
-        .map_err(LogError::io("sync the folder of", "segments"))?;
+        .map_err(LogError::io("sync the directory of", "segments"))?;
     let resume = match found.segments.back() {
         Some(active) => {
             found.write_again(active)?;
@@ -154,7 +154,7 @@ fn adopt_leftovers(
     }
     if removed {
         disk.sync_folder()
-            .map_err(LogError::io("sync the folder of", "segments"))?;
+            .map_err(LogError::io("sync the directory of", "segments"))?;
     }
     for number in obsolete {
         let name = segment_name(*number);
@@ -211,7 +211,7 @@ impl Found {
                     let file = segment_name(number);
                     return Err(LogError::Missing {
                         file,
-                        what: "the log goes on behind it or ended in it",
+                        what: "the log ends in this segment or a later one",
                     });
                 }
             }
@@ -255,7 +255,7 @@ impl Found {
             return Err(LogError::damage(
                 name,
                 0,
-                "the segment does not follow the one before",
+                "the segment does not follow the previous segment",
             ));
         }
         self.segment_salt = header.salt;
@@ -266,7 +266,7 @@ impl Found {
             return Err(LogError::damage(
                 &segment_name(segment.number + 1),
                 0,
-                "it names an impossible end",
+                "it records an invalid end of the log",
             ));
         }
         let length = usize::try_from(segment.length).expect("a segment fits the address space");
@@ -318,16 +318,16 @@ impl Found {
     /// Refuses a batch that is not the next one.
     fn check_next(&self, header: &BatchHeader, segment: u64) -> Result<(), &'static str> {
         if header.segment != segment || header.segment_salt != self.segment_salt {
-            return Err("the batch is of another life of this file");
+            return Err("the batch is from an earlier use of this file");
         }
         if header.salt != self.salt && header.flags & FLAG_RESET == 0 {
-            return Err("the batch was written before the log was cut here");
+            return Err("the batch was written before the log was truncated here");
         }
         if header.previous_chain != self.chain {
             return Err("the batch does not follow the one before it");
         }
         if header.next_index != self.next_index && header.flags & FLAG_JUMP == 0 {
-            return Err("the batch's index does not follow");
+            return Err("the batch's index is out of order");
         }
         Ok(())
     }
@@ -358,7 +358,7 @@ impl Found {
                     cut = Some(next);
                 }
                 RecordKind::Append | RecordKind::Truncate => {
-                    return Err("a record's index does not follow");
+                    return Err("a record's index is out of order");
                 }
             }
         }

@@ -34,7 +34,7 @@ impl LogWriter {
                 self.count_bytes();
             }
             Err(error) => {
-                tracing::warn!(%error, "a log segment could not be made ahead of its use")
+                tracing::warn!(%error, "cannot preallocate a log segment")
             }
         }
     }
@@ -136,7 +136,7 @@ impl LogWriter {
             // Before any of them is written to, so that no file's bytes contradict its durable name.
             self.disk
                 .sync_folder()
-                .map_err(LogError::io("sync the folder of", "segments"))?;
+                .map_err(LogError::io("sync the directory of", "segments"))?;
             self.count_bytes();
         }
         Ok(())
@@ -194,7 +194,7 @@ pub(super) fn place_segment(
     disk.rename(&spare.name, &name)
         .map_err(LogError::io("rename", &spare.name))?;
     disk.sync_folder()
-        .map_err(LogError::io("sync the folder of", &name))?;
+        .map_err(LogError::io("sync the directory of", &name))?;
     Ok(Arc::new(Segment::new(
         header.number,
         spare.file,

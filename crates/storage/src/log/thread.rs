@@ -84,7 +84,7 @@ impl LogWriter {
                 .name("ordo-log-spare".to_owned())
                 .spawn(move || make(job, &made_in));
             if let Err(error) = spawned {
-                tracing::warn!(%error, "no thread to make a log segment ahead of its use");
+                tracing::warn!(%error, "cannot start a thread to preallocate a log segment");
             }
         }
     }

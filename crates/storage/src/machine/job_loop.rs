@@ -332,7 +332,7 @@ impl<O: Observer> MachineLoop<O> {
             {
                 Err(StoreError::Entry {
                     index,
-                    what: format!("{expected} is the next one"),
+                    what: format!("expected entry {expected}"),
                 })
             }
             _ => Ok(()),

@@ -98,7 +98,7 @@ impl Manifest {
         let split = bytes
             .len()
             .checked_sub(CHECKSUM_BYTES)
-            .ok_or("the manifest is cut short")?;
+            .ok_or("the manifest is truncated")?;
         let (fields, checksum) = bytes.split_at(split);
         if crc32c::crc32c(fields).to_le_bytes() != checksum {
             return Err("the manifest's checksum is wrong".to_owned());

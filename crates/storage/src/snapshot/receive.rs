@@ -125,7 +125,8 @@ impl SnapshotReceiver {
     /// If the manifest is malformed, the disk refuses, or it has no room for the rest: then what was here is removed.
     pub fn held(&mut self) -> Result<Vec<SnapshotHeld>, StoreError> {
         if self.manifest.is_some() {
-            let what = "what is held is asked before the first file, and once";
+            let what =
+                "the list of existing files may be requested only once, before the first file";
             return Err(StoreError::Transfer(what.to_owned()));
         }
         self.take_manifest()?;
@@ -188,12 +189,13 @@ impl SnapshotReceiver {
         }
         self.end_file()?;
         if let Some(name) = self.missing.keys().next() {
-            return Err(StoreError::Transfer(format!("{name} did not come")));
+            return Err(StoreError::Transfer(format!("{name} was not received")));
         }
         if (self.files, self.bytes) != (files, bytes) {
             let (came, had) = (self.files, self.bytes);
-            let what =
-                format!("{came} files with {had} bytes came, but {files} with {bytes} were sent");
+            let what = format!(
+                "{came} files with {had} bytes were received, but {files} with {bytes} were sent"
+            );
             return Err(StoreError::Transfer(what));
         }
         let Self {
@@ -230,7 +232,7 @@ impl SnapshotReceiver {
             || expected + data.len() as u64 > MANIFEST_BYTES_MAX
         {
             return Err(StoreError::Transfer(format!(
-                "{MANIFEST} at {offset} is not what comes next"
+                "{MANIFEST} at {offset} is out of order"
             )));
         }
         self.manifest_bytes.extend_from_slice(data);
@@ -264,8 +266,8 @@ impl SnapshotReceiver {
 
     fn begin_file(&mut self, name: &str) -> Result<(), StoreError> {
         let expected = self.missing.remove(name);
-        let expected = expected
-            .ok_or_else(|| StoreError::Transfer(format!("{name:?} is not what comes next")))?;
+        let expected =
+            expected.ok_or_else(|| StoreError::Transfer(format!("{name:?} is out of order")))?;
         let begun = self.begun.remove(name).unwrap_or((0, 0));
         // A transfer may take hours, in which the space that it began with can go.
         self.store
@@ -405,7 +407,7 @@ impl Incoming {
         let name = &self.expected.name;
         if offset != self.bytes {
             return Err(StoreError::Transfer(format!(
-                "{name} at {offset} came where {} belongs",
+                "a chunk of {name} has offset {offset}; expected {}",
                 self.bytes
             )));
         }

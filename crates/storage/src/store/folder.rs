@@ -86,7 +86,7 @@ impl StateFolder {
     fn current(&self) -> Result<u64, StoreError> {
         self.numbers()?.pop().ok_or_else(|| StoreError::Damage {
             folder: self.path.display().to_string(),
-            what: "the folder with the table files is missing".to_owned(),
+            what: "the directory with the table files is missing".to_owned(),
         })
     }
 

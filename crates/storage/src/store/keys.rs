@@ -144,7 +144,7 @@ const AFTER_SEQUENCE: [u8; 16] = [0xff; 16];
 
 /// The bytes are not a valid key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a key of kind {kind:#04x} with {length} bytes is none that this version writes")]
+#[error("a key of kind {kind:#04x} with {length} bytes is unknown to this version")]
 pub struct KeyError {
     /// The first byte; 0 for an empty key.
     pub kind: u8,

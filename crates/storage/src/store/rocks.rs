@@ -72,7 +72,7 @@ impl Drop for Folder {
             && let Err(error) = fs::remove_dir_all(&self.path)
         {
             // The next start will try again.
-            tracing::warn!(folder = %self.path.display(), %error, "a replaced state folder stays for now");
+            tracing::warn!(folder = %self.path.display(), %error, "cannot remove a replaced state directory yet");
         }
     }
 }
@@ -298,7 +298,7 @@ impl Engine for RocksEngine {
         // If this fails, the next start may need the file: see `check_tables`.
         self.db
             .ingest_external_file_opts(&options, vec![&path])
-            .map_err(self.error("take a new table file"))
+            .map_err(self.error("ingest a new table file"))
     }
 
     fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
@@ -339,7 +339,7 @@ impl Engine for RocksEngine {
             Ok(_) => {
                 let _ = stands.recv();
             }
-            Err(error) => tracing::warn!(%error, "no thread for a scan of the state"),
+            Err(error) => tracing::warn!(%error, "cannot start a thread to scan the state"),
         }
     }
 
@@ -351,7 +351,7 @@ impl Engine for RocksEngine {
         let files = self.level_zero_files();
         (files >= LEVEL_ZERO_BEHIND).then(|| {
             format!(
-                "{files} new table files of the state wait to be merged, {LEVEL_ZERO_BEHIND} may"
+                "{files} new table files of the state are waiting for compaction; the limit is {LEVEL_ZERO_BEHIND}"
             )
         })
     }
@@ -415,7 +415,7 @@ fn check_tables(shared: &RocksShared, folder: &Path) -> Result<Vec<LiveFile>, St
         if !is_whole(&path) {
             return Err(StoreError::Damage {
                 folder: folder.display().to_string(),
-                what: format!("{name} is missing, or has not all of its {bytes} bytes"),
+                what: format!("{name} is missing, or does not have the expected {bytes} bytes"),
             });
         }
     }

@@ -263,7 +263,7 @@ impl WriteBuffer {
         let waiting = self.shared.tables().len() - 1;
         if waiting >= TABLES_BEHIND {
             return Some(format!(
-                "{waiting} tables of changed rows wait to be written to the disk, {TABLES_BEHIND} may"
+                "{waiting} write buffers are waiting to be written to the disk; the limit is {TABLES_BEHIND}"
             ));
         }
         self.shared.engine.behind()

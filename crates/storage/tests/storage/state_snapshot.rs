@@ -227,18 +227,18 @@ const WRONGS: &[Wrong] = &[
         again(&mut chunks[0], data);
     }),
     ("manifest", |chunks| drop(chunks.remove(0))),
-    ("did not come", |chunks| {
+    ("was not received", |chunks| {
         let last = chunks.last().unwrap().file.clone();
         chunks.retain(|chunk| chunk.file != last);
     }),
-    ("is not what comes next", |chunks| {
+    ("is out of order", |chunks| {
         chunks[1].file = "../../IDENTITY".to_owned()
     }),
-    ("is not what comes next", |chunks| {
+    ("is out of order", |chunks| {
         let again = chunks[1].clone();
         chunks.push(again);
     }),
-    ("belongs", |chunks| chunks[1].offset += 1),
+    ("has offset", |chunks| chunks[1].offset += 1),
     ("longer than", |chunks| {
         let last = chunks.len() - 1;
         let data = [&chunks[last].data[..], b"more"].concat();

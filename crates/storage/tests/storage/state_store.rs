@@ -310,7 +310,7 @@ async fn an_entry_left_out_is_refused() {
     entries.remove(5);
     let error = running.apply(entries).await.unwrap_err().to_string();
     assert!(
-        error.contains("log entry 7 cannot be applied: 6 is the next one"),
+        error.contains("log entry 7 cannot be applied: expected entry 6"),
         "{error}"
     );
 }

@@ -1,7 +1,7 @@
 //! The naive model: the promises of the state machine, written down a second time, slowly.
 //!
 //! It keeps every message that ever existed with its fate at each destination, and counts everything else afresh
-//! whenever it is asked. The guarantees (numbered as in `docs/testing.md`) mean the following here:
+//! whenever it is asked. The guarantees (numbered as in `docs/guarantees.md`) mean the following here:
 //!
 //! - 2: an accepted message is pushed to the end of the list; its place is its sequence, and never changes.
 //! - 3: an entry's ingests count only if its n follows the last one of its run; a higher (term, run) begins at
