@@ -92,7 +92,7 @@ fn hint(error: &anyhow::Error, cluster: &str) -> String {
     };
     match refusal.reason {
         Reason::Unspecified => {
-            format!("\n      the cluster was looked for at {cluster} (--cluster, ORDO_CLUSTER)")
+            format!("\n      addresses tried: {cluster} (--cluster, ORDO_CLUSTER)")
         }
         Reason::FeatureLevel if !refusal.text.contains(RAISE) => {
             format!("\n      upgrade all nodes, then run `{RAISE}`")

@@ -196,7 +196,7 @@ async fn messages_are_found_by_what_they_have() {
     ask(20_000).await;
 }
 
-/// Takes some minutes. What it prints stands in the README.
+/// Takes some minutes.
 #[tokio::test]
 #[ignore = "ten million messages"]
 async fn answers_among_ten_million() {
