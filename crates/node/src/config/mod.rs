@@ -94,7 +94,7 @@ pub struct RaftTiming {
     pub keep_entries: u64,
 }
 
-/// The default cap of dead letters: at some 90 bytes each they take about a third of the memory.
+/// The default cap of dead letters: at under 90 bytes each they take at most a third of the memory.
 const fn dead_letters_for(memory_bytes: u64) -> u64 {
     memory_bytes / 256
 }
