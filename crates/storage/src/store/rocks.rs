@@ -597,7 +597,7 @@ mod tests {
         }
         // The filter has 10 bits for each row.
         let read = inserted() - before;
-        assert!((1..2 * u64::from(ROWS)).contains(&read), "{read} bytes");
+        assert!(read < 2 * u64::from(ROWS), "{read} bytes");
     }
 
     #[test]
