@@ -11,8 +11,9 @@ use std::time::Duration;
 const POPULATE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/populate");
 /// So that a node that was away needs a snapshot.
 const SHORT_LOG: &str = "[raft]\nsnapshot_entries = 100\nkeep_entries = 0\n";
-/// Entries after which consensus has certainly cut the log behind a snapshot.
-const CUT_AFTER: u64 = 300;
+/// Entries after which the leader has truncated its log behind a snapshot. A fast build needs many: the log is kept
+/// while the leader still tries to send it to the node that was killed.
+const CUT_AFTER: u64 = 2_000;
 /// Pause between two messages of the load.
 const PAUSE: Duration = Duration::from_millis(5);
 
