@@ -14,9 +14,10 @@ use std::time::Duration;
 
 /// Bytes of a call's request, unless it carries a message: an interface's configuration is the largest.
 pub(crate) const CALL_BYTES_MAX: usize = 256 * 1024;
-/// Bytes of bodies after which a frame to a client is sent; a single larger body goes alone. One client can leave a few
-/// times this amount unread.
-pub(crate) const FRAME_BYTES: usize = 256 * 1024;
+/// Encoded bytes after which a frame to a client is sent; a single larger body goes alone. One client can leave a few
+/// times this amount unread. It holds a full frame of small messages: a frame of assignments comes back as a frame of
+/// reports and becomes one log entry, so smaller frames cost more entries.
+pub(crate) const FRAME_BYTES: usize = 384 * 1024;
 /// Bytes by which an incomplete frame of a client must grow to be waited for any longer. As many as a stream's window,
 /// which may be full of bytes that we have not read ourselves.
 pub(crate) const PROGRESS_BYTES: usize = 1024 * 1024;
