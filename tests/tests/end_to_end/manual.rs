@@ -1,11 +1,11 @@
 //! The manual's shell examples run, and its links lead somewhere.
 
+use crate::shell::with_ordo;
 use ordo_tests::{Nodes, PATIENCE, ordo};
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 use rustix::process::{Pid, Signal, kill_process_group};
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use tokio::process::Command;
 
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
@@ -94,14 +94,9 @@ async fn run_examples(page: &str) {
     let nodes = Nodes::three().await.unwrap();
     let (directory, log) = (tempfile::tempdir().unwrap(), nodes.folder().join("log"));
     let output = File::create(&log).unwrap();
-    let programs = ordo().parent().unwrap().display().to_string();
-    let path = format!("{programs}:{}", std::env::var("PATH").unwrap());
-    let mut bash = Command::new("bash")
+    let mut bash = with_ordo("bash", &nodes)
         .args(["-e", "-x", "-o", "pipefail", "-c", &script])
-        .env("PATH", path)
-        .env("ORDO_CLUSTER", nodes.addresses())
         .current_dir(directory.path())
-        .stdin(Stdio::null())
         .stdout(output.try_clone().unwrap())
         .stderr(output)
         .process_group(0)

@@ -5,6 +5,18 @@ use serde_json::Value;
 use std::process::Stdio;
 use tokio::process::{Child, Command};
 
+/// Prepares `program` to run with `ordo` in its path, pointed at `nodes`.
+pub fn with_ordo(program: &str, nodes: &Nodes) -> Command {
+    let programs = ordo().parent().unwrap().display().to_string();
+    let path = format!("{programs}:{}", std::env::var("PATH").unwrap());
+    let mut command = Command::new(program);
+    command
+        .env("PATH", path)
+        .env("ORDO_CLUSTER", nodes.addresses())
+        .stdin(Stdio::null());
+    command
+}
+
 /// A shell in a directory of its own, with `ordo` in its path.
 pub struct Shell {
     nodes: Nodes,
@@ -17,17 +29,10 @@ impl Shell {
     }
 
     fn command(&self, line: &str) -> Command {
-        let programs = ordo().parent().unwrap().display().to_string();
-        let mut command = Command::new("sh");
+        let mut command = with_ordo("sh", &self.nodes);
         command
             .args(["-c", line])
-            .env(
-                "PATH",
-                format!("{programs}:{}", std::env::var("PATH").unwrap()),
-            )
-            .env("ORDO_CLUSTER", self.nodes.addresses())
             .current_dir(self.nodes.folder())
-            .stdin(Stdio::null())
             .kill_on_drop(true);
         command
     }
