@@ -25,7 +25,6 @@ mod workload;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Result;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -42,10 +41,6 @@ use step::Clients;
 use sweep::Sweep;
 use target::Target;
 use workload::Workload;
-
-/// How long a node may serve the same metrics page. Repeated here so that this crate compiles without `ordo-node`; the
-/// `ordo` program asserts that the two agree.
-pub const METRICS_CACHED_FOR: Duration = Duration::from_millis(100);
 
 /// Arguments of `ordo bench`.
 #[derive(Clone, Debug, clap::Args)]

@@ -6,6 +6,7 @@ use anyhow::{Context, Result};
 use ordo_cli_support::args::Global;
 use ordo_cli_support::nodes::{Nodes, Setup};
 use ordo_client::{Admin, Cluster};
+use ordo_wire::limits::METRICS_CACHED_FOR;
 
 use super::counters::{Counters, Counts};
 use super::kills::kill_leaders;
@@ -15,7 +16,6 @@ use super::scenario::Scenario;
 use super::stages::delete_interfaces;
 use super::usage::{Processes, Usage};
 use super::workload::Workload;
-use crate::METRICS_CACHED_FOR;
 
 /// A cluster, and how to see what it uses.
 pub struct Target {

@@ -20,11 +20,6 @@ use args::OutputFormat;
 use cli::{Cli, Command};
 use exit::Exit;
 
-// The benchmark waits for a node's cached metrics page to expire.
-const _: () = assert!(
-    ordo_bench::METRICS_CACHED_FOR.as_millis() == ordo_node::serve::METRICS_CACHED_FOR.as_millis()
-);
-
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let output = cli.global.output;

@@ -18,7 +18,6 @@ mod tasks;
 mod tests;
 mod watch_raft;
 
-pub use http::METRICS_CACHED_FOR;
 pub use seams::{Measure, Seams};
 pub use stop::leave;
 pub use storage::SimulatedStorage;

@@ -16,6 +16,7 @@ use openraft::async_runtime::WatchReceiver;
 use ordo_server::http::{Accepted, OPENMETRICS, Shutdown};
 use ordo_storage::log::Log;
 use ordo_storage::{LogId, StateStore};
+use ordo_wire::limits::METRICS_CACHED_FOR;
 use prometheus_client::metrics::counter::Counter;
 use std::io;
 use std::sync::Arc;
@@ -23,8 +24,6 @@ use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::{Instant, timeout};
 
-/// Time for which a page of metrics is reused.
-pub const METRICS_CACHED_FOR: Duration = Duration::from_millis(100);
 /// Time for which a look at all interfaces counts. It takes some milliseconds of the machine thread, in small parts.
 const SURVEY_EVERY: Duration = Duration::from_secs(2);
 /// Time that such a look may take. A page is shown without it where the machine thread is busy.
