@@ -1,0 +1,177 @@
+//! The server's side of a handshake.
+
+use crate::certificate::Certificate;
+use crate::error::{Cause, HandshakeError, LoadError};
+use crate::files::{Material, provider};
+use crate::reload::{FileStatus, Reload, Reloading};
+use crate::settings::{Mode, Protocol, Settings};
+use crate::verifier::Verifier;
+use crate::{HANDSHAKE_WITHIN, Io};
+use rustls::ServerConfig;
+use rustls::server::NoServerSessionStorage;
+use rustls::sign::SingleCertAndKey;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+
+/// The first byte of every TLS connection. HTTP and MLLP never begin with it.
+const HANDSHAKE_RECORD: u8 = 0x16;
+/// Limits on what a refused client may still send. Closing a socket with unread data resets the connection, and the
+/// client may then lose the reason.
+const LINGER: Duration = Duration::from_secs(1);
+const LINGER_BYTES: u64 = 256 * 1024;
+const NEEDS_TLS: &str = "this port requires TLS";
+
+/// Accepts TLS on one listener.
+pub struct Acceptor(Reloading<ServerConfig>);
+
+/// How a client has connected.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Session {
+    /// False for plaintext.
+    pub is_tls: bool,
+    /// The client's certificate, verified.
+    pub certificate: Option<Arc<Certificate>>,
+}
+
+impl Acceptor {
+    /// Reads the files. A listener whose mode is [`Mode::Off`] needs no acceptor.
+    ///
+    /// # Errors
+    /// A file is missing or cannot be used.
+    pub fn new(settings: Settings, protocol: Protocol) -> Result<Self, LoadError> {
+        Reloading::new(settings, protocol, server_config).map(Self)
+    }
+
+    /// Its settings.
+    #[must_use]
+    pub const fn settings(&self) -> &Settings {
+        &self.0.settings
+    }
+
+    /// Performs the handshake, within [`HANDSHAKE_WITHIN`]. Run it apart from the loop that accepts connections.
+    ///
+    /// In [`Mode::Optional`] the first byte tells TLS from plaintext. There is no time limit for that byte, because
+    /// plaintext clients may stay idle; the caller limits idle connections.
+    ///
+    /// # Errors
+    /// The handshake failed, with its cause.
+    pub async fn accept(&self, io: impl Io) -> Result<(Box<dyn Io>, Session), HandshakeError> {
+        // Reads bypass this buffer once it is empty.
+        let mut io = BufReader::with_capacity(1, io);
+        if self.settings().mode != Mode::Required && !begins_tls(&mut io).await? {
+            return Ok((Box::new(io), Session::default()));
+        }
+        let handshake = timeout(HANDSHAKE_WITHIN, self.handshake(io)).await;
+        handshake.unwrap_or_else(|_| Err(HandshakeError::stalled()))
+    }
+
+    async fn handshake(
+        &self,
+        mut io: BufReader<impl Io>,
+    ) -> Result<(Box<dyn Io>, Session), HandshakeError> {
+        if !begins_tls(&mut io).await? {
+            close_with(io, &plaintext_refusal(self.0.protocol)).await;
+            let text = "the client sent plaintext to a TLS port";
+            return Err(HandshakeError::new(Cause::Plaintext, text));
+        }
+        let accept = TlsAcceptor::from(self.0.config()).accept(io);
+        match accept.into_fallible().await {
+            Ok(stream) => {
+                let chain = stream.get_ref().1.peer_certificates();
+                let certificate = chain.and_then(|chain| Certificate::parse(chain.first()?));
+                let session = Session {
+                    is_tls: true,
+                    certificate: certificate.map(Arc::new),
+                };
+                Ok((Box::new(stream), session))
+            }
+            Err((error, io)) => {
+                close_with(io, &[]).await;
+                Err(HandshakeError::of_io(&error))
+            }
+        }
+    }
+}
+
+impl Reload for Acceptor {
+    fn reload(&self) -> bool {
+        self.0.reload()
+    }
+
+    fn status(&self) -> FileStatus {
+        self.0.status()
+    }
+}
+
+impl fmt::Debug for Acceptor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Acceptor").field(self.settings()).finish()
+    }
+}
+
+fn server_config(
+    settings: &Settings,
+    protocol: Protocol,
+    material: &Material,
+) -> Result<ServerConfig, LoadError> {
+    let Some((own, _)) = &material.own else {
+        let text = "a TLS listener needs a certificate and its key";
+        return Err(LoadError::new("certificate", text));
+    };
+    let builder = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .expect("the provider supports the default versions");
+    let builder = match settings.client_certificate {
+        Mode::Off => builder.with_no_client_auth(),
+        _ => builder.with_client_cert_verifier(Verifier::new(settings, material)?),
+    };
+    let mut config = builder.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))));
+    config.alpn_protocols = protocol.alpn();
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(config)
+}
+
+async fn begins_tls(io: &mut BufReader<impl Io>) -> Result<bool, HandshakeError> {
+    match io.fill_buf().await {
+        Ok([first, ..]) => Ok(*first == HANDSHAKE_RECORD),
+        _ => {
+            let text = "the client closed the connection without sending anything";
+            Err(HandshakeError::new(Cause::Closed, text))
+        }
+    }
+}
+
+/// Tells a plaintext client, in its own protocol, that it needs TLS. MLLP has no way to say so that could not be taken
+/// for a decision about the message.
+fn plaintext_refusal(protocol: Protocol) -> Vec<u8> {
+    match protocol {
+        // RFC 9113: an empty SETTINGS frame, then GOAWAY with INADEQUATE_SECURITY and the text as debug data.
+        Protocol::Grpc => [
+            &[0, 0, 0, 0x4, 0, 0, 0, 0, 0][..],
+            &[0, 0, 8 + NEEDS_TLS.len() as u8, 0x7, 0, 0, 0, 0, 0],
+            &[0, 0, 0, 0, 0, 0, 0, 0xc],
+            NEEDS_TLS.as_bytes(),
+        ]
+        .concat(),
+        Protocol::Http => {
+            format!("HTTP/1.1 400 Bad Request\r\nconnection: close\r\n\r\n{NEEDS_TLS}\n")
+                .into_bytes()
+        }
+        Protocol::Mllp => Vec::new(),
+    }
+}
+
+async fn close_with(mut io: impl Io, last_bytes: &[u8]) {
+    let close = async {
+        io.write_all(last_bytes).await?;
+        io.shutdown().await?;
+        tokio::io::copy(&mut io.take(LINGER_BYTES), &mut tokio::io::sink()).await
+    };
+    // The connection is given up either way.
+    let _ = timeout(LINGER, close).await;
+}

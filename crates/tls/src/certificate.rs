@@ -1,0 +1,165 @@
+//! The facts about an X.509 certificate that Ordo acts on.
+
+use sha2::{Digest as _, Sha256};
+use std::fmt;
+use std::net::IpAddr;
+use std::str::FromStr;
+use std::time::{Duration, UNIX_EPOCH};
+use x509_parser::extensions::GeneralName;
+use x509_parser::prelude::{FromDer, X509Certificate};
+use x509_parser::time::ASN1Time;
+
+/// RFC 5280 allows 20 bytes; some CAs use more.
+const SERIAL_DIGITS_MAX: usize = 64;
+/// The end of the year 9999, the last time that RFC 3339 can express.
+const TIME_MS_MAX: u64 = 253_402_300_799_000;
+
+/// A parsed certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Certificate {
+    /// The subject's common name; empty if it has none, or several.
+    pub common_name: String,
+    /// The DNS names and IP addresses among its subject alternative names.
+    pub names: Vec<String>,
+    /// The issuer's distinguished name.
+    pub issuer: String,
+    /// Its serial number.
+    pub serial: Serial,
+    /// SHA-256 of its DER encoding.
+    pub fingerprint: Fingerprint,
+    /// Start of its validity, in milliseconds since 1970.
+    pub not_before_ms: u64,
+    /// End of its validity, in milliseconds since 1970.
+    pub not_after_ms: u64,
+    /// True if it may sign certificates.
+    pub is_ca: bool,
+}
+
+impl Certificate {
+    /// Parses DER; `None` if it is no certificate. The signature is not checked.
+    #[must_use]
+    pub fn parse(der: &[u8]) -> Option<Self> {
+        let (_, parsed) = X509Certificate::from_der(der).ok()?;
+        let common_names: Vec<_> = parsed.subject().iter_common_name().collect();
+        let common_name = match common_names[..] {
+            [only] => only.as_str().unwrap_or_default(),
+            _ => "",
+        };
+        let alternatives = parsed.subject_alternative_name().ok()?;
+        let alternatives = alternatives.iter().flat_map(|it| &it.value.general_names);
+        let ms = |time: ASN1Time| u64::try_from(time.timestamp()).unwrap_or(0) * 1_000;
+        Some(Self {
+            common_name: common_name.to_owned(),
+            names: alternatives.filter_map(host_of).collect(),
+            issuer: parsed.issuer().to_string(),
+            serial: Serial::of_digits(&hex(parsed.raw_serial())),
+            fingerprint: Fingerprint::of(der),
+            not_before_ms: ms(parsed.validity().not_before),
+            not_after_ms: ms(parsed.validity().not_after),
+            is_ca: parsed.is_ca(),
+        })
+    }
+
+    /// Returns true if `name` is one of its [`names`](Self::names). A wildcard does not count.
+    #[must_use]
+    pub fn has_name(&self, name: &str) -> bool {
+        self.names.iter().any(|it| it.eq_ignore_ascii_case(name))
+    }
+}
+
+fn host_of(name: &GeneralName<'_>) -> Option<String> {
+    match name {
+        GeneralName::DNSName(name) => Some((*name).to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(*bytes).map(IpAddr::from);
+            let address = v4.or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
+            Some(address.ok()?.to_string())
+        }
+        _ => None,
+    }
+}
+
+/// Formats milliseconds since 1970 as in RFC 3339.
+pub(crate) fn date(ms: u64) -> impl fmt::Display {
+    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms.min(TIME_MS_MAX)))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// The hexadecimal digits of a value as tools print it: `AB:CD`, `ab cd`, `0xabcd` or `serial=ABCD`.
+fn digits_of(text: &str) -> Option<String> {
+    let value = text.rsplit('=').next()?.trim().to_ascii_lowercase();
+    let value = value.trim_start_matches("sha256:").trim_start_matches("0x");
+    let digits = value.replace([':', ' '], "");
+    let is_hex = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_hex.then_some(digits)
+}
+
+/// A certificate's serial number, in lowercase hexadecimal without leading zeros.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Serial(String);
+
+impl Serial {
+    /// The values that can be parsed.
+    pub const ALLOWED: &str = "1 to 64 hexadecimal digits, with or without colons";
+
+    fn of_digits(digits: &str) -> Self {
+        match digits.trim_start_matches('0') {
+            "" => Self("0".to_owned()),
+            digits => Self(digits.to_owned()),
+        }
+    }
+
+    /// Its digits.
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+impl FromStr for Serial {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let serial = digits_of(text).map(|digits| Self::of_digits(&digits));
+        let serial = serial.filter(|serial| serial.0.len() <= SERIAL_DIGITS_MAX);
+        serial.ok_or(Self::ALLOWED)
+    }
+}
+
+impl fmt::Display for Serial {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// SHA-256 of a certificate, in lowercase hexadecimal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fingerprint(String);
+
+impl Fingerprint {
+    /// The values that can be parsed.
+    pub const ALLOWED: &str =
+        "a SHA-256 fingerprint: 64 hexadecimal digits, with or without colons";
+
+    pub(crate) fn of(der: &[u8]) -> Self {
+        Self(hex(&Sha256::digest(der)))
+    }
+}
+
+impl FromStr for Fingerprint {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let digits = digits_of(text).filter(|digits| digits.len() == 64);
+        digits.map(Self).ok_or(Self::ALLOWED)
+    }
+}
+
+impl fmt::Display for Fingerprint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}

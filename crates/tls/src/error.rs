@@ -1,0 +1,233 @@
+//! Errors of files and of handshakes, each with its cause in words.
+
+use crate::certificate::date;
+use rustls::{AlertDescription, CertificateError, Error};
+use std::io;
+use std::sync::Arc;
+
+/// A certificate, key or CA file cannot be used. The text never contains key material.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{setting}: {text}")]
+pub struct LoadError {
+    /// The setting that names the file: `certificate`, `key` or `ca`.
+    pub setting: &'static str,
+    /// The file, and what is wrong with it.
+    pub text: String,
+}
+
+impl LoadError {
+    pub(crate) fn new(setting: &'static str, text: impl Into<String>) -> Self {
+        Self {
+            setting,
+            text: text.into(),
+        }
+    }
+}
+
+/// Why a handshake failed. The causes about a certificate apply to that of either end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Cause {
+    /// A certificate has expired.
+    Expired,
+    /// A certificate is not valid yet.
+    NotYetValid,
+    /// The server's certificate is for another host.
+    WrongName,
+    /// A certificate is self-signed, or signed by a CA that is not trusted.
+    UnknownCa,
+    /// A certificate has none of the pinned fingerprints.
+    NotPinned,
+    /// A certificate's serial number is denied.
+    Denied,
+    /// A certificate is unusable for another reason.
+    BadCertificate,
+    /// The client has no certificate, and needs one.
+    NoCertificate,
+    /// The two ends have no TLS version, cipher or application protocol in common.
+    NoCommonCipher,
+    /// The other end does not speak TLS.
+    Plaintext,
+    /// The handshake stalled.
+    Timeout,
+    /// The other end closed the connection.
+    Closed,
+    /// Any other violation of the protocol.
+    Other,
+}
+
+impl Cause {
+    /// The cause as the label of a metric.
+    #[must_use]
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::Expired => "expired",
+            Self::NotYetValid => "not_yet_valid",
+            Self::WrongName => "wrong_name",
+            Self::UnknownCa => "unknown_ca",
+            Self::NotPinned => "not_pinned",
+            Self::Denied => "denied",
+            Self::BadCertificate => "bad_certificate",
+            Self::NoCertificate => "no_certificate",
+            Self::NoCommonCipher => "no_common_cipher",
+            Self::Plaintext => "plaintext",
+            Self::Timeout => "timeout",
+            Self::Closed => "closed",
+            Self::Other => "other",
+        }
+    }
+}
+
+/// A handshake failed. Text from the other end's certificate is quoted and escaped.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("TLS handshake failed: {text}")]
+pub struct HandshakeError {
+    /// The cause.
+    pub cause: Cause,
+    /// The cause in words.
+    pub text: String,
+}
+
+impl HandshakeError {
+    pub(crate) fn new(cause: Cause, text: impl Into<String>) -> Self {
+        Self {
+            cause,
+            text: text.into(),
+        }
+    }
+
+    /// Finds a TLS failure in an I/O error. In TLS 1.3 a client learns that its certificate was refused only when it
+    /// first reads.
+    #[must_use]
+    pub fn within(error: &io::Error) -> Option<Self> {
+        let inner = error.get_ref()?;
+        let own = inner.downcast_ref::<Self>().cloned();
+        own.or_else(|| inner.downcast_ref().map(of_rustls))
+    }
+
+    pub(crate) fn of_io(error: &io::Error) -> Self {
+        Self::within(error).unwrap_or_else(|| {
+            let text = format!("the other end closed the connection, or does not use TLS: {error}");
+            Self::new(Cause::Closed, text)
+        })
+    }
+
+    pub(crate) fn stalled() -> Self {
+        let seconds = crate::HANDSHAKE_WITHIN.as_secs();
+        let text = format!("the other end did not complete it within {seconds} s");
+        Self::new(Cause::Timeout, text)
+    }
+
+    /// Carries the error through a verifier of rustls.
+    pub(crate) fn into_rustls(self) -> Error {
+        CertificateError::Other(rustls::OtherError(Arc::new(self))).into()
+    }
+}
+
+impl From<HandshakeError> for io::Error {
+    fn from(error: HandshakeError) -> Self {
+        Self::new(io::ErrorKind::InvalidData, error)
+    }
+}
+
+const NOTHING_IN_COMMON: &str = "no common cipher or protocol version; Ordo supports TLS 1.3, and TLS 1.2 with ECDHE \
+                                 and AES-GCM or ChaCha20";
+
+fn of_rustls(error: &Error) -> HandshakeError {
+    let (cause, text) = match error {
+        Error::InvalidCertificate(error) => return of_certificate(error),
+        Error::AlertReceived(alert) => return of_alert(*alert),
+        Error::NoCertificatesPresented => (
+            Cause::NoCertificate,
+            "the client presented no certificate, and this port requires one".to_owned(),
+        ),
+        Error::PeerIncompatible(detail) => (
+            Cause::NoCommonCipher,
+            format!("{NOTHING_IN_COMMON} ({detail:?})"),
+        ),
+        Error::NoApplicationProtocol => (
+            Cause::NoCommonCipher,
+            "no common application protocol (ALPN); check the port".to_owned(),
+        ),
+        Error::InvalidMessage(
+            rustls::InvalidMessage::InvalidContentType
+            | rustls::InvalidMessage::UnknownProtocolVersion,
+        ) => (
+            Cause::Plaintext,
+            "the other end responded in plaintext; TLS is not enabled on its port".to_owned(),
+        ),
+        error => (Cause::Other, error.to_string()),
+    };
+    HandshakeError::new(cause, text)
+}
+
+fn of_certificate(error: &CertificateError) -> HandshakeError {
+    let (cause, text) = match error {
+        CertificateError::ExpiredContext { not_after, .. } => (
+            Cause::Expired,
+            format!("expired at {}", date(not_after.as_secs() * 1_000)),
+        ),
+        CertificateError::Expired => (Cause::Expired, "has expired".to_owned()),
+        CertificateError::NotValidYetContext { not_before, .. } => (
+            Cause::NotYetValid,
+            format!(
+                "is not valid before {}; check both clocks",
+                date(not_before.as_secs() * 1_000)
+            ),
+        ),
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => (
+            Cause::UnknownCa,
+            "is self-signed or signed by an unknown CA".to_owned(),
+        ),
+        CertificateError::Revoked => (Cause::Denied, "is denied by its serial number".to_owned()),
+        CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => (
+            Cause::BadCertificate,
+            format!("has the wrong extended key usage: {error}"),
+        ),
+        CertificateError::Other(other) => match other.0.downcast_ref::<HandshakeError>() {
+            Some(own) => return own.clone(),
+            None => (Cause::BadCertificate, format!("is invalid: {other}")),
+        },
+        error => (Cause::BadCertificate, format!("is invalid: {error}")),
+    };
+    HandshakeError::new(cause, format!("the other end's certificate {text}"))
+}
+
+fn of_alert(alert: AlertDescription) -> HandshakeError {
+    let (cause, text) = match alert {
+        AlertDescription::CertificateExpired => (
+            Cause::Expired,
+            "says that our certificate has expired or is not valid yet",
+        ),
+        AlertDescription::UnknownCA => (
+            Cause::UnknownCa,
+            "says that our certificate is signed by an unknown CA",
+        ),
+        AlertDescription::CertificateRevoked => (Cause::Denied, "has denied our certificate"),
+        AlertDescription::CertificateRequired => {
+            (Cause::NoCertificate, "requires a client certificate")
+        }
+        AlertDescription::BadCertificate
+        | AlertDescription::UnsupportedCertificate
+        | AlertDescription::CertificateUnknown
+        | AlertDescription::DecryptError
+        | AlertDescription::AccessDenied => (
+            Cause::BadCertificate,
+            "does not accept our certificate; its log has the reason",
+        ),
+        AlertDescription::HandshakeFailure => (
+            Cause::NoCommonCipher,
+            "has no common cipher with us, or requires a client certificate",
+        ),
+        AlertDescription::ProtocolVersion | AlertDescription::InsufficientSecurity => (
+            Cause::NoCommonCipher,
+            "has no common cipher or protocol version with us",
+        ),
+        AlertDescription::NoApplicationProtocol => (
+            Cause::NoCommonCipher,
+            "speaks another application protocol; check the port",
+        ),
+        _ => (Cause::Other, "ended it"),
+    };
+    HandshakeError::new(cause, format!("the other end {text} (alert {alert:?})"))
+}

@@ -1,0 +1,179 @@
+//! Reads and checks the PEM files of one end.
+
+use crate::certificate::{Certificate, date};
+use crate::error::LoadError;
+use crate::settings::Settings;
+use rustls::RootCertStore;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use rustls::sign::CertifiedKey;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Larger than a bundle of all public CAs.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// The contents of the files, as they were read.
+#[derive(PartialEq, Eq)]
+pub(crate) struct Contents {
+    certificate: Option<File>,
+    key: Option<File>,
+    ca: Option<File>,
+}
+
+/// The files, parsed and checked.
+pub(crate) struct Material {
+    /// This end's chain and key.
+    pub(crate) own: Option<(Arc<CertifiedKey>, Certificate)>,
+    pub(crate) roots: Option<Arc<RootCertStore>>,
+    pub(crate) ca_expires_at_ms: Option<u64>,
+}
+
+#[derive(PartialEq, Eq)]
+pub(crate) struct File {
+    setting: &'static str,
+    path: PathBuf,
+    pub(crate) text: String,
+}
+
+pub(crate) fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
+}
+
+pub(crate) fn now_ms() -> u64 {
+    UnixTime::now().as_secs() * 1_000
+}
+
+impl Certificate {
+    /// Reads all certificates of a PEM file; there is at least one.
+    ///
+    /// # Errors
+    /// The file cannot be read, or has no valid certificate.
+    pub fn read(path: &Path) -> Result<Vec<Self>, LoadError> {
+        let found = File::read("certificate", path)?.certificates()?;
+        Ok(found.into_iter().map(|(_, parsed)| parsed).collect())
+    }
+}
+
+impl Contents {
+    pub(crate) fn read(settings: &Settings) -> Result<Self, LoadError> {
+        let read = |setting, path: &Option<PathBuf>| {
+            let path = path.as_deref();
+            path.map(|path| File::read(setting, path)).transpose()
+        };
+        Ok(Self {
+            certificate: read("certificate", &settings.certificate)?,
+            key: read("key", &settings.key)?,
+            ca: read("ca", &settings.ca)?,
+        })
+    }
+
+    pub(crate) fn parse(&self) -> Result<Material, LoadError> {
+        let own = match (&self.certificate, &self.key) {
+            (Some(certificate), Some(key)) => Some(certified(certificate, key)?),
+            (Some(_), None) => return Err(LoadError::new("key", "a certificate needs its key")),
+            (None, Some(_)) => {
+                return Err(LoadError::new("certificate", "a key needs its certificate"));
+            }
+            (None, None) => None,
+        };
+        let (roots, ca_expires_at_ms) = self.ca.as_ref().map(roots).transpose()?.unzip();
+        Ok(Material {
+            own,
+            roots,
+            ca_expires_at_ms,
+        })
+    }
+}
+
+impl File {
+    pub(crate) fn read(setting: &'static str, path: &Path) -> Result<Self, LoadError> {
+        let mut file = Self {
+            setting,
+            path: path.to_owned(),
+            text: String::new(),
+        };
+        let unreadable = |error| file.error(&format!("cannot be read: {error}"));
+        let metadata = std::fs::metadata(path).map_err(unreadable)?;
+        // A pipe or a device could block for ever, and cannot be read again.
+        if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
+            return Err(file.error("is not a regular file of at most 4 MiB"));
+        }
+        let bytes = std::fs::read(path).map_err(unreadable)?;
+        let binary = "is not PEM text; convert DER or PKCS #12 to PEM with openssl";
+        file.text = ordo_wire::text::decode(&bytes).map_err(|_| file.error(binary))?;
+        Ok(file)
+    }
+
+    pub(crate) fn error(&self, text: &str) -> LoadError {
+        LoadError::new(self.setting, format!("{:?} {text}", self.path))
+    }
+
+    fn certificates(&self) -> Result<Vec<(CertificateDer<'static>, Certificate)>, LoadError> {
+        let parse = |der: Result<CertificateDer<'static>, _>| {
+            let der = der.map_err(|_| self.error("has a damaged or incomplete PEM section"))?;
+            let parsed = Certificate::parse(&der);
+            let parsed = parsed.ok_or_else(|| self.error("has an invalid X.509 certificate"))?;
+            Ok((der, parsed))
+        };
+        let found = CertificateDer::pem_slice_iter(self.text.as_bytes()).map(parse);
+        match found.collect::<Result<Vec<_>, LoadError>>()? {
+            found if found.is_empty() => Err(self.error("contains no PEM certificate")),
+            found => Ok(found),
+        }
+    }
+
+    fn key(&self) -> Result<PrivateKeyDer<'static>, LoadError> {
+        if self.text.contains("ENCRYPTED PRIVATE KEY") || self.text.contains("4,ENCRYPTED") {
+            return Err(self.error("is encrypted; decrypt it with `openssl pkey`"));
+        }
+        // The parser's own error may quote the file.
+        let key = PrivateKeyDer::from_pem_slice(self.text.as_bytes());
+        key.map_err(|_| self.error("contains no complete PEM private key"))
+    }
+}
+
+pub(crate) fn certified(
+    certificate: &File,
+    key: &File,
+) -> Result<(Arc<CertifiedKey>, Certificate), LoadError> {
+    let (chain, mut parsed): (Vec<_>, Vec<_>) = certificate.certificates()?.into_iter().unzip();
+    let (own, now) = (parsed.swap_remove(0), now_ms());
+    if now > own.not_after_ms {
+        return Err(certificate.error(&format!("expired at {}", date(own.not_after_ms))));
+    }
+    if now < own.not_before_ms {
+        let from = date(own.not_before_ms);
+        return Err(certificate.error(&format!("is not valid before {from}; check the clock")));
+    }
+    let signer = provider().key_provider.load_private_key(key.key()?);
+    let supported = "is not a supported key: RSA of 2,048 to 8,192 bits, ECDSA P-256, P-384 or P-521, or Ed25519";
+    let certified = CertifiedKey::new(chain, signer.map_err(|_| key.error(supported))?);
+    match certified.keys_match() {
+        Ok(()) => Ok((Arc::new(certified), own)),
+        Err(rustls::Error::InconsistentKeys(_)) => Err(key.error(&format!(
+            "does not match the first certificate in {:?}",
+            certificate.path
+        ))),
+        Err(error) => {
+            Err(certificate.error(&format!("is not a usable X.509 v3 certificate: {error}")))
+        }
+    }
+}
+
+/// The trusted CAs, and when the next of them expires. One that has already expired is not trusted.
+fn roots(file: &File) -> Result<(Arc<RootCertStore>, u64), LoadError> {
+    let (mut roots, mut expires_at_ms, now) = (RootCertStore::empty(), u64::MAX, now_ms());
+    for (der, parsed) in file.certificates()? {
+        if parsed.not_after_ms >= now {
+            expires_at_ms = expires_at_ms.min(parsed.not_after_ms);
+            let added = roots.add(der);
+            added.map_err(|error| file.error(&format!("has an unusable certificate: {error}")))?;
+        }
+    }
+    match roots.is_empty() {
+        true => Err(file.error("contains only expired certificates")),
+        false => Ok((Arc::new(roots), expires_at_ms)),
+    }
+}

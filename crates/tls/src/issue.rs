@@ -1,0 +1,236 @@
+//! A small certificate authority, for sites without their own. Keys are ECDSA P-256.
+
+use crate::certificate::Certificate;
+use crate::error::LoadError;
+use crate::files::{File, certified};
+use crate::settings::{NODE_NAME_DEFAULT, node_name};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
+    Issuer, KeyPair, KeyUsagePurpose,
+};
+use rustls::pki_types::ServerName;
+use std::fs::OpenOptions;
+use std::io::{self, Write as _};
+use std::ops::Range;
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+use time::OffsetDateTime;
+
+/// Time by which validity begins early, for machines whose clocks are behind.
+const BACKDATED: Duration = Duration::from_secs(3_600);
+/// RFC 5280's limit for a common name.
+const NAME_CHARS_MAX: usize = 64;
+
+/// A certificate cannot be made.
+#[derive(Debug, thiserror::Error)]
+pub enum IssueError {
+    /// A name or a host is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The CA's files cannot be used.
+    #[error(transparent)]
+    Load(#[from] LoadError),
+    /// Generating or signing failed.
+    #[error("cannot make the certificate: {0}")]
+    Sign(#[from] rcgen::Error),
+}
+
+/// Whom a certificate is for.
+#[derive(Clone, Debug)]
+pub struct Subject {
+    /// Its common name.
+    pub name: String,
+    /// DNS names and IP addresses. With any, the certificate is for a server as well as for a client.
+    pub hosts: Vec<String>,
+}
+
+impl Subject {
+    /// A client, whose identity is `cert:NAME`.
+    #[must_use]
+    pub fn client(name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            hosts: Vec::new(),
+        }
+    }
+
+    /// A node that clients reach at `hosts`, with the default name for the peer port.
+    #[must_use]
+    pub fn node(node_id: u64, hosts: &[impl AsRef<str>]) -> Self {
+        let name = node_name(NODE_NAME_DEFAULT, node_id);
+        let hosts = hosts.iter().map(|host| host.as_ref().to_owned());
+        Self {
+            hosts: std::iter::once(name.clone()).chain(hosts).collect(),
+            name,
+        }
+    }
+}
+
+/// A validity period from shortly before now.
+#[must_use]
+pub fn valid_for(duration: Duration) -> Range<SystemTime> {
+    let now = SystemTime::now();
+    now - BACKDATED..now + duration
+}
+
+/// A new certificate and its private key, in PEM.
+pub struct Issued {
+    /// The certificate.
+    pub certificate_pem: String,
+    /// Its key.
+    pub key_pem: String,
+    /// The certificate, parsed.
+    pub certificate: Certificate,
+}
+
+impl Issued {
+    fn new(certificate: &rcgen::Certificate, key: &KeyPair) -> Self {
+        Self {
+            certificate_pem: certificate.pem(),
+            key_pem: key.serialize_pem(),
+            certificate: Certificate::parse(certificate.der()).expect("rcgen writes valid DER"),
+        }
+    }
+
+    /// Makes a self-signed certificate, which the other end has to pin.
+    ///
+    /// # Errors
+    /// A name or a host is invalid.
+    pub fn self_signed(subject: &Subject, validity: Range<SystemTime>) -> Result<Self, IssueError> {
+        let key = KeyPair::generate()?;
+        Ok(Self::new(
+            &leaf(subject, validity)?.self_signed(&key)?,
+            &key,
+        ))
+    }
+
+    /// Writes `STEM.crt`, and `STEM.key` with mode 0600, into `directory`. Each replaces an existing file in one step.
+    ///
+    /// # Errors
+    /// A file cannot be written.
+    pub fn write(&self, directory: &Path, stem: &str) -> io::Result<()> {
+        let files = [
+            ("key", &self.key_pem, 0o600),
+            ("crt", &self.certificate_pem, 0o644),
+        ];
+        let path =
+            |extension: &str, suffix: &str| directory.join(format!("{stem}.{extension}{suffix}"));
+        for (extension, text, mode) in files {
+            // One that an interrupted run left might have another mode.
+            let _ = std::fs::remove_file(path(extension, ".new"));
+            let mut options = OpenOptions::new();
+            let options = options.write(true).create_new(true).mode(mode);
+            let mut file = options.open(path(extension, ".new"))?;
+            file.write_all(text.as_bytes())?;
+            file.sync_all()?;
+        }
+        let rename = |(extension, ..): (&str, &String, u32)| {
+            std::fs::rename(path(extension, ".new"), path(extension, ""))
+        };
+        files.into_iter().try_for_each(rename)
+    }
+}
+
+/// A CA with its key.
+pub struct Authority {
+    issuer: Issuer<'static, KeyPair>,
+    /// The CA's own certificate.
+    pub certificate: Certificate,
+}
+
+impl Authority {
+    /// Makes a CA. Its name gets a random suffix, because OpenSSL confuses CAs of the same name in one bundle.
+    ///
+    /// # Errors
+    /// The name is invalid.
+    pub fn create(name: &str, validity: Range<SystemTime>) -> Result<(Self, Issued), IssueError> {
+        let key = KeyPair::generate()?;
+        let mut params = params(name, Vec::new(), validity)?;
+        let suffix = params.key_identifier(&key);
+        let suffix: String = suffix
+            .iter()
+            .take(4)
+            .map(|it| format!("{it:02x}"))
+            .collect();
+        let names = &mut params.distinguished_name;
+        names.push(DnType::OrganizationalUnitName, suffix);
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let issued = Issued::new(&params.self_signed(&key)?, &key);
+        let authority = Self {
+            issuer: Issuer::new(params, key),
+            certificate: issued.certificate.clone(),
+        };
+        Ok((authority, issued))
+    }
+
+    /// Reads a CA: the first certificate of one file, and its PKCS #8 key.
+    ///
+    /// # Errors
+    /// A file cannot be used, or the certificate has expired or is not that of a CA.
+    pub fn open(certificate: &Path, key: &Path) -> Result<Self, IssueError> {
+        let (file, key) = (File::read("ca", certificate)?, File::read("key", key)?);
+        let (chain, certificate) = certified(&file, &key)?;
+        if !certificate.is_ca {
+            return Err(file.error("is not the certificate of a CA").into());
+        }
+        let pair = KeyPair::from_pem(&key.text);
+        let pair =
+            pair.map_err(|_| key.error("is not a PKCS #8 key; convert it with `openssl pkey`"))?;
+        Ok(Self {
+            issuer: Issuer::from_ca_cert_der(&chain.cert[0], pair)?,
+            certificate,
+        })
+    }
+
+    /// Makes a key and a certificate for it.
+    ///
+    /// # Errors
+    /// A name or a host is invalid.
+    pub fn issue(
+        &self,
+        subject: &Subject,
+        validity: Range<SystemTime>,
+    ) -> Result<Issued, IssueError> {
+        let key = KeyPair::generate()?;
+        let mut params = leaf(subject, validity)?;
+        params.use_authority_key_identifier_extension = true;
+        Ok(Issued::new(&params.signed_by(&key, &self.issuer)?, &key))
+    }
+}
+
+fn leaf(subject: &Subject, validity: Range<SystemTime>) -> Result<CertificateParams, IssueError> {
+    let is_invalid = |host: &&String| ServerName::try_from(host.as_str()).is_err();
+    if let Some(host) = subject.hosts.iter().find(is_invalid) {
+        return Err(IssueError::Invalid(format!(
+            "the host {host:?} is invalid; allowed: a DNS name or an IP address, without a port"
+        )));
+    }
+    let mut params = params(&subject.name, subject.hosts.clone(), validity)?;
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    if !subject.hosts.is_empty() {
+        params.insert_extended_key_usage(ExtendedKeyUsagePurpose::ServerAuth);
+    }
+    Ok(params)
+}
+
+fn params(
+    name: &str,
+    hosts: Vec<String>,
+    validity: Range<SystemTime>,
+) -> Result<CertificateParams, IssueError> {
+    if !(1..=NAME_CHARS_MAX).contains(&name.chars().count()) || name.contains(char::is_control) {
+        return Err(IssueError::Invalid(format!(
+            "the name {name:?} is invalid; allowed: 1 to {NAME_CHARS_MAX} printable characters"
+        )));
+    }
+    let mut params = CertificateParams::new(hosts)?;
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.not_before = OffsetDateTime::from(validity.start);
+    params.not_after = OffsetDateTime::from(validity.end);
+    Ok(params)
+}

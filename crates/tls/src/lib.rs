@@ -1,0 +1,34 @@
+//! TLS 1.2 and 1.3 for every port of Ordo, on rustls.
+//!
+//! An [`Acceptor`] serves and a [`Connector`] dials. Both read their PEM files again on [`Reload::reload`]; connections
+//! that are open keep what they were made with. Sessions are never resumed, so every connection is checked against the
+//! current files and the current time.
+
+mod acceptor;
+mod certificate;
+mod connector;
+mod error;
+mod files;
+#[cfg(feature = "issue")]
+pub mod issue;
+mod reload;
+mod settings;
+mod verifier;
+
+pub use acceptor::{Acceptor, Session};
+pub use certificate::{Certificate, Fingerprint, Serial};
+pub use connector::Connector;
+pub use error::{Cause, HandshakeError, LoadError};
+pub use reload::{FileStatus, Reload, watch};
+pub use settings::{Mode, NODE_NAME_DEFAULT, Protocol, Settings, node_name};
+
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+
+/// Time limit for a handshake.
+pub const HANDSHAKE_WITHIN: Duration = Duration::from_secs(10);
+
+/// A byte stream in both directions. What is written to a TLS stream is sent only once it is flushed.
+pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for T {}

@@ -1,0 +1,98 @@
+//! What one end of a connection presents, and whom it trusts.
+
+use crate::certificate::{Fingerprint, Serial};
+use std::fmt;
+use std::path::PathBuf;
+use std::str::FromStr;
+
+/// The default pattern for the DNS name that a node's certificate must have on the peer port.
+pub const NODE_NAME_DEFAULT: &str = "ordo-node-{id}";
+
+/// The name of a node according to `pattern`, in which `{id}` stands for its number.
+#[must_use]
+pub fn node_name(pattern: &str, node_id: u64) -> String {
+    pattern.replace("{id}", &node_id.to_string())
+}
+
+/// Whether TLS, or a client certificate, is used.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Mode {
+    /// Never.
+    #[default]
+    Off,
+    /// If the other side has it.
+    Optional,
+    /// Always.
+    Required,
+}
+
+impl Mode {
+    /// The values that a configuration may have.
+    pub const ALLOWED: &str = "\"off\", \"optional\" or \"required\"";
+
+    /// The value as a configuration has it.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Off => "off",
+            Self::Optional => "optional",
+            Self::Required => "required",
+        }
+    }
+}
+
+impl FromStr for Mode {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let modes = [Self::Off, Self::Optional, Self::Required];
+        let found = modes.into_iter().find(|mode| mode.as_str() == text);
+        found.ok_or(Self::ALLOWED)
+    }
+}
+
+impl fmt::Display for Mode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// The protocol inside TLS.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// gRPC, which is HTTP/2.
+    Grpc,
+    /// HTTP/1.1.
+    Http,
+    /// HL7's minimal lower layer protocol.
+    Mllp,
+}
+
+impl Protocol {
+    pub(crate) fn alpn(self) -> Vec<Vec<u8>> {
+        match self {
+            Self::Grpc => vec![b"h2".to_vec()],
+            Self::Http => vec![b"http/1.1".to_vec()],
+            Self::Mllp => Vec::new(),
+        }
+    }
+}
+
+/// Settings of one listener, or of outgoing connections.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Settings {
+    /// For a listener: whether it also accepts plaintext. A [`Connector`](crate::Connector) always uses TLS.
+    pub mode: Mode,
+    /// PEM file with this end's certificate, followed by any intermediate CAs. A listener needs one.
+    pub certificate: Option<PathBuf>,
+    /// PEM file with its unencrypted private key.
+    pub key: Option<PathBuf>,
+    /// PEM file with the CAs that may sign the other end's certificate.
+    pub ca: Option<PathBuf>,
+    /// If there are any, the other end's certificate must be one of these, whatever its CA and names.
+    pub fingerprints: Vec<Fingerprint>,
+    /// Certificates of the other end that are refused.
+    pub denied_serials: Vec<Serial>,
+    /// For a listener: whether it asks for client certificates.
+    pub client_certificate: Mode,
+}
