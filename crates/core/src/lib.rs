@@ -7,6 +7,7 @@
 //! No module uses one above it: `apply`, `save` and `load`; `invariants`; `state` and `mutation`; `interfaces`;
 //! `interface`; and what interfaces are made of.
 
+pub mod access;
 mod apply;
 mod audit;
 mod block_queue;

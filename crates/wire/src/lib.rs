@@ -13,6 +13,7 @@ pub mod shape;
 pub mod status;
 mod tags;
 pub mod text;
+pub mod token;
 pub mod units;
 
 /// The public protocol, `ordo.v1`.

@@ -79,10 +79,12 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::UnknownMessage
         | Reason::UnknownDeadLetter
         | Reason::Trimmed
+        | Reason::UnknownIdentity
         | Reason::UnknownOrder => Code::NotFound,
         Reason::InterfaceExists
         | Reason::ConflictingPayload
         | Reason::ConflictingItem
+        | Reason::TokenExists
         | Reason::ProducerSequenceUsed => Code::AlreadyExists,
         Reason::ProducerGap => Code::OutOfRange,
         Reason::WindowFull
@@ -90,6 +92,7 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::Paused
         | Reason::EarlierRefused
         | Reason::NodeFull
+        | Reason::RateLimited
         | Reason::CapReached => Code::ResourceExhausted,
         Reason::ConfigVersion
         | Reason::NotDrained
@@ -110,9 +113,14 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::Held
         | Reason::NotHeld
         | Reason::Acknowledged
+        | Reason::LastAdmin
         | Reason::OrderExpired => Code::FailedPrecondition,
         Reason::NotLeader | Reason::Superseded | Reason::OutcomeUnknown => Code::Unavailable,
         Reason::Replaced => Code::Aborted,
+        Reason::Unauthenticated | Reason::CredentialsExpired | Reason::CredentialsRevoked => {
+            Code::Unauthenticated
+        }
+        Reason::PermissionDenied => Code::PermissionDenied,
     }
 }
 

@@ -1,0 +1,111 @@
+//! The secret of a bearer token, as clients and nodes hold it.
+
+use ordo_core::access::TokenHash;
+use std::fmt;
+use std::path::Path;
+use std::str::FromStr;
+
+/// The metadata that carries it, after [`SCHEME`].
+pub const METADATA: &str = "authorization";
+/// The authentication scheme, with its separator.
+pub const SCHEME: &str = "Bearer ";
+/// Lengths of a secret. Those that Ordo makes have 69 characters; the first admin's may come from another tool.
+const LENGTHS: std::ops::RangeInclusive<usize> = 32..=256;
+/// More than the longest secret takes in any encoding.
+const FILE_BYTES_MAX: u64 = 4_096;
+
+/// A token's secret. It has no `Display`, and its `Debug` hides it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret(String);
+
+/// A secret is malformed or cannot be read. The text never contains it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SecretError(String);
+
+impl Secret {
+    /// Makes a secret from random bytes. Its prefix lets secret scanners find it.
+    #[must_use]
+    pub fn from_random(bytes: [u8; 32]) -> Self {
+        let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        Self(format!("ordo_{digits}"))
+    }
+
+    /// Reads a file that holds nothing but the secret and white space.
+    ///
+    /// # Errors
+    /// The file cannot be read, or holds something else.
+    pub fn read(path: &Path) -> Result<Self, SecretError> {
+        use std::io::Read as _;
+        let failed = |text: &dyn fmt::Display| SecretError(format!("{path:?}: {text}"));
+        let mut bytes = Vec::new();
+        let file = std::fs::File::open(path);
+        let read = file.and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut bytes));
+        read.map_err(|error| failed(&error))?;
+        let text = crate::text::decode(&bytes).map_err(|_| failed(&"the file is not text"))?;
+        text.parse().map_err(|error| failed(&error))
+    }
+
+    /// The secret itself.
+    #[must_use]
+    pub fn expose(&self) -> &str {
+        &self.0
+    }
+
+    /// What the cluster stores of it.
+    #[must_use]
+    pub fn hash(&self) -> TokenHash {
+        TokenHash::of(self.0.as_bytes())
+    }
+}
+
+impl FromStr for Secret {
+    type Err = SecretError;
+
+    fn from_str(text: &str) -> Result<Self, SecretError> {
+        let text = text.trim();
+        let problem = if !LENGTHS.contains(&text.len()) {
+            format!("the token has {} characters", text.len())
+        } else if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
+            "the token contains white space or special characters".to_owned()
+        } else {
+            return Ok(Self(text.to_owned()));
+        };
+        let (min, max) = LENGTHS.into_inner();
+        Err(SecretError(format!(
+            "{problem}; allowed: one line of {min} to {max} printable ASCII characters"
+        )))
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(..)")
+    }
+}
+
+impl fmt::Display for SecretError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl std::error::Error for SecretError {}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_secret_is_trimmed_and_never_shown() {
+        let secret = Secret::from_random([0xab; 32]);
+        assert_eq!(
+            format!(" {}\r\n", secret.expose()).parse(),
+            Ok(secret.clone())
+        );
+        assert_eq!(format!("{secret:?}"), "Secret(..)");
+        for text in ["abab", &format!("{0} {0}", secret.expose())] {
+            let error = text.parse::<Secret>().expect_err("it is malformed");
+            assert!(!error.to_string().contains("abab"), "{error}");
+        }
+    }
+}
