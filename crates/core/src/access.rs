@@ -156,6 +156,12 @@ impl Token {
     pub fn has_expired(&self, now: WallTime) -> bool {
         self.expires.is_some_and(|expires| expires.0 <= now.0)
     }
+
+    /// Returns true if it is neither revoked nor expired at `now`.
+    #[must_use]
+    pub fn is_valid(&self, now: WallTime) -> bool {
+        !self.revoked && !self.has_expired(now)
+    }
 }
 
 /// Everything that is replicated about access. Keys and values are shared, so a copy costs no allocation for each.
@@ -171,6 +177,8 @@ pub struct Access {
     pub(crate) admins: BTreeSet<Arc<str>>,
     /// Serial numbers of certificates, in lowercase hexadecimal without leading zeros.
     pub(crate) denied_serials: BTreeSet<Arc<str>>,
+    /// The tokens without grants, by the time from which they are invalid; 0 for revoked ones.
+    without_grants: BTreeSet<(WallTime, Arc<str>)>,
 }
 
 impl Access {
@@ -221,6 +229,56 @@ impl Access {
     /// The serial numbers that are denied.
     pub fn denied_serials(&self) -> impl Iterator<Item = &str> {
         self.denied_serials.iter().map(|serial| &**serial)
+    }
+
+    /// The identity of a token that has no grants and is revoked or has expired at `now`.
+    pub(crate) fn evictable(&self, now: WallTime) -> Option<&Arc<str>> {
+        let (invalid_from, identity) = self.without_grants.first()?;
+        (*invalid_from <= now).then_some(identity)
+    }
+
+    /// Adds, replaces or removes the token of an identity. No other identity may have its hash.
+    pub(crate) fn set_token(&mut self, identity: &str, token: Option<Token>) {
+        self.change(identity, |access| {
+            if let Some(old) = access.tokens.remove(identity) {
+                access.by_hash.remove(&old.hash);
+            }
+            if let Some(token) = token {
+                let identity = Arc::<str>::from(identity);
+                access.by_hash.insert(token.hash, Arc::clone(&identity));
+                access.tokens.insert(identity, token);
+            }
+        });
+    }
+
+    /// Replaces the grants of an identity by these, which must be sorted.
+    pub(crate) fn set_grants(&mut self, identity: &str, grants: &[RoleGrant]) {
+        self.change(identity, |access| {
+            match grants.contains(&RoleGrant::everywhere(Role::Admin)) {
+                true => access.admins.insert(identity.into()),
+                false => access.admins.remove(identity),
+            };
+            match grants.is_empty() {
+                true => access.grants.remove(identity),
+                false => access.grants.insert(identity.into(), grants.into()),
+            };
+        });
+    }
+
+    /// Changes an identity's token or grants, and keeps `without_grants` in step.
+    fn change(&mut self, identity: &str, change: impl FnOnce(&mut Self)) {
+        if let Some(before) = self.entry_without_grants(identity) {
+            self.without_grants.remove(&before);
+        }
+        change(self);
+        let after = self.entry_without_grants(identity);
+        self.without_grants.extend(after);
+    }
+
+    fn entry_without_grants(&self, identity: &str) -> Option<(WallTime, Arc<str>)> {
+        let (identity, token) = self.tokens.get_key_value(identity)?;
+        let invalid_from = token.revoked.then_some(WallTime(0)).or(token.expires)?;
+        (!self.grants.contains_key(identity)).then(|| (invalid_from, Arc::clone(identity)))
     }
 }
 

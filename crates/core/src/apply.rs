@@ -1,5 +1,6 @@
 //! Applies commands: the match here chooses, and each kind of command has a file of its own.
 
+mod access;
 mod answer;
 mod audit;
 mod bodies;
@@ -78,6 +79,7 @@ impl CommandContext<'_> {
             Command::ExpireOrder(command) => self.expire_order(&command),
             Command::DiscardDeadLetters(command) => self.discard_dead_letters(command),
             Command::Continue(command) => self.continue_work(command),
+            Command::ChangeAccess(command) => self.change_access(command),
             Command::Operate(command) => return self.operate(command),
             Command::RecordAction(command) => return self.record_action(command),
             Command::RaiseLevel(command) => return self.raise_level(command),

@@ -2,7 +2,7 @@
 
 use crate::hours::{hour_of, is_over};
 use crate::ids::{ClusterTime, WallTime};
-use crate::limits::AUDIT_HOURS;
+use crate::limits::AUDIT_DAYS_DEFAULT;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use std::collections::VecDeque;
@@ -17,7 +17,7 @@ pub type AuditHash = [u8; 32];
 pub struct AuditRow {
     /// Time of the action.
     pub at: WallTime,
-    /// Who asked for it, as the caller says: nobody has verified it.
+    /// Who asked for it: the caller's identity, or the unverified name that a caller without one gave.
     pub actor: String,
     /// Why, as the caller says.
     pub why: String,
@@ -56,7 +56,7 @@ impl AuditRow {
 }
 
 /// Where the chain of audit rows stands.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditChain {
     /// Number of the last row; they count from 1.
     pub last: u64,
@@ -64,6 +64,21 @@ pub struct AuditChain {
     pub hash: AuditHash,
     /// The days on which rows that are still kept were added, oldest first.
     days: VecDeque<AuditDay>,
+    /// Stored in the [`AuditHead`].
+    #[serde(skip, default = "default_retention_days")]
+    pub(crate) retention_days: u32,
+}
+
+/// The part of an [`AuditChain`] whose size does not depend on the retention. From feature level 3 on it is stored with
+/// every audit row and overrides the stored chain, which is written only when its days change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AuditHead {
+    /// Number of the last row.
+    pub last: u64,
+    /// Hash of the last row.
+    pub hash: AuditHash,
+    /// Days for which rows are kept.
+    pub retention_days: u32,
 }
 
 /// A day of cluster time on which rows were added.
@@ -76,7 +91,28 @@ struct AuditDay {
     anchor: AuditHash,
 }
 
+const fn default_retention_days() -> u32 {
+    AUDIT_DAYS_DEFAULT
+}
+
+impl Default for AuditChain {
+    fn default() -> Self {
+        Self {
+            last: 0,
+            hash: AuditHash::default(),
+            days: VecDeque::new(),
+            retention_days: default_retention_days(),
+        }
+    }
+}
+
 impl AuditChain {
+    /// Days of cluster time for which rows are kept.
+    #[must_use]
+    pub const fn retention_days(&self) -> u32 {
+        self.retention_days
+    }
+
     /// Number and hash of the last row that is no longer kept: what the first one that is kept has to follow.
     #[must_use]
     pub fn anchor(&self) -> (u64, AuditHash) {
@@ -84,10 +120,25 @@ impl AuditChain {
         first.map_or((self.last, self.hash), |first| (first.after, first.anchor))
     }
 
-    /// Gives a row its place in the chain, and returns its number.
-    pub(crate) fn add(&mut self, row: &mut AuditRow, now: ClusterTime) -> u64 {
+    pub(crate) const fn head(&self) -> AuditHead {
+        AuditHead {
+            last: self.last,
+            hash: self.hash,
+            retention_days: self.retention_days,
+        }
+    }
+
+    pub(crate) const fn set_head(&mut self, head: AuditHead) {
+        self.last = head.last;
+        self.hash = head.hash;
+        self.retention_days = head.retention_days;
+    }
+
+    /// Makes a row the last one of the chain. Returns true if it is the first of its day.
+    pub(crate) fn add(&mut self, row: &mut AuditRow, now: ClusterTime) -> bool {
         let day = hour_of(now) / DAY_HOURS;
-        if self.days.back().is_none_or(|last| last.day != day) {
+        let begins_day = self.days.back().is_none_or(|last| last.day != day);
+        if begins_day {
             self.days.push_back(AuditDay {
                 day,
                 after: self.last,
@@ -97,13 +148,14 @@ impl AuditChain {
         self.last += 1;
         row.hash = row.hash_after(&self.hash, self.last);
         self.hash = row.hash;
-        self.last
+        begins_day
     }
 
     /// Stops keeping the rows of days that are over for long enough. Returns true if that removed any.
     pub(crate) fn forget(&mut self, now: ClusterTime) -> bool {
         let last_hour = |there: &AuditDay| (there.day * DAY_HOURS).saturating_add(DAY_HOURS - 1);
-        let old = |there: &AuditDay| is_over(last_hour(there), AUDIT_HOURS, now);
+        let kept_hours = u64::from(self.retention_days) * u64::from(DAY_HOURS);
+        let old = |there: &AuditDay| is_over(last_hour(there), kept_hours, now);
         let kept = self.days.len();
         while self.days.len() > 1 && self.days.front().is_some_and(old) {
             self.days.pop_front();

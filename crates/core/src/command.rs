@@ -1,5 +1,6 @@
 //! The contents of log entries: commands and their parameters.
 
+mod access;
 mod cluster;
 mod decision;
 mod delivery;
@@ -8,6 +9,7 @@ mod order;
 mod producer;
 mod stage;
 
+pub use access::{AccessChange, ChangeAccess};
 pub use cluster::{Operate, RaiseLevel, RecordAction};
 pub use decision::{
     Cancel, Decision, DiscardDeadLetter, DiscardDeadLetters, Edit, RedriveDeadLetter,
@@ -116,6 +118,7 @@ pub enum Command {
     RecordAction(RecordAction),
     RaiseLevel(RaiseLevel),
     Continue(Continue),
+    ChangeAccess(ChangeAccess),
 }
 
 impl Command {
@@ -157,7 +160,9 @@ impl Command {
             Self::DiscardDeadLetters(command) => command.interface,
             Self::Continue(command) => command.interface,
             Self::Operate(command) => command.command.interface(),
-            Self::RecordAction(_) | Self::RaiseLevel(_) => InterfaceId(Uuid::nil()),
+            Self::RecordAction(_) | Self::RaiseLevel(_) | Self::ChangeAccess(_) => {
+                InterfaceId(Uuid::nil())
+            }
         }
     }
 }

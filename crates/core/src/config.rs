@@ -240,7 +240,11 @@ pub fn validate_interface_name(name: &str) -> Result<(), ConfigError> {
     validate_name("name", name, INTERFACE_NAME_BYTES_MAX)
 }
 
-fn validate_name(field: &str, name: &str, bytes_max: usize) -> Result<(), ConfigError> {
+/// Checks the name of an interface, a stage or a destination.
+///
+/// # Errors
+/// If the name is invalid; names the `field`, the value and what is allowed.
+pub fn validate_name(field: &str, name: &str, bytes_max: usize) -> Result<(), ConfigError> {
     let allowed = || format!("1 to {bytes_max} bytes of [A-Za-z0-9._/-]");
     if name.is_empty() || name.len() > bytes_max {
         return Err(ConfigError::new(

@@ -97,7 +97,7 @@ number!(
     ClusterTime(u64)
 );
 number!(
-    /// Milliseconds since 1970 (UTC). For people only: no decision depends on it.
+    /// Milliseconds since 1970 (UTC). For people and for the expiry of tokens; no period is measured in it.
     WallTime(u64)
 );
 

@@ -37,19 +37,19 @@ mod variants;
 mod watch;
 
 pub use apply::{made_text, note_text};
-pub use audit::{AuditChain, AuditHash, AuditRow};
+pub use audit::{AuditChain, AuditHash, AuditHead, AuditRow};
 pub use command::{
-    AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, Cancel, Command, Continue,
-    CreateInterface, Decision, DeleteInterface, DiscardDeadLetter, DiscardDeadLetters, Edit, Entry,
-    ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished, Grant, GrantEnd, Header, Ingest,
-    Loss, NewItem, NoteDelivery, Operate, Outcome, ProbeStage, QuarantineInterface, RaiseLevel,
-    RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, RepairInterface, Report,
-    Resend, ResendMessage, Resolve, ResolveKey, ResumeDelivery, RunPosition, SetProducerSequence,
-    SkipDelivery, UpdateInterface,
+    AbandonOrder, AccessChange, AddItems, Answer, AnswerKind, BeginOrder, Cancel, ChangeAccess,
+    Command, Continue, CreateInterface, Decision, DeleteInterface, DiscardDeadLetter,
+    DiscardDeadLetters, Edit, Entry, ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished,
+    Grant, GrantEnd, Header, Ingest, Loss, NewItem, NoteDelivery, Operate, Outcome, ProbeStage,
+    QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter, RedriveDeadLetters,
+    RefuseIngest, RepairInterface, Report, Resend, ResendMessage, Resolve, ResolveKey,
+    ResumeDelivery, RunPosition, SetProducerSequence, SkipDelivery, UpdateInterface,
 };
 pub use config::{
     ConfigError, DestinationConfig, InterfaceConfig, OnFailure, StageConfig,
-    validate_interface_name,
+    validate_interface_name, validate_name,
 };
 pub use effect::Effect;
 pub use hours::FinishedHour;

@@ -54,8 +54,22 @@ pub const EDITS_MAX: u16 = 1_000;
 pub const INDEXED_HEADERS_MAX: usize = 8;
 /// Events of one log entry that a watch gets in one row.
 pub const WATCH_EVENTS_MAX: usize = 1_000;
-/// Hours of cluster time for which operators' actions are kept.
-pub const AUDIT_HOURS: u64 = 90 * 24;
+/// Days of cluster time for which audit rows are kept, by default, plus the rest of their own day.
+pub const AUDIT_DAYS_DEFAULT: u32 = 90;
+/// Most days for which audit rows may be kept.
+pub const AUDIT_DAYS_MAX: u32 = 3_660;
+/// Tokens, including revoked and expired ones. At the limit a new one evicts one of those that has no grants.
+pub const TOKENS_MAX: usize = 100_000;
+/// Bytes of a token's name.
+pub const TOKEN_NAME_BYTES_MAX: usize = 200;
+/// Bytes of an identity, with its prefix.
+pub const IDENTITY_BYTES_MAX: usize = 255;
+/// Identities that have grants.
+pub const IDENTITIES_MAX: usize = 100_000;
+/// Grants of one identity.
+pub const GRANTS_PER_IDENTITY_MAX: usize = 256;
+/// Serial numbers of denied certificates.
+pub const DENIED_SERIALS_MAX: usize = 10_000;
 /// Bytes of the name that an operator gives.
 pub const ACTOR_BYTES_MAX: usize = 255;
 /// Items of one order that comes in parts.
@@ -164,6 +178,11 @@ pub const fn unanswered_max(dedup_messages: u32) -> usize {
 const _: () = assert!(
     2 * unanswered_max(DEDUP_MESSAGES_DEFAULT) <= DEDUP_MESSAGES_DEFAULT as usize,
     "what a producer replays is known"
+);
+const _: () = assert!(
+    crate::access::TOKEN_PREFIX.len() + TOKEN_NAME_BYTES_MAX <= IDENTITY_BYTES_MAX
+        && IDENTITY_BYTES_MAX <= ACTOR_BYTES_MAX,
+    "every token has an identity, and every identity can be an actor"
 );
 const _: () = assert!(DESTINATIONS_MAX <= 16, "a DestinationSet has 16 bits");
 const _: () = assert!(STAGES_MAX <= u8::MAX as usize, "a StageNumber has 8 bits");

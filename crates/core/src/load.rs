@@ -1,5 +1,6 @@
 //! Rebuilds the state from its stored rows.
 
+use crate::access::{RoleGrant, Token};
 use crate::hours::Hours;
 use crate::ids::{InterfaceId, Sequence};
 use crate::interface::{Interface, Order};
@@ -112,6 +113,13 @@ impl Loader {
             (Key::TermHours(id), Row::Hours(row)) => self.get(id)?.term_hours = Hours::new(row),
             (Key::WatchHours, Row::Hours(row)) => self.state.watch_hours = Hours::new(row),
             (Key::AuditChain, Row::AuditChain(row)) => self.state.audit = row,
+            (Key::AuditHead, Row::AuditHead(row)) => self.state.audit.set_head(row),
+            (Key::Token(identity), Row::Token(row)) => self.token(&identity, row)?,
+            (Key::Grants(identity), Row::Grants(row)) => self.grants(&identity, &row)?,
+            (Key::DeniedSerial(serial), Row::DeniedSerial) => {
+                let access = Arc::make_mut(&mut self.state.access);
+                access.denied_serials.insert(serial.into());
+            }
             (Key::Unheard(id, sequence), Row::Unheard(row)) => self.unheard(id, sequence, row)?,
             (Key::Variant(id, sequence), Row::Variant(row)) => {
                 self.state.totals.discarded += u64::from(row.retained_since.is_some());
@@ -202,6 +210,24 @@ impl Loader {
             | (Key::Audit(_), Row::Audit(_)) => {}
             (key, _) => return Err(LoadError(format!("{key:?} holds another kind of row"))),
         }
+        Ok(())
+    }
+
+    fn token(&mut self, identity: &str, token: Token) -> Result<(), LoadError> {
+        if let Some((other, _)) = self.state.access.token_with(&token.hash) {
+            let what = format!("{other:?} and {identity:?} have the same secret");
+            return Err(LoadError(what));
+        }
+        Arc::make_mut(&mut self.state.access).set_token(identity, Some(token));
+        Ok(())
+    }
+
+    fn grants(&mut self, identity: &str, grants: &[RoleGrant]) -> Result<(), LoadError> {
+        if grants.is_empty() || !grants.is_sorted_by(|a, b| a < b) {
+            let what = format!("the grants of {identity:?} are empty or out of order");
+            return Err(LoadError(what));
+        }
+        Arc::make_mut(&mut self.state.access).set_grants(identity, grants);
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! Changes for the store: keys and rows, the same on every replica.
 
-use crate::audit::{AuditChain, AuditRow};
+use crate::access::{RoleGrant, Token};
+use crate::audit::{AuditChain, AuditHead, AuditRow};
 use crate::command::{Header, RunPosition};
 use crate::config::InterfaceConfig;
 use crate::hours::FinishedHour;
@@ -29,6 +30,12 @@ pub enum Key {
     Level,
     WatchHours,
     AuditChain,
+    AuditHead,
+    /// By identity.
+    Token(String),
+    /// By identity.
+    Grants(String),
+    DeniedSerial(String),
     Config(InterfaceId),
     Quarantine(InterfaceId),
     Counters(InterfaceId),
@@ -78,6 +85,10 @@ impl Key {
             | Self::Level
             | Self::WatchHours
             | Self::AuditChain
+            | Self::AuditHead
+            | Self::Token(_)
+            | Self::Grants(_)
+            | Self::DeniedSerial(_)
             | Self::Watch(..)
             | Self::Audit(_) => None,
             Self::Config(id)
@@ -127,6 +138,14 @@ pub enum Row {
     Hours(Vec<FinishedHour>),
     /// Where the chain of audit rows stands.
     AuditChain(AuditChain),
+    /// The last audit row and the retention. Since feature level 3, like the next three.
+    AuditHead(AuditHead),
+    /// A bearer token.
+    Token(Token),
+    /// The grants of an identity: sorted, and at least one.
+    Grants(Vec<RoleGrant>),
+    /// Certificates with a serial number are denied.
+    DeniedSerial,
     /// What outages left behind in a stage.
     Stage(StageState),
     /// A destination's grant and checkpoint.

@@ -2,7 +2,10 @@
 
 use crate::ids::{DeadLetterKey, Epoch, InterfaceId, MessageId, Sequence, Turn};
 use crate::level::FeatureLevel;
-use crate::limits::{HEADER_BYTES_MAX, HEADERS_MAX, ORDER_ITEMS_MAX};
+use crate::limits::{
+    AUDIT_DAYS_MAX, DENIED_SERIALS_MAX, GRANTS_PER_IDENTITY_MAX, HEADER_BYTES_MAX, HEADERS_MAX,
+    IDENTITIES_MAX, ORDER_ITEMS_MAX, TOKENS_MAX,
+};
 use serde::{Deserialize, Serialize};
 
 /// The answer to one command.
@@ -93,6 +96,16 @@ pub enum Reply {
     Discarding {
         /// Dead letters that are left.
         left: u64,
+    },
+    /// Answers `ChangeAccess`, except for the retention.
+    AccessChanged {
+        /// False if it was already so.
+        changed: bool,
+    },
+    /// Answers a `ChangeAccess` that sets the retention of audit rows.
+    AuditRetention {
+        /// The retention until now.
+        previous_days: u32,
     },
 }
 
@@ -271,4 +284,40 @@ pub enum Refusal {
         "sequence {0} would overtake an earlier message of its key, which is held: resolve the key first"
     )]
     OvertakesHeld(Sequence),
+    #[error("{0:?} does not exist; see `ordo token list`")]
+    UnknownToken(String),
+    #[error("{0:?} is revoked; create the token again first")]
+    TokenRevoked(String),
+    #[error("{identity:?} does not have the grant {grant}; it has {actual}")]
+    UnknownGrant {
+        identity: String,
+        grant: String,
+        actual: String,
+    },
+    #[error("{0:?} already exists and is valid; choose another name, or revoke it first")]
+    TokenExists(String),
+    #[error("the secret for {0:?} is already that of another token; use a new secret")]
+    SecretInUse(String),
+    #[error(
+        "{0:?} is the last usable admin; first grant admin on all interfaces to a certificate or to another valid token"
+    )]
+    LastAdmin(String),
+    #[error(
+        "the cluster has {TOKENS_MAX} tokens that are valid or have grants, which is the limit; revoke some"
+    )]
+    TokensFull,
+    #[error(
+        "{IDENTITIES_MAX} identities have grants, which is the limit; revoke the grants of some"
+    )]
+    IdentitiesFull,
+    #[error(
+        "{0:?} has {GRANTS_PER_IDENTITY_MAX} grants, which is the limit; replace some by one with a shorter prefix"
+    )]
+    GrantsFull(String),
+    #[error(
+        "{DENIED_SERIALS_MAX} certificates are denied, which is the limit; allow those that have expired"
+    )]
+    DeniedSerialsFull,
+    #[error("the audit retention is {0} days; allowed: 1 to {AUDIT_DAYS_MAX}")]
+    AuditRetention(u32),
 }

@@ -1,5 +1,6 @@
 //! The state of the whole cluster.
 
+use crate::access::Access;
 use crate::audit::AuditChain;
 use crate::command::RunPosition;
 use crate::effect::Effect;
@@ -28,6 +29,7 @@ pub struct State {
     /// The hours of the log entries that decided something.
     pub(crate) watch_hours: Hours,
     pub(crate) audit: AuditChain,
+    pub(crate) access: Arc<Access>,
     pub(crate) mutations: Vec<Mutation>,
     /// Interfaces whose counters, slots or destinations changed since their mutations were taken.
     pub(crate) dirty: VecDeque<InterfaceId>,
@@ -124,6 +126,13 @@ impl State {
     #[must_use]
     pub const fn audit(&self) -> &AuditChain {
         &self.audit
+    }
+
+    /// Tokens, grants and denied certificates. While a clone is kept, the pointer changes if and only if they are changed
+    /// or the state is replaced.
+    #[must_use]
+    pub const fn access(&self) -> &Arc<Access> {
+        &self.access
     }
 
     /// An interface.

@@ -1,5 +1,6 @@
 //! Log entries: the state machine's commands as protobuf behind a version byte.
 
+mod access;
 mod frequent;
 mod from_proto;
 mod to_proto;

@@ -1,5 +1,6 @@
 //! Ordo's protocol: the generated code and its conversions to and from the state machine's types.
 
+pub mod access;
 pub mod codec;
 pub mod config_errors;
 pub mod convert;

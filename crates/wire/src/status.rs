@@ -64,6 +64,16 @@ pub const fn reason_of(refusal: &Refusal) -> Reason {
         Refusal::BeingRedriven(_) => Reason::BeingRedriven,
         Refusal::Released(_) => Reason::Released,
         Refusal::FeatureLevel { .. } => Reason::FeatureLevel,
+        Refusal::UnknownToken(_) | Refusal::TokenRevoked(_) | Refusal::UnknownGrant { .. } => {
+            Reason::UnknownIdentity
+        }
+        Refusal::TokenExists(_) | Refusal::SecretInUse(_) => Reason::TokenExists,
+        Refusal::LastAdmin(_) => Reason::LastAdmin,
+        Refusal::TokensFull
+        | Refusal::IdentitiesFull
+        | Refusal::GrantsFull(_)
+        | Refusal::DeniedSerialsFull => Reason::CapReached,
+        Refusal::AuditRetention(_) => Reason::InvalidField,
     }
 }
 

@@ -11,6 +11,8 @@ pub const METADATA: &str = "authorization";
 pub const SCHEME: &str = "Bearer ";
 /// Lengths of a secret. Those that Ordo makes have 69 characters; the first admin's may come from another tool.
 const LENGTHS: std::ops::RangeInclusive<usize> = 32..=256;
+/// What the secrets that Ordo makes begin with, before 64 hexadecimal digits.
+const PREFIX: &str = "ordo_";
 /// More than the longest secret takes in any encoding.
 const FILE_BYTES_MAX: u64 = 4_096;
 
@@ -27,7 +29,7 @@ impl Secret {
     #[must_use]
     pub fn from_random(bytes: [u8; 32]) -> Self {
         let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        Self(format!("ordo_{digits}"))
+        Self(format!("{PREFIX}{digits}"))
     }
 
     /// Reads a file that holds nothing but the secret and white space.
@@ -56,6 +58,12 @@ impl Secret {
     pub fn hash(&self) -> TokenHash {
         TokenHash::of(self.0.as_bytes())
     }
+}
+
+/// Returns true if a text contains a secret of the form that Ordo makes.
+pub(crate) fn contains_secret(text: &str) -> bool {
+    let digits = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count();
+    text.split(PREFIX).skip(1).any(|rest| digits(rest) >= 64)
 }
 
 impl FromStr for Secret {

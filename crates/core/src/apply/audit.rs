@@ -5,15 +5,18 @@ use crate::audit::AuditRow;
 use crate::command::{Command, Decision, Operate, RecordAction, ResendMessage, UpdateInterface};
 use crate::ids::{DeadLetterKey, DestinationNumber, Sequence};
 use crate::interface::Interface;
+use crate::level::FeatureLevel;
+use crate::limits::AUDIT_DAYS_MAX;
 use crate::mutation::{Key, Mutation, Row};
-use crate::reply::Reply;
+use crate::reply::{Refusal, Reply};
 use crate::state::State;
 
 /// Most changes of a configuration that are named one by one.
 const CHANGES_MAX: usize = 20;
 
 impl CommandContext<'_> {
-    /// Applies an operator's command. One that is refused leaves no row, unless it has broken an invariant first.
+    /// Applies an operator's command. One that is refused leaves no row, unless it has broken an invariant first;
+    /// nor does a change of access that changed nothing.
     pub(super) fn operate(&mut self, operated: Operate) -> Reply {
         let id = operated.command.interface();
         let is_quarantined = |state: &State| {
@@ -28,7 +31,15 @@ impl CommandContext<'_> {
         };
         let reply = self.run(*operated.command);
         let broke_it = !was_quarantined && is_quarantined(self.state);
-        if matches!(reply, Reply::Refused(_)) && !broke_it {
+        let changed = match reply {
+            Reply::Refused(_) => broke_it,
+            Reply::AccessChanged { changed } => changed,
+            Reply::AuditRetention { previous_days } => {
+                previous_days != self.state.audit.retention_days
+            }
+            _ => true,
+        };
+        if !changed {
             return reply;
         }
         if let Some(there) = self.state.interfaces.get(&id) {
@@ -46,26 +57,57 @@ impl CommandContext<'_> {
             actor: command.actor,
             why: command.why,
             action: command.action,
+            interface: match self.level >= FeatureLevel::V3 {
+                true => command.interface,
+                false => String::new(),
+            },
             detail: command.detail,
             ..AuditRow::default()
         });
         Reply::Done
     }
 
+    /// A shorter retention takes effect at once, by one deletion of a range.
+    pub(super) fn set_audit_retention(&mut self, days: u32) -> Result<Reply, Refusal> {
+        if !(1..=AUDIT_DAYS_MAX).contains(&days) {
+            return Err(Refusal::AuditRetention(days));
+        }
+        let previous_days = std::mem::replace(&mut self.state.audit.retention_days, days);
+        if days != previous_days {
+            self.save_audit_chain(false);
+        }
+        Ok(Reply::AuditRetention { previous_days })
+    }
+
     fn add_audit_row(&mut self, mut row: AuditRow) {
         let state = &mut *self.state;
-        let now = state.clock.cluster_time;
         row.at = state.clock.wall_time;
-        let number = state.audit.add(&mut row, now);
-        if state.audit.forget(now) {
+        let begins_day = state.audit.add(&mut row, state.clock.cluster_time);
+        let key = Key::Audit(state.audit.last);
+        self.save_audit_chain(begins_day);
+        let put = Mutation::Put(key, Row::Audit(row));
+        self.state.mutations.push(put);
+    }
+
+    /// Removes the rows that are past the retention, and writes what has changed of the chain.
+    fn save_audit_chain(&mut self, has_new_day: bool) {
+        let state = &mut *self.state;
+        let has_forgotten = state.audit.forget(state.clock.cluster_time);
+        if has_forgotten {
             let (anchor, _) = state.audit.anchor();
             let old = Mutation::DeleteRange(Key::Audit(0), Key::Audit(anchor + 1));
             state.mutations.push(old);
         }
-        let chain = Row::AuditChain(state.audit.clone());
-        state.mutations.push(Mutation::Put(Key::AuditChain, chain));
-        let put = Mutation::Put(Key::Audit(number), Row::Audit(row));
-        state.mutations.push(put);
+        // The state's level, not the entry's: a head that was written once would override every later chain.
+        let has_head = state.level >= FeatureLevel::V3;
+        if has_new_day || has_forgotten || !has_head {
+            let chain = Row::AuditChain(state.audit.clone());
+            state.mutations.push(Mutation::Put(Key::AuditChain, chain));
+        }
+        if has_head {
+            let head = Row::AuditHead(state.audit.head());
+            state.mutations.push(Mutation::Put(Key::AuditHead, head));
+        }
     }
 
     /// What a command is about to do, and to what. Keys of messages may say who a patient is, and stay out of it.
@@ -139,6 +181,7 @@ impl CommandContext<'_> {
             Command::FinishOrder(c) => ("finish", format!("order {}", c.order)),
             Command::AbandonOrder(c) => ("abandon", format!("order {}", c.order)),
             Command::RaiseLevel(c) => ("raise", format!("feature level {}", c.level)),
+            Command::ChangeAccess(c) => super::access::action_of(&self.state.access, c),
             _ => ("change", String::new()),
         };
         AuditRow {
@@ -193,6 +236,7 @@ fn came_of(reply: &Reply) -> String {
             format!("configuration version {config_version}")
         }
         Reply::Discarding { left } => format!("{left} dead letters left, configuration unchanged"),
+        Reply::AuditRetention { previous_days } => format!(", previously {previous_days}"),
         Reply::Redriven { in_place: true, .. } => ", in place".to_owned(),
         Reply::Redriven { sequence, .. } | Reply::Ordered { sequence } => {
             format!(", as sequence {sequence}")

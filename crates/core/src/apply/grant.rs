@@ -41,7 +41,7 @@ impl CommandContext<'_> {
         {
             context.destination_changed(number);
             if let Some(head) = command.lost.filter(|_| context.level >= FeatureLevel::V3) {
-                context.lose_consumer(number, head, &holder);
+                context.lose_consumer(number, head, &holder, command.excused);
             }
         }
         Ok(Reply::Done)
@@ -59,24 +59,38 @@ impl InterfaceContext<'_> {
     }
 
     /// Counts that a consumer vanished while a message may have been in flight. The next one gets that message alone, so
-    /// that it is not blamed for what a later one does to consumers.
-    fn lose_consumer(&mut self, number: DestinationNumber, head: Sequence, holder: &Holder) {
+    /// that it is not blamed for what a later one does to consumers. An excused loss only marks the possible repeat.
+    fn lose_consumer(
+        &mut self,
+        number: DestinationNumber,
+        head: Sequence,
+        holder: &Holder,
+        excused: bool,
+    ) {
         // An answer may have come first.
         if self.check_released(head).is_err() || self.check_message_at_head(number, head).is_err() {
             return;
         }
+        let cause = if excused {
+            "lost its access"
+        } else {
+            "vanished"
+        };
         let reason = format!(
-            "consumer {} vanished with the message in flight",
+            "consumer {} {cause} with the message in flight",
             holder.name
         );
         let at = self.clock.wall_time;
         let max_losses = self.interface.config.destinations[usize::from(number.0)].max_losses;
         let destination = self.destination(number);
-        let losses = destination.extension.losses.saturating_add(1);
-        destination.change_details(|details| details.extension.losses = losses);
         destination.repeats = destination.repeats.saturating_add(1);
         destination.tried(TryKind::Lost, at, &reason);
         destination.reason.clone_from(&reason);
+        if excused {
+            return;
+        }
+        let losses = destination.extension.losses.saturating_add(1);
+        destination.change_details(|details| details.extension.losses = losses);
         if max_losses > 0 && losses >= max_losses {
             let (failure, attempts) = ((FailCause::DeliveryLosses, reason), destination.attempts);
             // At the dead letters' cap it stays the head, and the next loss tries again.

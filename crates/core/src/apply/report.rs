@@ -6,6 +6,7 @@ use crate::command::{Header, Loss, Outcome, Report};
 use crate::ids::{DestinationNumber, DestinationSet, MessageKey, Sequence, StageNumber, Turn};
 use crate::interface::{FailCause, Slot, Status, header_bytes};
 use crate::invariants::IN_A_STAGE;
+use crate::level::FeatureLevel;
 use crate::limits::{HEADER_BYTES_MAX, HEADERS_MAX};
 use crate::mutation::{EventKind, Key, PayloadRow, Row};
 use crate::reply::{Refusal, Reply};
@@ -60,8 +61,13 @@ impl CommandContext<'_> {
             stage: command.stage,
             turn: command.turn,
         };
-        context.lose(assigned, command.reason, command.timed_out)?;
-        context.probe_failed(assigned);
+        if command.excused && context.level >= FeatureLevel::V3 {
+            context.excuse(assigned, command.reason)?;
+            context.end_probe(assigned);
+        } else {
+            context.lose(assigned, command.reason, command.timed_out)?;
+            context.probe_failed(assigned);
+        }
         Ok(Reply::Done)
     }
 }
@@ -235,6 +241,17 @@ impl InterfaceContext<'_> {
             FailCause::Losses,
             reason,
         );
+        Ok(())
+    }
+
+    /// Ends a turn without counting anything against the message. Its history still says why.
+    fn excuse(&mut self, assigned: Assigned, reason: String) -> Result<(), Refusal> {
+        let slot = self.current_mut(assigned)?;
+        slot.turn = slot.turn.next();
+        let (sequence, stage) = (assigned.sequence, self.stage_name(assigned.stage));
+        self.event(sequence, EventKind::Lost, stage, reason);
+        self.interface.touch_slot(sequence);
+        self.work(sequence);
         Ok(())
     }
 

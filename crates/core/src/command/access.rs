@@ -35,7 +35,7 @@ pub enum AccessChange {
         admins: Vec<(String, Option<TokenHash>)>,
     },
     /// After a lock-out: adds a token that is an admin on all interfaces, whatever the limits. Repeating it, even after
-    /// that token was revoked, changes nothing.
+    /// that token was revoked, changes nothing. It replaces any other token of that identity.
     Recover {
         identity: String,
         hash: TokenHash,

@@ -14,7 +14,8 @@ pub struct Operate {
     pub command: Box<Command>,
 }
 
-/// Leaves an audit row about something that the state machine does not do itself: a change of the cluster's members.
+/// Leaves an audit row about something that the state machine does not do itself: a change of the cluster's members,
+/// or a read.
 #[derive(Clone, Debug)]
 pub struct RecordAction {
     /// Who asks for it, as the caller says.
@@ -23,6 +24,8 @@ pub struct RecordAction {
     pub why: String,
     /// What is done, in a word.
     pub action: String,
+    /// Name of the interface; empty for the cluster. Ignored below feature level 3.
+    pub interface: String,
     /// To what.
     pub detail: String,
 }

@@ -29,6 +29,8 @@ pub struct GrantEnd {
     pub epoch: Epoch,
     /// The head, if the consumer vanished after it may have been sent.
     pub lost: Option<Sequence>,
+    /// True if the consumer lost its access: `lost` is marked as a possible repeat, but no loss is counted.
+    pub excused: bool,
 }
 
 /// A consumer's answer to a delivery.

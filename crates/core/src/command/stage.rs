@@ -98,6 +98,9 @@ pub struct Loss {
     pub reason: String,
     /// True if the worker is there and its lease passed, false if it vanished.
     pub timed_out: bool,
+    /// True if the worker lost its access: the message is assigned again, and no loss is counted. Ignored below feature
+    /// level 3.
+    pub excused: bool,
 }
 
 /// Tries a suspended stage with one message, after the pause. Proposed by the leader, which assigns only that message then.

@@ -317,6 +317,7 @@ fn command_of(lost: &Lost) -> Command {
         turn: lost.turn,
         reason: lost.reason.clone(),
         timed_out: lost.timed_out,
+        excused: false,
     })
 }
 

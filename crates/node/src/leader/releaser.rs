@@ -364,6 +364,7 @@ impl Releaser {
         let is_lost = !left && sent_under == destination.epoch && head <= sent_through;
         let end = GrantEnd {
             lost: is_lost.then_some(head),
+            excused: false,
             interface: key.interface,
             destination: key.destination,
             epoch: destination.epoch,

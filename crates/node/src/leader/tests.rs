@@ -218,6 +218,7 @@ impl World {
                     turn: lost.turn,
                     reason: lost.reason.clone(),
                     timed_out: lost.timed_out,
+                    excused: false,
                 })
             });
             self.apply(commands.collect());

@@ -121,6 +121,7 @@ fn command(n: u128) -> Command {
         destination: ordo_core::DestinationNumber(0),
         epoch: ordo_core::Epoch(1),
         lost: None,
+        excused: false,
     })
 }
 

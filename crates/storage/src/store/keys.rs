@@ -13,6 +13,10 @@
 //! | `11` | feature level | |
 //! | `12` | watch hours | |
 //! | `14` | audit chain | |
+//! | `15` | audit head | |
+//! | `18` | token | identity |
+//! | `19` | grants | identity |
+//! | `1a` | denied serial | serial number |
 //! | `20` | config | interface 16 |
 //! | `24` | quarantine | interface 16 |
 //! | `28` | counters | interface 16 |
@@ -61,6 +65,10 @@ pub(crate) const CLOCK: u8 = 0x10;
 pub(crate) const LEVEL: u8 = 0x11;
 pub(crate) const WATCH_HOURS: u8 = 0x12;
 pub(crate) const AUDIT_CHAIN: u8 = 0x14;
+pub(crate) const AUDIT_HEAD: u8 = 0x15;
+pub(crate) const TOKEN: u8 = 0x18;
+pub(crate) const GRANTS: u8 = 0x19;
+pub(crate) const DENIED_SERIAL: u8 = 0x1a;
 pub(crate) const CONFIG: u8 = 0x20;
 pub(crate) const QUARANTINE: u8 = 0x24;
 pub(crate) const COUNTERS: u8 = 0x28;
@@ -118,7 +126,7 @@ pub(crate) const OF_INTERFACES: &[u8] = &[
     TERM,
 ];
 
-/// The kinds of rows whose keys have a name or an id of the user's in them; the others have short ones.
+/// The kinds of an interface's rows whose keys have a name or an id of the user's in them; the others have short ones.
 pub(crate) const WITH_NAMES: &[u8] = &[
     PRODUCER,
     DESTINATION_HOLD,
@@ -160,6 +168,10 @@ pub fn encode(key: &Key, out: &mut Vec<u8>) {
         Key::Level => out.push(LEVEL),
         Key::WatchHours => out.push(WATCH_HOURS),
         Key::AuditChain => out.push(AUDIT_CHAIN),
+        Key::AuditHead => out.push(AUDIT_HEAD),
+        Key::Token(identity) => named(out, TOKEN, identity),
+        Key::Grants(identity) => named(out, GRANTS, identity),
+        Key::DeniedSerial(serial) => named(out, DENIED_SERIAL, serial),
         Key::Config(id) => interface(out, CONFIG, *id),
         Key::Quarantine(id) => interface(out, QUARANTINE, *id),
         Key::Counters(id) => interface(out, COUNTERS, *id),
@@ -237,6 +249,11 @@ pub fn encode(key: &Key, out: &mut Vec<u8>) {
     }
 }
 
+fn named(out: &mut Vec<u8>, kind: u8, name: &str) {
+    out.push(kind);
+    out.extend_from_slice(name.as_bytes());
+}
+
 fn interface(out: &mut Vec<u8>, kind: u8, id: InterfaceId) {
     out.push(kind);
     out.extend_from_slice(id.0.as_bytes());
@@ -283,6 +300,10 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
         LEVEL => return Some(Key::Level),
         WATCH_HOURS => return Some(Key::WatchHours),
         AUDIT_CHAIN => return Some(Key::AuditChain),
+        AUDIT_HEAD => return Some(Key::AuditHead),
+        TOKEN => return rest.text().map(Key::Token),
+        GRANTS => return rest.text().map(Key::Grants),
+        DENIED_SERIAL => return rest.text().map(Key::DeniedSerial),
         WATCH => return Some(Key::Watch(rest.long()?, rest.number()?)),
         AUDIT => return Some(Key::Audit(rest.long()?)),
         _ => {}
@@ -474,6 +495,10 @@ pub(crate) mod tests {
             Just(Key::Clock),
             Just(Key::WatchHours),
             Just(Key::AuditChain),
+            Just(Key::AuditHead),
+            "token:[a-c]{1,4}".prop_map(Key::Token),
+            "cert:[a-c\u{e9}]{1,4}".prop_map(Key::Grants),
+            "[0-9a-f]{1,4}".prop_map(Key::DeniedSerial),
             (numbers(), any::<u32>()).prop_map(|(index, event)| Key::Watch(index, event)),
             numbers().prop_map(Key::Audit),
             ids().prop_map(Key::TermHours),
@@ -534,7 +559,11 @@ pub(crate) mod tests {
         #[test]
         fn a_key_cut_short_is_none(key in every_kind()) {
             let bytes = bytes_of(&key);
-            if !matches!(key, Key::Producer(..) | Key::HeldKey(..)) {
+            let ends_in_a_name = matches!(
+                key,
+                Key::Producer(..) | Key::HeldKey(..) | Key::Token(_) | Key::Grants(_) | Key::DeniedSerial(_)
+            );
+            if !ends_in_a_name {
                 prop_assert!(decode(&bytes[..bytes.len() - 1]).is_err());
             }
         }
@@ -659,6 +688,10 @@ pub(crate) mod tests {
         assert_eq!(hex(&Key::WatchHours), "12");
         assert_eq!(hex(&Key::Watch(9, 2)), "80000000000000000900000002");
         assert_eq!(hex(&Key::AuditChain), "14");
+        assert_eq!(hex(&Key::AuditHead), "15");
+        assert_eq!(hex(&Key::Token("pA".to_owned())), "187041");
+        assert_eq!(hex(&Key::Grants("pA".to_owned())), "197041");
+        assert_eq!(hex(&Key::DeniedSerial("1f".to_owned())), "1a3166");
         assert_eq!(hex(&Key::Audit(9)), "880000000000000009");
     }
 }

@@ -87,8 +87,11 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
         Row::Headers(row) => encode_fields(row, out),
         Row::Record(row) => encode_extended(row, RECORD, &parked_for(row.details.as_deref()), out),
         Row::Event(row) => encode_fields(row, out),
-        Row::Term => encode_fields(&(), out),
+        Row::Term | Row::DeniedSerial => encode_fields(&(), out),
         Row::AuditChain(row) => encode_fields(row, out),
+        Row::AuditHead(row) => encode_fields(row, out),
+        Row::Token(row) => encode_fields(row, out),
+        Row::Grants(row) => encode_fields(row, out),
         Row::Watch(row) => encode_fields(row, out),
         Row::Audit(row) => encode_fields(row, out),
         Row::Payload(payload) => {
@@ -163,6 +166,13 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
             Row::Term
         }
         Key::AuditChain => Row::AuditChain(decode_fields(bytes)?),
+        Key::AuditHead => Row::AuditHead(decode_fields(bytes)?),
+        Key::Token(_) => Row::Token(decode_fields(bytes)?),
+        Key::Grants(_) => Row::Grants(decode_fields(bytes)?),
+        Key::DeniedSerial(_) => {
+            decode_fields::<()>(bytes)?;
+            Row::DeniedSerial
+        }
         Key::Watch(..) => Row::Watch(decode_fields(bytes)?),
         Key::Audit(_) => Row::Audit(decode_fields(bytes)?),
     })

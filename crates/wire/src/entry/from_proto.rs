@@ -39,6 +39,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 turn: Turn(c.turn),
                 reason: c.worker,
                 timed_out: c.timed_out,
+                excused: c.excused,
             }),
             From::Grant(c) => Command::Grant(Grant {
                 interface: interface(&c.interface_id)?,
@@ -54,6 +55,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 destination: destination(c.destination)?,
                 epoch: Epoch(c.epoch),
                 lost: (c.lost != 0).then_some(Sequence(c.lost)),
+                excused: c.excused,
             }),
             From::Answer(c) => Command::Answer(answer_from_proto(c)?),
             From::CreateInterface(c) => Command::CreateInterface(CreateInterface {
@@ -222,8 +224,10 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 actor: c.actor,
                 why: c.why,
                 action: c.action,
+                interface: c.interface,
                 detail: c.detail,
             }),
+            From::ChangeAccess(c) => Command::ChangeAccess(super::access::from_proto(c)?),
         },
     )
 }

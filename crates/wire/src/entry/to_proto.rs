@@ -29,6 +29,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             turn: c.turn.0,
             worker: c.reason.clone(),
             timed_out: c.timed_out,
+            excused: c.excused,
         }),
         Command::Grant(c) => To::Grant(proto::Grant {
             interface_id: id(c.interface.0),
@@ -44,6 +45,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             destination: c.destination.0.into(),
             epoch: c.epoch.0,
             lost: c.lost.map_or(0, |sequence| sequence.0),
+            excused: c.excused,
         }),
         Command::Answer(c) => To::Answer(answer_to_proto(c)),
         Command::CreateInterface(c) => To::CreateInterface(proto::CreateInterface {
@@ -199,8 +201,10 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             actor: c.actor.clone(),
             why: c.why.clone(),
             action: c.action.clone(),
+            interface: c.interface.clone(),
             detail: c.detail.clone(),
         }),
+        Command::ChangeAccess(c) => To::ChangeAccess(super::access::to_proto(c)),
     };
     proto::Command {
         command: Some(command),

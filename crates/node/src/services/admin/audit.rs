@@ -46,6 +46,7 @@ impl Actor {
             actor: self.actor.clone(),
             why: self.why.clone(),
             action: action.to_owned(),
+            interface: String::new(),
             detail,
         })
     }
