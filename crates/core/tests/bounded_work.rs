@@ -1,13 +1,15 @@
 //! Every command in the state that is worst for it: one entry does a bounded amount of work, and `Continue` does the rest
 //! (guarantee 15). `ORDO_TEST_BACKLOG=10000000` runs it at the limits; the bound is the same.
 
-use ordo_core::limits::{ORDER_ITEMS_MAX, STEPS_PER_ENTRY};
+use ordo_core::access::TokenHash;
+use ordo_core::limits::{AUDIT_DAYS_MAX, ORDER_ITEMS_MAX, STEPS_PER_ENTRY, TOKENS_MAX};
 use ordo_core::{
-    AbandonOrder, AddItems, BeginOrder, BodyId, ClusterTime, Command, Continue, DeadLetterKey,
-    DestinationNumber, Digest, DiscardDeadLetters, Entry, ExpireOrder, FeatureLevel, FinishOrder,
-    Ingest, InterfaceId, MessageId, MessageKey, Mutation, NewItem, Operate, Outcome, Production,
-    QuarantineInterface, RecordAction, RedriveDeadLetters, RepairInterface, Reply, Report, Resend,
-    ResendMessage, Row, Sequence, StageNumber, State, Turn, WallTime, invariants,
+    AbandonOrder, AccessChange, AddItems, BeginOrder, BodyId, ChangeAccess, ClusterTime, Command,
+    Continue, DeadLetterKey, DestinationNumber, Digest, DiscardDeadLetters, Entry, ExpireOrder,
+    FeatureLevel, FinishOrder, Ingest, InterfaceId, MessageId, MessageKey, Mutation, NewItem,
+    Operate, Outcome, Production, QuarantineInterface, RecordAction, RedriveDeadLetters,
+    RepairInterface, Reply, Report, Resend, ResendMessage, Row, Sequence, StageNumber, State, Turn,
+    WallTime, invariants,
 };
 use ordo_test_support::state_machine::scenario::{Scenario, Words, digest_of};
 use std::collections::BTreeSet;
@@ -373,16 +375,45 @@ fn order(measured: &mut Measured) {
             by_hand: true,
             fingerprint: "x".into(),
         }),
-        Command::RecordAction(RecordAction {
-            actor: String::new(),
-            why: String::new(),
-            action: "add".to_owned(),
-            detail: String::new(),
-        }),
+        record_action(),
     ] {
         measured.command(large.copy(), command);
     }
     measured.lines(&large, &["interface other"]);
+}
+
+fn record_action() -> Command {
+    Command::RecordAction(RecordAction {
+        actor: String::new(),
+        why: String::new(),
+        action: "add".to_owned(),
+        interface: String::new(),
+        detail: String::new(),
+    })
+}
+
+/// As many tokens as there may be, all expired, and audit rows on every day of the longest retention.
+fn access(measured: &mut Measured) {
+    let mut large = Large::new("");
+    let now = WallTime(1);
+    let change = |change| Command::ChangeAccess(ChangeAccess { now, change });
+    let retention = |days| change(AccessChange::SetAuditRetention { days });
+    let create = |n: usize| {
+        change(AccessChange::CreateToken {
+            identity: format!("token:{n}"),
+            hash: TokenHash::of(&n.to_be_bytes()),
+            expires: now,
+        })
+    };
+    large.complete((0..TOKENS_MAX).map(create).collect());
+    large.complete(vec![retention(AUDIT_DAYS_MAX)]);
+    for _ in 0..AUDIT_DAYS_MAX {
+        large.time += DAY_MS;
+        large.complete(vec![record_action()]);
+    }
+    for command in [create(TOKENS_MAX), retention(1), record_action()] {
+        measured.command(large.copy(), command);
+    }
 }
 
 /// Numbers the kinds of commands. A new kind needs a number here, and then a worst case above.
@@ -403,13 +434,13 @@ kinds!(
     Ingest RefuseIngest Report Loss Grant GrantEnd Answer CreateInterface UpdateInterface DiscardDeadLetter RedriveDeadLetter
     ForgetFinished QuarantineInterface RepairInterface SkipDelivery ResumeDelivery NoteDelivery SetProducerSequence ProbeStage
     ExpireDeadline Resolve Cancel DeleteInterface ResolveKey RedriveDeadLetters Resend BeginOrder AddItems FinishOrder
-    AbandonOrder ExpireOrder DiscardDeadLetters Operate RecordAction RaiseLevel Continue
+    AbandonOrder ExpireOrder DiscardDeadLetters Operate RecordAction RaiseLevel Continue ChangeAccess
 );
 
 #[test]
 fn no_command_does_more_than_a_bounded_amount_of_work_in_one_entry() {
     let mut measured = Measured::default();
-    for state in [order, backlog, window, dead_letters] {
+    for state in [order, access, backlog, window, dead_letters] {
         state(&mut measured);
     }
     let missing = KINDS

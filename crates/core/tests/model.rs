@@ -25,7 +25,8 @@ fn what() -> impl Strategy<Value = What> {
         2 => any::<u16>().prop_map(What::Retry),
         3 => Just(What::Reject),
         1 => Just(What::Filter),
-        2 => any::<bool>().prop_map(|timed_out| What::Lose { timed_out }),
+        2 => (any::<bool>(), prop::bool::weighted(0.3))
+            .prop_map(|(timed_out, excused)| What::Lose { timed_out, excused }),
         2 => (0u16..4_500, any::<bool>()).prop_map(|(after_ms, state)| What::Defer(after_ms, state)),
         2 => (prop_oneof![Just(0u16), 1u16..4_000], prop::bool::weighted(0.2))
             .prop_map(|(after_ms, late)| What::Unavailable { after_ms, late }),
@@ -155,8 +156,8 @@ fn op() -> impl Strategy<Value = Op> {
         5 => (destination(), position, prop_oneof![9 => Just(1u32), 1 => Just(2)]).prop_map(
             |(destination, position, incarnation)| Op::Grant { destination, position, incarnation }
         ),
-        1 => (destination(), any::<bool>())
-            .prop_map(|(destination, old)| Op::GrantEnd { destination, old }),
+        1 => (destination(), any::<bool>(), prop::bool::weighted(0.3))
+            .prop_map(|(destination, old, excused)| Op::GrantEnd { destination, old, excused }),
         24 => answer(),
         2 => (destination(), any::<bool>(), prop::bool::weighted(0.2), prop_oneof![4 => Just(0i8), 1 => -1i8..2])
             .prop_map(|(destination, skip, old, off)| Op::Decide { destination, skip, old, off }),

@@ -1,16 +1,17 @@
 //! Log entries are decoded to what was encoded, and their bytes are those that prost writes and mean what prost reads.
 
 use bytes::Bytes;
+use ordo_core::access::{Role, RoleGrant, TokenHash};
 use ordo_core::{
-    AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, BodyId, Cancel, ClusterTime, Command,
-    ConsumerId, CreateInterface, DeadLetterKey, Decision, DeleteInterface, DestinationConfig,
-    DestinationNumber, Digest, DiscardDeadLetter, Edit, Entry, Epoch, ExpireDeadline, ExpireOrder,
-    FinishOrder, ForgetFinished, Grant, GrantEnd, Header, Incarnation, Ingest, InterfaceConfig,
-    InterfaceId, Loss, MessageId, MessageKey, NewItem, NoteDelivery, OnFailure, Operate, Outcome,
-    ProbeStage, ProducerSession, QuarantineInterface, RecordAction, RedriveDeadLetter,
-    RedriveDeadLetters, RefuseIngest, RepairInterface, Report, Resend, ResendMessage, Resolve,
-    ResolveKey, ResumeDelivery, RunPosition, Sequence, SetProducerSequence, SkipDelivery,
-    StageConfig, StageNumber, Turn, UpdateInterface, WallTime,
+    AbandonOrder, AccessChange, AddItems, Answer, AnswerKind, BeginOrder, BodyId, Cancel,
+    ChangeAccess, ClusterTime, Command, ConsumerId, CreateInterface, DeadLetterKey, Decision,
+    DeleteInterface, DestinationConfig, DestinationNumber, Digest, DiscardDeadLetter, Edit, Entry,
+    Epoch, ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished, Grant, GrantEnd, Header,
+    Incarnation, Ingest, InterfaceConfig, InterfaceId, Loss, MessageId, MessageKey, NewItem,
+    NoteDelivery, OnFailure, Operate, Outcome, ProbeStage, ProducerSession, QuarantineInterface,
+    RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, RepairInterface, Report,
+    Resend, ResendMessage, Resolve, ResolveKey, ResumeDelivery, RunPosition, Sequence,
+    SetProducerSequence, SkipDelivery, StageConfig, StageNumber, Turn, UpdateInterface, WallTime,
 };
 use ordo_test_support::by_prost;
 use ordo_test_support::damage::damage;
@@ -209,16 +210,19 @@ fn reports() -> impl Strategy<Value = Command> {
             outcome,
         })
     });
-    let loss = (place(), ".{0,8}", any::<bool>()).prop_map(|(place, reason, timed_out)| {
-        Command::Loss(Loss {
-            interface: place.0,
-            sequence: place.1,
-            stage: StageNumber(place.2),
-            turn: Turn(place.3),
-            reason,
-            timed_out,
-        })
-    });
+    let loss = (place(), ".{0,8}", any::<(bool, bool)>()).prop_map(
+        |(place, reason, (timed_out, excused))| {
+            Command::Loss(Loss {
+                interface: place.0,
+                sequence: place.1,
+                stage: StageNumber(place.2),
+                turn: Turn(place.3),
+                reason,
+                timed_out,
+                excused,
+            })
+        },
+    );
     let expire = place().prop_map(|place| {
         Command::ExpireDeadline(ExpireDeadline {
             interface: place.0,
@@ -251,14 +255,16 @@ fn deliveries() -> impl Strategy<Value = Command> {
             })
         },
     );
-    let end = (interface(), destination(), any::<u64>()).prop_map(|(i, d, epoch)| {
-        Command::GrantEnd(GrantEnd {
-            interface: i,
-            destination: d,
-            epoch: Epoch(epoch),
-            lost: None,
-        })
-    });
+    let end =
+        (interface(), destination(), any::<(u64, bool)>()).prop_map(|(i, d, (epoch, excused))| {
+            Command::GrantEnd(GrantEnd {
+                interface: i,
+                destination: d,
+                epoch: Epoch(epoch),
+                lost: None,
+                excused,
+            })
+        });
     let kind = prop_oneof![
         Just(AnswerKind::Ack),
         (any::<u64>(), ".{0,8}")
@@ -454,7 +460,7 @@ fn orders() -> impl Strategy<Value = Command> {
 /// What operators do, with their names and reasons.
 fn operated() -> impl Strategy<Value = Command> {
     let texts = || (".{0,8}", ".{0,8}");
-    let command = prop_oneof![changes(), decisions(), orders()];
+    let command = prop_oneof![changes(), decisions(), orders(), access_changes()];
     let operate = (texts(), command).prop_map(|((actor, why), command)| {
         let command = Box::new(command);
         Command::Operate(Operate {
@@ -463,15 +469,52 @@ fn operated() -> impl Strategy<Value = Command> {
             command,
         })
     });
-    let record = (texts(), texts()).prop_map(|((actor, why), (action, detail))| {
-        Command::RecordAction(RecordAction {
-            actor,
-            why,
-            action,
-            detail,
-        })
-    });
+    let record =
+        (texts(), texts(), ".{0,8}").prop_map(|((actor, why), (action, detail), interface)| {
+            Command::RecordAction(RecordAction {
+                actor,
+                why,
+                action,
+                interface,
+                detail,
+            })
+        });
     prop_oneof![operate, record]
+}
+
+fn access_changes() -> impl Strategy<Value = Command> {
+    let name = || ".{0,8}";
+    let hash = || any::<[u8; 32]>().prop_map(TokenHash);
+    let token = || (name(), hash(), any::<u64>().prop_map(WallTime));
+    let grant = || {
+        let parts = (prop::sample::select(Role::ALL.to_vec()), name(), name());
+        (
+            name(),
+            parts.prop_map(|(role, prefix, part)| RoleGrant { role, prefix, part }),
+        )
+    };
+    let change = prop_oneof![
+        token().prop_map(|(identity, hash, expires)| AccessChange::CreateToken {
+            identity,
+            hash,
+            expires
+        }),
+        token().prop_map(|(identity, hash, expires)| AccessChange::Recover {
+            identity,
+            hash,
+            expires
+        }),
+        name().prop_map(|identity| AccessChange::RevokeToken { identity }),
+        grant().prop_map(|(identity, grant)| AccessChange::Grant { identity, grant }),
+        grant().prop_map(|(identity, grant)| AccessChange::Revoke { identity, grant }),
+        (name(), any::<bool>())
+            .prop_map(|(serial, denied)| AccessChange::SetDenied { serial, denied }),
+        prop::collection::vec((name(), prop::option::of(hash())), 0..3)
+            .prop_map(|admins| AccessChange::FirstAdmins { admins }),
+        (0..4_000u32).prop_map(|days| AccessChange::SetAuditRetention { days }),
+    ];
+    (any::<u64>().prop_map(WallTime), change)
+        .prop_map(|(now, change)| Command::ChangeAccess(ChangeAccess { now, change }))
 }
 
 fn delivered() -> impl Strategy<Value = ResendMessage> {
@@ -557,7 +600,7 @@ fn entry() -> impl Strategy<Value = Entry> {
     })
 }
 
-/// The complete text of a command: `Debug` leaves out payloads, values and keys.
+/// The complete text of a command: `Debug` leaves out payloads, values, keys and hashes.
 fn text(command: &Command) -> String {
     let pairs = |headers: &[Header]| {
         let pairs = headers.iter().map(|h| (h.name.clone(), h.value.clone()));
@@ -620,6 +663,19 @@ fn text(command: &Command) -> String {
             pairs(&c.headers),
             c.by_hand
         ),
+        Command::ChangeAccess(c) => {
+            let hashes = match &c.change {
+                AccessChange::CreateToken { hash, .. } | AccessChange::Recover { hash, .. } => {
+                    vec![hash.0]
+                }
+                AccessChange::FirstAdmins { admins } => admins
+                    .iter()
+                    .filter_map(|(_, hash)| Some((*hash)?.0))
+                    .collect(),
+                _ => Vec::new(),
+            };
+            format!("{c:?} {hashes:?}")
+        }
         Command::Operate(c) => format!("{:?} {:?} {}", c.actor, c.why, text(&c.command)),
         others => format!("{others:?}"),
     }

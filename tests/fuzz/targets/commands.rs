@@ -164,6 +164,7 @@ fn op(choices: &mut Unstructured<'_>) -> Result<Op> {
         27 => Op::GrantEnd {
             destination: destination(choices)?,
             old: choices.arbitrary()?,
+            excused: rarely(choices, 3)?,
         },
         28 => Op::Forget {
             through: up_to(choices, 31)?.into(),
@@ -303,6 +304,7 @@ fn what(choices: &mut Unstructured<'_>) -> Result<What> {
         4 => What::Filter,
         5 | 6 => What::Lose {
             timed_out: choices.arbitrary()?,
+            excused: rarely(choices, 3)?,
         },
         7 | 8 => What::Defer(choices.int_in_range(0..=4_499)?, choices.arbitrary()?),
         9 | 10 => What::Unavailable {

@@ -2,6 +2,7 @@
 //! built once.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod access;
 mod earlier_level;
 mod earlier_version;
 mod log_crash;

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex, Weak};
 /// Size of a chunk in these tests, in bytes.
 const CHUNK: usize = 10_000;
 
-async fn build(running: &mut Running<()>) -> Snapshot {
+pub async fn build(running: &mut Running<()>) -> Snapshot {
     let mut builder = running
         .machine
         .try_create_snapshot_builder(true)

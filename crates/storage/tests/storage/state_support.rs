@@ -470,6 +470,7 @@ fn loss(random: &mut Random, interface: &Interface) -> Option<Command> {
         turn: slot.turn,
         reason: "gone".to_owned(),
         timed_out: false,
+        excused: false,
     }))
 }
 

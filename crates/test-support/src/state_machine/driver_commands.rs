@@ -100,7 +100,11 @@ impl Driver {
                     position: position.map(|sequence| (Incarnation(*incarnation), sequence)),
                 })
             }
-            Op::GrantEnd { destination, old } => {
+            Op::GrantEnd {
+                destination,
+                old,
+                excused,
+            } => {
                 let destination = destination_of(there, *destination);
                 Command::GrantEnd(GrantEnd {
                     interface,
@@ -109,6 +113,7 @@ impl Driver {
                     lost: there
                         .and_then(|i| i.destination(destination))
                         .map(|d| d.checkpoint.next()),
+                    excused: *excused,
                 })
             }
             Op::Answer {
@@ -376,6 +381,7 @@ impl Driver {
                 actor: "bob".into(),
                 why: String::new(),
                 action: "add node".into(),
+                interface: String::new(),
                 detail: "4".into(),
             }),
         })

@@ -63,7 +63,7 @@ pub fn report_command(there: &Interface, which: u16, off: Off, what: What) -> Co
                 reason,
             }
         }
-        What::Lose { timed_out } => {
+        What::Lose { timed_out, excused } => {
             return Command::Loss(Loss {
                 interface,
                 sequence,
@@ -71,6 +71,7 @@ pub fn report_command(there: &Interface, which: u16, off: Off, what: What) -> Co
                 turn,
                 reason,
                 timed_out,
+                excused,
             });
         }
     };

@@ -98,6 +98,11 @@ impl KeyOrder {
             .driver
             .entry(position, time, vec![command.clone()], replica)
             .remove(0);
+        if let (Some(before), Some(after)) = (&before, self.driver.bench.state.interface(id))
+            && is_excused_loss(&command)
+        {
+            assert_eq!(setbacks(after), setbacks(before), "after {command:?}");
+        }
         if let Some(before) = before.filter(|there| there.name.ends_with('0'))
             && !matches!(reply, Reply::Refused(_))
         {
@@ -327,4 +332,41 @@ fn next_to_do(there: &Interface) -> Option<Command> {
         key,
         turn: None,
     }))
+}
+
+const fn is_excused_loss(command: &Command) -> bool {
+    match command {
+        Command::Loss(loss) => loss.excused,
+        Command::GrantEnd(end) => end.excused,
+        _ => false,
+    }
+}
+
+/// Everything that a loss can cost an interface's messages, stages and destinations.
+fn setbacks(there: &Interface) -> Vec<String> {
+    let slots = there.slots().map(|(_, slot)| {
+        format!(
+            "{:?}",
+            (slot.status, slot.attempts, slot.losses, slot.not_before)
+        )
+    });
+    let stages = there.stages.values().map(|stage| {
+        let pause = stage
+            .outage
+            .as_ref()
+            .map(|outage| (outage.until, outage.probes));
+        format!("{:?}", (stage.generation, pause))
+    });
+    let destinations = there.destinations.iter().map(|to| {
+        format!(
+            "{:?}",
+            (
+                to.checkpoint,
+                to.attempts,
+                to.extension.losses,
+                to.suspended_until
+            )
+        )
+    });
+    slots.chain(stages).chain(destinations).collect()
 }

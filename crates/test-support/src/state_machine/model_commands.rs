@@ -6,9 +6,9 @@ use super::model::{
 };
 use bytes::Bytes;
 use ordo_core::{
-    Command, CreateInterface, DeleteInterface, Entry, Epoch, EventKind, Grant, GrantEnd, Ingest,
-    InterfaceConfig, MessageId, Refusal, RefuseIngest, Reply, Sequence, SetProducerSequence,
-    UpdateInterface, merge_headers,
+    Command, CreateInterface, DeleteInterface, Entry, Epoch, EventKind, FeatureLevel, Grant,
+    GrantEnd, Ingest, InterfaceConfig, MessageId, Refusal, RefuseIngest, Reply, Sequence,
+    SetProducerSequence, UpdateInterface, merge_headers,
 };
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -55,6 +55,13 @@ impl Model {
             Command::RecordAction(_) => {
                 self.actions += 1;
                 return Ok(Reply::Done);
+            }
+            Command::ChangeAccess(_) => {
+                return Err(Refusal::FeatureLevel {
+                    feature: "changing tokens, roles or the audit retention".to_owned(),
+                    needed: FeatureLevel::V3,
+                    level: FeatureLevel::V2,
+                });
             }
             Command::Ingest(_) | Command::RefuseIngest(_) if !follows => {
                 return Err(Refusal::Superseded);
@@ -115,6 +122,7 @@ impl Model {
             Command::CreateInterface(_)
             | Command::DeleteInterface(_)
             | Command::Operate(_)
+            | Command::ChangeAccess(_)
             | Command::RecordAction(_) => unreachable!("answered above"),
             Command::RepairInterface(_) => Reply::Done,
             Command::QuarantineInterface(_) | Command::RaiseLevel(_) | Command::Continue(_) => {

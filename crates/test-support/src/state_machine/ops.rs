@@ -55,6 +55,7 @@ pub enum Op {
     GrantEnd {
         destination: u8,
         old: bool,
+        excused: bool,
     },
     Answer {
         destination: u8,
@@ -218,6 +219,7 @@ pub enum What {
     Filter,
     Lose {
         timed_out: bool,
+        excused: bool,
     },
     /// For so many milliseconds, with a state or without.
     Defer(u16, bool),

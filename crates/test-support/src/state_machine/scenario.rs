@@ -25,7 +25,7 @@
 //! reason DESTINATION | tries DESTINATION | corrects SEQUENCE | waits | stage STAGE | held | state SEQUENCE
 //! raise | steps N | continue                     at level 3: delivery_on_failure=hold:key delivery_losses=
 //!                                               delivery_halt_after=, update .. discard, end .. lost=SEQUENCE,
-//!                                               resolve_key .. for=his, held for=his
+//!                                               resolve_key .. for=his, held for=his, lose|timeout|end .. excused
 //! watch [all] (since the last time) | find id=a|id_of=SEQUENCE|key=..|header=k:v|origin=SEQUENCE
 //! ```
 
@@ -279,6 +279,8 @@ impl Scenario {
             Reply::Discarding { left } => format!("{left} left"),
             Reply::Order { items, bytes } => format!("{items} items {bytes} bytes"),
             Reply::Ordered { sequence } => format!("ordered as {sequence}"),
+            Reply::AccessChanged { changed } => format!("changed {changed}"),
+            Reply::AuditRetention { previous_days } => format!("previously {previous_days} days"),
             Reply::Refused(refusal) => format!("refused: {refusal}"),
         }
     }
@@ -338,6 +340,7 @@ impl Scenario {
                 destination: self.destination(words.at(1)),
                 epoch: self.epoch(words),
                 lost: words.value_number("lost").map(Sequence),
+                excused: words.has("excused"),
             }),
             "raise" => Command::RaiseLevel(ordo_core::RaiseLevel {
                 level: ordo_core::FeatureLevel::LATEST,
@@ -583,6 +586,7 @@ impl Scenario {
                     turn,
                     reason,
                     timed_out: words.at(0) == "timeout",
+                    excused: words.has("excused"),
                 });
             }
         };

@@ -19,6 +19,7 @@ impl Scenario {
                 actor,
                 why,
                 action: "add node".to_owned(),
+                interface: String::new(),
                 detail: words.at(1).to_owned(),
             }),
             _ => Command::Operate(Operate {

@@ -1,9 +1,10 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 use super::*;
+use ordo_core::access::{Role, RoleGrant, Token, TokenHash};
 use ordo_core::{
-    AuditChain, AuditRow, BodyId, ClockRow, ClusterTime, ConsumerId, Contents, CountersRow,
-    DeadLetter, DeadLetterKey, Destination, DestinationConfig, DestinationDetails,
+    AuditChain, AuditHead, AuditRow, BodyId, ClockRow, ClusterTime, ConsumerId, Contents,
+    CountersRow, DeadLetter, DeadLetterKey, Destination, DestinationConfig, DestinationDetails,
     DestinationNumber, DestinationSet, Details, Digest, Epoch, EventKind, EventRow, FailCause,
     FinishedHour, GivenUp, Header, HeldKey, Holder, Incarnation, IndexKey, InterfaceConfig,
     InterfaceId, MessageId, MessageKey, OnFailure, OrderItem, OrderRow, Outage, Producer,
@@ -548,6 +549,38 @@ fn for_people() -> impl Strategy<Value = (Key, Row)> {
     prop_oneof![watch, audit, Just((term, Row::Term)), Just(chain)]
 }
 
+fn access() -> impl Strategy<Value = (Key, Row)> {
+    let head = any::<(u64, [u8; 32], u32)>().prop_map(|(last, hash, retention_days)| {
+        let row = AuditHead {
+            last,
+            hash,
+            retention_days,
+        };
+        (Key::AuditHead, Row::AuditHead(row))
+    });
+    let token = any::<([u8; 32], u64, Option<u64>, bool)>().prop_map(
+        |(hash, created, expires, revoked)| {
+            let row = Token {
+                hash: TokenHash(hash),
+                created: WallTime(created),
+                expires: expires.map(WallTime),
+                revoked,
+            };
+            (Key::Token("token:a".to_owned()), Row::Token(row))
+        },
+    );
+    let grant = (
+        proptest::sample::select(Role::ALL.to_vec()),
+        ".{0,9}",
+        ".{0,9}",
+    )
+        .prop_map(|(role, prefix, part)| RoleGrant { role, prefix, part });
+    let grants = proptest::collection::vec(grant, 1..4)
+        .prop_map(|grants| (Key::Grants("cert:a".to_owned()), Row::Grants(grants)));
+    let denied = (Key::DeniedSerial("1f".to_owned()), Row::DeniedSerial);
+    prop_oneof![head, token, grants, Just(denied)]
+}
+
 fn payload() -> impl Strategy<Value = (Key, Row)> {
     let bytes = proptest::collection::vec(any::<u8>(), 0..40);
     (body(), 0..3u8, bytes, any::<bool>()).prop_map(|(body, row, mut bytes, marked)| {
@@ -574,7 +607,7 @@ fn every_kind() -> impl Strategy<Value = (Key, Row)> {
         stage(),
         destination(),
         producer(),
-        held_key(),
+        prop_oneof![held_key(), access()],
         prop_oneof![order(), order_item(), order_part()],
         prop_oneof![dead_letter(), slot(), unheard(), variant(), edits()],
         prop_oneof![payload(), headers(), record(), event(), for_people()],
@@ -637,6 +670,40 @@ fn a_later_version_is_refused_by_its_number() {
     ] {
         let error = decode(&key, &bytes).unwrap_err();
         assert_eq!(error, RowError::Version(HIGHEST + 1));
+    }
+}
+
+#[test]
+fn the_layout_of_the_rows_about_access_is_permanent() {
+    let hash = "07".repeat(32);
+    let head = AuditHead {
+        last: 5,
+        hash: [7; 32],
+        retention_days: 3_660,
+    };
+    let token = Token {
+        hash: TokenHash([7; 32]),
+        created: WallTime(3),
+        expires: Some(WallTime(4)),
+        revoked: true,
+    };
+    let scoped = RoleGrant {
+        role: Role::Worker,
+        prefix: "a".to_owned(),
+        part: "b".to_owned(),
+    };
+    let roles = Role::ALL.map(RoleGrant::everywhere).to_vec();
+    for (row, hex) in [
+        (Row::AuditHead(head), format!("01 05 {hash} cc1c")),
+        (Row::Token(token), format!("01 {hash} 03 0104 01")),
+        (Row::Grants(vec![scoped]), "01 01 01 0161 0162".to_owned()),
+        (
+            Row::Grants(roles),
+            "01 07 000000 010000 020000 030000 040000 050000 060000".to_owned(),
+        ),
+        (Row::DeniedSerial, "01".to_owned()),
+    ] {
+        assert_eq!(bytes_of(&row), from_hex(&hex), "{row:?}");
     }
 }
 
