@@ -1,5 +1,6 @@
 //! Typed calls for interfaces, messages, dead letters and the cluster. Each follows the leader.
 
+mod access;
 mod audit;
 mod call;
 mod cluster_admin;
@@ -11,6 +12,7 @@ mod levels;
 mod messages;
 mod producers;
 
+pub use access::CreatedToken;
 pub use audit::AuditCheck;
 pub(crate) use call::Kind;
 pub use messages::MessageSelector;
@@ -37,7 +39,8 @@ impl Admin {
         }
     }
 
-    /// Says who asks for changes, in at most 255 bytes, and why. Both are kept in the audit trail; nobody verifies them.
+    /// Says who asks for changes, in at most 255 bytes, and why. Both are kept in the audit trail, unverified. If the
+    /// caller has an identity, that is recorded instead of `actor`.
     #[must_use]
     pub fn on_behalf_of(mut self, actor: &str, why: &str) -> Self {
         self.operator = Operator::new(actor, why);

@@ -1,9 +1,11 @@
 //! Knowledge about the cluster: its nodes' addresses and its leader.
 
 use crate::admin::Admin;
-use crate::connector::{Connect, TcpConnector, endpoint};
+use crate::connector::{Connect, TcpConnector};
 use crate::consumer::ConsumerBuilder;
-use crate::error::ConnectError;
+use crate::credentials::Credentials;
+use crate::dialer::{Dialed, Dialer, Transport};
+use crate::error::{ConnectError, Refusal};
 use crate::orders::Orders;
 use crate::producer::ProducerBuilder;
 use crate::watch::Watch;
@@ -13,17 +15,20 @@ use ordo_wire::v1::GetClusterStatusRequest;
 use ordo_wire::v1::admin_service_client::AdminServiceClient;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tonic::transport::Channel;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 /// Time limit for asking a leader for its members, which happens beside its other calls.
 const LEARN_MAX: Duration = Duration::from_secs(2);
 /// Most addresses remembered, given and learned ones together.
 const ADDRESSES_MAX: usize = 64;
+/// Shortest time between two warnings about failed handshakes.
+const WARN_EVERY: Duration = Duration::from_secs(30);
 
 /// A cluster of Ordo nodes. Cheap to clone; all clones share what they learn about the leader.
 #[derive(Clone)]
@@ -32,7 +37,7 @@ pub struct Cluster {
 }
 
 struct ClusterShared {
-    connector: Box<dyn Connect>,
+    dialer: Dialer,
     clock: BootClock,
     known: Mutex<Known>,
 }
@@ -44,7 +49,9 @@ struct Known {
     /// The leader that was last asked for the members.
     asked: Option<String>,
     /// Channels of the calls that share a connection; streams have connections of their own.
-    channels: BTreeMap<String, Channel>,
+    channels: BTreeMap<String, (Transport, Dialed)>,
+    /// Time of the last warning about a failed handshake.
+    warned_at: Option<Instant>,
     random: StdRng,
 }
 
@@ -65,7 +72,8 @@ impl Cluster {
     pub fn builder() -> ClusterBuilder {
         ClusterBuilder {
             addresses: Vec::new(),
-            connector: Box::new(TcpConnector),
+            connector: None,
+            credentials: Credentials::default(),
             clock: BootClock::default(),
             seed: None,
         }
@@ -166,7 +174,7 @@ impl Cluster {
             }
             known.asked = Some(leader.to_owned());
         }
-        let Ok(channel) = self.shared_channel(leader) else {
+        let Ok((channel, _)) = self.shared_channel(leader) else {
             return;
         };
         let cluster = self.clone();
@@ -200,25 +208,36 @@ impl Cluster {
 
     /// Opens a connection for a single stream, so that another stream which is not read can't fill its flow-control
     /// window.
-    pub(crate) fn channel(&self, address: &str) -> Result<Channel, ConnectError> {
-        self.shared.connector.channel(address)
+    pub(crate) fn channel(&self, address: &str) -> Result<(Transport, Dialed), ConnectError> {
+        self.shared.dialer.dial(address)
     }
 
-    /// Returns the connection that calls share.
-    pub(crate) fn shared_channel(&self, address: &str) -> Result<Channel, ConnectError> {
-        if let Some(channel) = self.known().channels.get(address) {
-            return Ok(channel.clone());
+    /// Returns the connection that calls share. It is replaced once newer credentials have been read.
+    pub(crate) fn shared_channel(
+        &self,
+        address: &str,
+    ) -> Result<(Transport, Dialed), ConnectError> {
+        let shared = self.known().channels.get(address).cloned();
+        if let Some(channel) = shared.filter(|(_, dialed)| dialed.is_current()) {
+            return Ok(channel);
         }
         let channel = self.channel(address)?;
         let mut known = self.known();
         if known.channels.len() >= ADDRESSES_MAX {
             known.channels.clear();
         }
-        Ok(known
-            .channels
-            .entry(address.to_owned())
-            .or_insert(channel)
-            .clone())
+        known.channels.insert(address.to_owned(), channel.clone());
+        Ok(channel)
+    }
+
+    /// Logs a failed handshake that will be retried, unless one was logged recently.
+    pub(crate) fn warn_of_handshake(&self, refusal: &Refusal) {
+        let mut known = self.known();
+        if known.warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
+            known.warned_at = Some(Instant::now());
+            drop(known);
+            tracing::warn!("cannot connect to a node: {}", refusal.text);
+        }
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
@@ -252,7 +271,9 @@ impl fmt::Debug for Cluster {
 /// Settings of a [`Cluster`].
 pub struct ClusterBuilder {
     addresses: Vec<String>,
-    connector: Box<dyn Connect>,
+    /// `None` for TCP.
+    connector: Option<Box<dyn Connect>>,
+    credentials: Credentials,
     clock: BootClock,
     seed: Option<u64>,
 }
@@ -268,10 +289,19 @@ impl ClusterBuilder {
         self
     }
 
-    /// Replaces TCP by another way to connect.
+    /// Sets the trusted CAs, and the certificate or token. Default: plaintext, and no identity.
+    #[must_use]
+    pub fn credentials(mut self, credentials: Credentials) -> Self {
+        self.credentials = credentials;
+        self
+    }
+
+    /// Replaces TCP by another way to connect. It is responsible for encryption: a token is sent over every channel
+    /// that it returns, and a CA cannot be given.
     #[must_use]
     pub fn connector(mut self, connector: impl Connect) -> Self {
-        self.connector = Box::new(connector);
+        let is_default = (&connector as &dyn Any).is::<TcpConnector>();
+        self.connector = (!is_default).then(|| Box::new(connector) as Box<dyn Connect>);
         self
     }
 
@@ -293,13 +323,14 @@ impl ClusterBuilder {
     /// Creates the client. It does not connect yet.
     ///
     /// # Errors
-    /// No address was given, or one is invalid.
+    /// No address was given, one is invalid or does not fit the credentials, or a credential file cannot be used.
     pub fn build(self) -> Result<Cluster, ConnectError> {
         if self.addresses.is_empty() {
             return Err(ConnectError::NoAddress);
         }
+        let dialer = Dialer::new(self.connector, self.credentials)?;
         for address in &self.addresses {
-            endpoint(address)?;
+            dialer.endpoint(address)?;
         }
         let random = self
             .seed
@@ -309,11 +340,12 @@ impl ClusterBuilder {
             leader: None,
             asked: None,
             channels: BTreeMap::new(),
+            warned_at: None,
             random,
         };
         Ok(Cluster {
             shared: Arc::new(ClusterShared {
-                connector: self.connector,
+                dialer,
                 clock: self.clock,
                 known: Mutex::new(known),
             }),
@@ -325,6 +357,7 @@ impl fmt::Debug for ClusterBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("ClusterBuilder")
             .field("addresses", &self.addresses)
+            .field("credentials", &self.credentials)
             .field("seed", &self.seed)
             .finish()
     }

@@ -4,6 +4,10 @@ use crate::error::ConnectError;
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
 
+/// Time limit for opening a TCP connection.
+pub(crate) const CONNECT_WITHIN: Duration = Duration::from_secs(1);
+pub(crate) const TCP_KEEPALIVE: Duration = Duration::from_secs(10);
+
 /// Opens channels to nodes. Implemented for every `Fn(&str) -> Result<Channel, ConnectError>`.
 pub trait Connect: Send + Sync + 'static {
     /// Opens a channel to the node at `address` ("host:port", or a URI). It may connect on first use; every call
@@ -61,9 +65,9 @@ pub fn endpoint(address: &str) -> Result<Endpoint, ConnectError> {
         text: error.to_string(),
     })?;
     Ok(endpoint
-        .connect_timeout(Duration::from_secs(1))
+        .connect_timeout(CONNECT_WITHIN)
         .tcp_nodelay(true)
-        .tcp_keepalive(Some(Duration::from_secs(10)))
+        .tcp_keepalive(Some(TCP_KEEPALIVE))
         .http2_keep_alive_interval(Duration::from_secs(3))
         .keep_alive_timeout(Duration::from_secs(5))
         .keep_alive_while_idle(true)

@@ -3,8 +3,10 @@
 //! Two cases are kept apart everywhere: a call that certainly changed nothing (`Unsent`, `Refused`), and one whose
 //! outcome is unknown.
 
+use ordo_tls::{Cause, HandshakeError};
 use ordo_wire::status::{DOMAIN, LEADER, code_of};
 use ordo_wire::v1::Reason;
+use std::error::Error;
 use std::fmt;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -40,6 +42,19 @@ pub struct Refusal {
     pub code: Code,
     /// The request certainly never reached a node.
     pub(crate) unsent: bool,
+    /// Set if no secure connection to the node came about.
+    pub(crate) handshake: Option<Handshake>,
+    /// The credential files have changed since the refused channel read them.
+    pub(crate) has_new_credentials: bool,
+}
+
+/// How a handshake failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Handshake {
+    /// It stalled, or the connection ended.
+    Interrupted,
+    /// It will fail again until a certificate or a setting changes at one end.
+    Refused,
 }
 
 impl Refusal {
@@ -56,6 +71,8 @@ impl Refusal {
             sequence: None,
             code: code_of(reason),
             unsent: false,
+            handshake: None,
+            has_new_credentials: false,
         }
     }
 
@@ -71,19 +88,47 @@ impl Refusal {
             sequence: None,
             code,
             unsent: false,
+            handshake: None,
+            has_new_credentials: false,
         }
+    }
+
+    /// Creates the refusal for a failed handshake. It is transient: another node, or this one after a restart, may accept
+    /// the client.
+    pub(crate) fn of_handshake(handshake: Handshake, text: String) -> Self {
+        Self {
+            unsent: true,
+            handshake: Some(handshake),
+            ..Self::local(Code::Unavailable, text)
+        }
+    }
+
+    /// Returns true if the caller is not authenticated or lacks a role, or if the client and a node do not accept each
+    /// other's certificates or TLS settings.
+    #[must_use]
+    pub fn is_about_credentials(&self) -> bool {
+        self.handshake == Some(Handshake::Refused)
+            || matches!(
+                self.reason,
+                Reason::Unauthenticated
+                    | Reason::CredentialsExpired
+                    | Reason::CredentialsRevoked
+                    | Reason::PermissionDenied
+            )
     }
 
     /// Returns true if the same request may succeed later, unchanged.
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match self.reason {
+            _ if self.has_new_credentials => true,
             Reason::WindowFull
             | Reason::BacklogFull
             | Reason::Paused
             | Reason::Quarantined
             | Reason::EarlierRefused
             | Reason::NodeFull
+            | Reason::RateLimited
             | Reason::NotLeader
             | Reason::Superseded
             | Reason::OutcomeUnknown => true,
@@ -105,22 +150,27 @@ impl Refusal {
 
     /// Returns true if no node will ever take a stream of this client.
     pub(crate) fn is_final(&self) -> bool {
-        matches!(
-            self.code,
-            Code::InvalidArgument
-                | Code::PermissionDenied
-                | Code::Unauthenticated
-                | Code::Unimplemented
-        )
+        !self.has_new_credentials
+            && matches!(
+                self.code,
+                Code::InvalidArgument
+                    | Code::PermissionDenied
+                    | Code::Unauthenticated
+                    | Code::Unimplemented
+            )
     }
 
     /// Returns true if the request was certainly not executed, so that it can be repeated even if it must not run
     /// twice.
     pub(crate) fn is_certainly_unexecuted(&self) -> bool {
         self.unsent
+            || self.is_about_credentials()
             || matches!(
                 self.reason,
-                Reason::NotLeader | Reason::Superseded | Reason::NotInitialized
+                Reason::NotLeader
+                    | Reason::Superseded
+                    | Reason::NotInitialized
+                    | Reason::RateLimited
             )
     }
 }
@@ -128,6 +178,7 @@ impl Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.reason {
+            _ if self.handshake.is_some() => f.write_str(&self.text)?,
             Reason::Unspecified => write!(f, "{} ({:?})", self.text, self.code)?,
             reason => write!(f, "{} ({})", self.text, reason.as_str_name())?,
         }
@@ -142,6 +193,9 @@ impl fmt::Display for Refusal {
 
 impl From<Status> for Refusal {
     fn from(status: Status) -> Self {
+        if let Some(refusal) = causes(&status).find_map(failed_handshake) {
+            return refusal;
+        }
         let text = match (status.code(), status.message()) {
             (Code::Unimplemented, "") => {
                 "the server does not implement this call; check that the address is not a node's `peer` address and that the node does not run an older version"
@@ -149,6 +203,13 @@ impl From<Status> for Refusal {
             (_, text) => text,
         };
         let mut refusal = Self::local(status.code(), text);
+        // Generic texts such as "transport error" have their cause further down.
+        for cause in causes(&status).filter(|cause| !cause.is::<tonic::transport::Error>()) {
+            let cause = cause.to_string();
+            if !refusal.text.contains(&cause) {
+                refusal.text = format!("{}: {cause}", refusal.text);
+            }
+        }
         refusal.unsent = failed_to_connect(&status);
         let details = status.get_error_details();
         if let Some(info) = details.error_info()
@@ -178,17 +239,31 @@ impl From<Status> for Refusal {
 /// Returns true if a channel failed to connect: it connects on first use, so the failure appears as the status of a
 /// call.
 fn failed_to_connect(status: &Status) -> bool {
-    let mut source = std::error::Error::source(status);
-    while let Some(error) = source {
-        if error.is::<tonic::ConnectError>() {
-            return true;
-        }
-        source = error.source();
-    }
-    false
+    // hyper's text for a request that it had not begun to send when the connection closed.
+    let was_queued = status.source().is_some() && status.message() == "operation was canceled";
+    was_queued || causes(status).any(|cause| cause.is::<tonic::ConnectError>())
 }
 
-/// Reasons why the addresses of a cluster can't be used.
+/// The errors behind a status. One that a node sent has none.
+fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    std::iter::successors(status.source(), |&error| error.source())
+}
+
+fn failed_handshake(cause: &(dyn Error + 'static)) -> Option<Refusal> {
+    if let Some(error) = cause.downcast_ref::<HandshakeError>() {
+        let handshake = match error.cause {
+            Cause::Timeout | Cause::Closed | Cause::Other => Handshake::Interrupted,
+            _ => Handshake::Refused,
+        };
+        return Some(Refusal::of_handshake(handshake, error.to_string()));
+    }
+    let error = cause.downcast_ref::<h2::Error>()?;
+    let needs_tls = error.is_go_away() && error.reason() == Some(h2::Reason::INADEQUATE_SECURITY);
+    let text = "this port requires TLS; give the CA of the nodes' certificates to turn it on";
+    needs_tls.then(|| Refusal::of_handshake(Handshake::Refused, text.to_owned()))
+}
+
+/// Reasons why the addresses or credentials for a cluster can't be used.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
@@ -203,6 +278,31 @@ pub enum ConnectError {
         /// Explanation.
         text: String,
     },
+    /// A part of the credentials cannot be used.
+    #[error("{setting}: {text}")]
+    Credentials {
+        /// `ca`, `certificate`, `key`, `server_name` or `token_file`.
+        setting: &'static str,
+        /// Explanation; never contains a secret.
+        text: String,
+    },
+    /// A token would travel over the network unencrypted.
+    #[error(
+        "a token is not sent in plaintext to {address:?}, which is not a loopback address; give the CA of the nodes' certificates to use TLS"
+    )]
+    PlaintextToken {
+        /// The address as given, or as a node named it.
+        address: String,
+    },
+}
+
+impl ConnectError {
+    pub(crate) fn setting(setting: &'static str, text: impl fmt::Display) -> Self {
+        Self::Credentials {
+            setting,
+            text: text.to_string(),
+        }
+    }
 }
 
 /// Reasons why a producer, worker or consumer can't start.
@@ -261,12 +361,19 @@ pub enum CallError {
     /// Refused without changing anything.
     #[error("{0}")]
     Refused(Box<Refusal>),
-    /// Not executed: no node could do so in the time allowed.
-    #[error("not executed: no node could serve the request before the timeout; last error: {0}")]
+    /// Not executed: no node could do so in the time allowed, or the handshake fails with every node.
+    #[error("not executed: {why}{0}", why = why_unsent(.0))]
     Unsent(Box<Refusal>),
     /// Unknown whether it was executed.
     #[error("outcome unknown, the request may have been executed: {0}")]
     OutcomeUnknown(Box<Refusal>),
+}
+
+fn why_unsent(last: &Refusal) -> &'static str {
+    match last.handshake {
+        Some(Handshake::Refused) => "",
+        _ => "no node could serve the request before the timeout; last error: ",
+    }
 }
 
 impl CallError {

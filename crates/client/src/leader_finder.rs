@@ -1,8 +1,9 @@
 //! Finds the leader: follows a hint at once, otherwise tries the nodes in turn, with a bounded back-off.
 
 use crate::cluster::Cluster;
-use crate::error::Refusal;
+use crate::error::{Handshake, Refusal};
 use ordo_wire::v1::Reason;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -30,6 +31,8 @@ pub(crate) struct LeaderFinder {
     followed: Vec<String>,
     cursor: usize,
     succeeded_at: Option<Instant>,
+    /// Failed handshakes since the last success, by known address.
+    handshakes: BTreeMap<String, Refusal>,
 }
 
 impl LeaderFinder {
@@ -44,6 +47,7 @@ impl LeaderFinder {
             followed: Vec::new(),
             cursor,
             succeeded_at: None,
+            handshakes: BTreeMap::new(),
         }
     }
 
@@ -76,6 +80,7 @@ impl LeaderFinder {
     /// Begins to count anew: what waited for a leader was given up.
     pub(crate) fn gave_up(&mut self) {
         self.failing_since = None;
+        self.handshakes.clear();
     }
 
     /// Records that the node at `address` answered as the leader.
@@ -83,6 +88,7 @@ impl LeaderFinder {
         if self.succeeded_at.is_none() {
             self.succeeded_at = Some(Instant::now());
             self.failing_since = None;
+            self.handshakes.clear();
             self.cluster.set_leader(address);
             self.cluster.learn_members(address);
         }
@@ -91,6 +97,19 @@ impl LeaderFinder {
     /// Records the end of a try at `address`, or of a stream to it.
     pub(crate) fn failed(&mut self, address: &str, refusal: &Refusal) {
         tracing::debug!(address, %refusal, "no leader at this address");
+        if refusal.handshake.is_some() {
+            self.cluster.warn_of_handshake(refusal);
+            if self
+                .cluster
+                .addresses()
+                .iter()
+                .any(|known| known == address)
+            {
+                self.handshakes.insert(address.to_owned(), refusal.clone());
+            }
+        } else if refusal.reason != Reason::Unspecified {
+            self.handshakes.remove(address);
+        }
         let lived = self.succeeded_at.take();
         if lived.is_some_and(|at| at.elapsed() >= LIVED) {
             self.failures = 0;
@@ -111,6 +130,26 @@ impl LeaderFinder {
         }
     }
 
+    /// Returns true if the handshake with every known node has failed for a reason that waiting does not remove.
+    pub(crate) fn is_refused_everywhere(&self) -> bool {
+        let refused = self
+            .handshakes
+            .values()
+            .filter(|refusal| is_lasting(refusal));
+        refused.count() == self.cluster.addresses().len()
+    }
+
+    /// Chooses the error to report when the search is given up. A failed handshake says more than a `last` error from
+    /// a node that is down or does not lead.
+    pub(crate) fn cause(&self, last: Refusal) -> Refusal {
+        if !last.is_transient() || !matches!(last.reason, Reason::Unspecified | Reason::NotLeader) {
+            return last;
+        }
+        let lasting = self.handshakes.values().find(|refusal| is_lasting(refusal));
+        let any = self.handshakes.values().next().filter(|_| last.unsent);
+        lasting.or(any).cloned().unwrap_or(last)
+    }
+
     fn pause(&self) -> Duration {
         let nodes = self.cluster.addresses().len();
         if self.failures < nodes {
@@ -127,6 +166,10 @@ impl LeaderFinder {
             .min(max);
         self.cluster.jittered(pause)
     }
+}
+
+fn is_lasting(refusal: &Refusal) -> bool {
+    refusal.handshake == Some(Handshake::Refused) && !refusal.has_new_credentials
 }
 
 #[cfg(test)]
@@ -203,6 +246,27 @@ mod tests {
             assert!(leader_finder.failing_for() < SHORT_PAUSES);
             leader_finder.gave_up();
         }
+    }
+
+    #[test]
+    fn a_refused_handshake_is_reported_rather_than_a_node_that_is_down() {
+        let mut leader_finder = leader_finder(["a:1", "b:1"]);
+        let refused = Refusal::of_handshake(Handshake::Refused, "expired".to_owned());
+        leader_finder.failed("a:1", &refused);
+        leader_finder.failed("b:1", &unavailable());
+        assert!(!leader_finder.is_refused_everywhere());
+        assert_eq!(leader_finder.cause(unavailable()), refused);
+        assert_eq!(leader_finder.cause(not_leader(None)), refused);
+        let full = Refusal::of_item(Reason::NodeFull.into(), String::new(), 0);
+        assert_eq!(leader_finder.cause(full.clone()), full);
+
+        let stalled = Refusal::of_handshake(Handshake::Interrupted, "stalled".to_owned());
+        leader_finder.failed("b:1", &stalled);
+        assert!(!leader_finder.is_refused_everywhere());
+        leader_finder.failed("b:1", &refused);
+        assert!(leader_finder.is_refused_everywhere());
+        leader_finder.failed("a:1", &not_leader(None));
+        assert!(!leader_finder.is_refused_everywhere());
     }
 
     #[tokio::test(start_paused = true)]

@@ -1,7 +1,7 @@
 //! Client library for Ordo, the clustered sequencer.
 //!
 //! Everything starts with a [`Cluster`], created from the addresses of any of its nodes. It finds the leader, follows
-//! it over leader changes, and never asks its user about either.
+//! it over leader changes, and never asks its user about either. A secured cluster also needs [`Credentials`].
 //!
 //! | to | use |
 //! | --- | --- |
@@ -19,6 +19,8 @@ mod budget;
 mod cluster;
 mod connector;
 mod consumer;
+mod credentials;
+mod dialer;
 mod error;
 mod leader_finder;
 mod operator;
@@ -28,7 +30,7 @@ mod session;
 mod watch;
 mod worker;
 
-pub use admin::{Admin, AuditCheck, MessageSelector};
+pub use admin::{Admin, AuditCheck, CreatedToken, MessageSelector};
 pub use bytes::Bytes;
 pub use cluster::{Cluster, ClusterBuilder};
 pub use connector::{Connect, TcpConnector, endpoint};
@@ -36,12 +38,14 @@ pub use consumer::{
     Answer, Checkpoint, Consumer, ConsumerBuilder, Content, Delivery, GrantState, Held, Position,
     SubscribeTo, Subscription,
 };
+pub use credentials::Credentials;
 pub use error::{
     AnswerError, CallError, ConfigError, ConnectError, ConsumeError, FieldViolation, Refusal,
     SendError, WorkError,
 };
 pub use orders::Orders;
 pub use ordo_wire::lease::BootClock;
+pub use ordo_wire::token::{Secret, SecretError};
 pub use ordo_wire::v1 as proto;
 pub use ordo_wire::v1::{Header, Reason, SkipReason};
 pub use producer::{Accepted, Message, OnRefusal, Producer, ProducerBuilder, Receipt};

@@ -1,6 +1,7 @@
 //! Orders that come in parts.
 
 use crate::admin::{Admin, Kind};
+use crate::dialer::Transport;
 use crate::error::CallError;
 use crate::operator::Operator;
 use ordo_wire::limits::RESPONSE_BYTES_MAX;
@@ -12,7 +13,6 @@ use ordo_wire::v1::{
 };
 use std::time::Duration;
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::Channel;
 
 /// Calls for orders that a producer hands over in parts: begin, add items, finish.
 ///
@@ -79,10 +79,10 @@ impl Orders {
 }
 
 fn client(
-    channel: Channel,
+    channel: Transport,
     operator: Operator,
-) -> OrderServiceClient<InterceptedService<Channel, Operator>> {
-    OrderServiceClient::with_interceptor(channel, operator)
+) -> OrderServiceClient<InterceptedService<Transport, Operator>> {
+    OrderServiceClient::new(InterceptedService::new(channel, operator))
         .max_decoding_message_size(RESPONSE_BYTES_MAX)
         .max_encoding_message_size(RESPONSE_BYTES_MAX)
 }

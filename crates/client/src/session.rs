@@ -2,13 +2,13 @@
 //! it ended. Each client's task waits for whatever comes first; what comes before what is its own affair.
 
 use crate::cluster::Cluster;
+use crate::dialer::{Dialed, Transport};
 use crate::error::Refusal;
 use std::future::Future;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::transport::Channel;
 use tonic::{Code, Response, Status, Streaming};
 
 /// Frames queued between a client's task and the connection: few, so that messages, reports and answers gather in the
@@ -36,7 +36,7 @@ impl<Q, A> Connection<Q, A> {
         cluster: &Cluster,
         address: &str,
         first: Option<Q>,
-        call: impl FnOnce(Channel, ReceiverStream<Q>) -> F,
+        call: impl FnOnce(Transport, ReceiverStream<Q>) -> F,
     ) -> Result<Self, Refusal>
     where
         F: Future<Output = Result<Response<Streaming<A>>, Status>>,
@@ -45,29 +45,42 @@ impl<Q, A> Connection<Q, A> {
         if let Some(first) = first {
             outgoing.try_send(first).expect("a new channel has room");
         }
-        let channel = cluster
+        let (channel, dialed) = cluster
             .channel(address)
-            .map_err(|error| Refusal::local(Code::Unavailable, error.to_string()))?;
+            .map_err(|error| error.into_refusal(Code::Unavailable))?;
         let Ok(opened) = timeout(OPEN_MAX, call(channel, ReceiverStream::new(frames))).await else {
             let text = format!("{address} did not respond within {OPEN_MAX:?}");
             return Err(Refusal::local(Code::DeadlineExceeded, text));
         };
+        let frames = opened
+            .map_err(|status| dialed.refusal(status))?
+            .into_inner();
         Ok(Self {
             address: address.to_owned(),
             opened_at: Instant::now(),
             outgoing,
-            incoming: Incoming(opened?.into_inner()),
+            incoming: Incoming::new(frames, dialed),
         })
     }
 }
 
 /// The frames that a node sends on a stream.
-pub(crate) struct Incoming<A>(Streaming<A>);
+pub(crate) struct Incoming<A> {
+    frames: Streaming<A>,
+    dialed: Dialed,
+}
 
 impl<A> Incoming<A> {
+    pub(crate) const fn new(frames: Streaming<A>, dialed: Dialed) -> Self {
+        Self { frames, dialed }
+    }
+
     /// Waits for the next frame; an error is the end of the stream. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<A, Refusal> {
-        self.0.message().await?.ok_or_else(ended)
+        let frame = self.frames.message().await;
+        frame
+            .map_err(|status| self.dialed.refusal(status))?
+            .ok_or_else(ended)
     }
 
     /// Reads why the node ended a stream that takes no more frames.

@@ -3,13 +3,14 @@
 use crate::cluster::Cluster;
 use crate::error::{CallError, Refusal};
 use crate::leader_finder::LeaderFinder;
+use crate::session::Incoming;
 use ordo_wire::limits::RESPONSE_BYTES_MAX;
 use ordo_wire::v1::watch_service_client::WatchServiceClient;
 use ordo_wire::v1::{WatchEvent, WatchRequest, WatchResponse};
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::timeout;
-use tonic::{Code, Streaming};
+use tonic::Code;
 
 /// Time without any sign of a node after which another one is asked. A node that has nothing to tell says so once a
 /// second.
@@ -24,7 +25,7 @@ pub struct Watch {
     cluster: Cluster,
     finder: LeaderFinder,
     prefix: String,
-    stream: Option<(String, Streaming<WatchResponse>)>,
+    stream: Option<(String, Incoming<WatchResponse>)>,
     /// Events that have come and were not returned yet.
     events: VecDeque<WatchEvent>,
     /// Where to go on at another node.
@@ -56,7 +57,7 @@ impl Watch {
     ///
     /// # Errors
     /// Only if no node will ever answer: [`Reason::Trimmed`](ordo_wire::v1::Reason::Trimmed) where events after the cursor
-    /// are no longer kept.
+    /// are no longer kept, or a refusal of the credentials.
     pub async fn next(&mut self) -> Result<WatchEvent, CallError> {
         loop {
             if let Some(event) = self.events.pop_front() {
@@ -101,10 +102,8 @@ impl Watch {
             let text = format!("{address} sent nothing for {} s", SILENCE_MAX.as_secs());
             Refusal::local(Code::Unavailable, text)
         };
-        let response = timeout(SILENCE_MAX, stream.message()).await;
+        let response = timeout(SILENCE_MAX, stream.next()).await;
         let response = response.map_err(|_| silent())??;
-        let ended = || Refusal::local(Code::Unavailable, "the node ended the stream");
-        let response = response.ok_or_else(ended)?;
         if !response.events.is_empty() {
             // It works: a later failure is a new one.
             self.finder = LeaderFinder::new(self.cluster.clone());
@@ -123,13 +122,13 @@ async fn open(
     cluster: &Cluster,
     address: &str,
     request: WatchRequest,
-) -> Result<Streaming<WatchResponse>, Refusal> {
+) -> Result<Incoming<WatchResponse>, Refusal> {
     let channel = cluster.channel(address);
-    let channel =
-        channel.map_err(|error| Refusal::local(Code::InvalidArgument, error.to_string()))?;
+    let (channel, dialed) = channel.map_err(|error| error.into_refusal(Code::InvalidArgument))?;
     let mut client = WatchServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
     match timeout(SILENCE_MAX, client.watch(request)).await {
-        Ok(stream) => Ok(stream?.into_inner()),
+        Ok(Ok(stream)) => Ok(Incoming::new(stream.into_inner(), dialed)),
+        Ok(Err(status)) => Err(dialed.refusal(status)),
         Err(_) => {
             let text = format!(
                 "{address} did not respond within {} s",

@@ -2,17 +2,21 @@
 
 use ordo_client::Cluster;
 use ordo_wire::status::Failure;
+use ordo_wire::v1::access_service_server::{AccessService, AccessServiceServer};
 use ordo_wire::v1::admin_service_server::{AdminService, AdminServiceServer};
 use ordo_wire::v1::delivery_service_server::{DeliveryService, DeliveryServiceServer};
 use ordo_wire::v1::ingest_service_server::{IngestService, IngestServiceServer};
+use ordo_wire::v1::watch_service_server::{WatchService, WatchServiceServer};
 use ordo_wire::v1::work_service_server::{WorkService, WorkServiceServer};
 use ordo_wire::v1::*;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc};
 use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::service::InterceptorLayer;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -68,7 +72,24 @@ pub type Ingest = Session<IngestRequest, IngestResponse>;
 pub type Work = Session<WorkRequest, WorkResponse>;
 pub type Deliver = Session<DeliverRequest, DeliverResponse>;
 
+/// One watch, in the test's hands.
+pub struct Watching {
+    pub request: WatchRequest,
+    responses: mpsc::UnboundedSender<Result<WatchResponse, Status>>,
+}
+
+impl Watching {
+    pub fn send(&self, response: WatchResponse) {
+        self.responses.send(Ok(response)).unwrap();
+    }
+
+    pub fn fail(self, failure: Failure) {
+        self.responses.send(Err(failure.to_status())).unwrap();
+    }
+}
+
 /// Answers of a node to calls and new streams.
+#[derive(Default)]
 pub struct Script {
     /// Failure of every call and every new stream.
     pub refuses: Option<Failure>,
@@ -77,6 +98,13 @@ pub struct Script {
     pub dedup_messages: u32,
     /// Number of calls and streams so far.
     pub calls: usize,
+    /// The `authorization` metadata of every request so far, played or not; empty if it had none.
+    pub authorizations: Vec<String>,
+    /// Failure of every request that has this `authorization`.
+    pub refuses_tokens: BTreeMap<String, Failure>,
+    /// Sorted names, each listed as a token and as a grant, two to a page.
+    pub identities: Vec<String>,
+    pub audit_page: ListAuditRowsResponse,
 }
 
 #[derive(Clone)]
@@ -85,6 +113,7 @@ struct Services {
     ingest: mpsc::UnboundedSender<Ingest>,
     work: mpsc::UnboundedSender<Work>,
     deliver: mpsc::UnboundedSender<Deliver>,
+    watch: mpsc::UnboundedSender<Watching>,
 }
 
 /// A node on loopback. Dropping it ends it, connections included.
@@ -94,33 +123,40 @@ pub struct Node {
     ingest: mpsc::UnboundedReceiver<Ingest>,
     work: mpsc::UnboundedReceiver<Work>,
     deliver: mpsc::UnboundedReceiver<Deliver>,
+    watch: mpsc::UnboundedReceiver<Watching>,
     stop: Arc<Notify>,
 }
 
 impl Node {
     pub async fn start() -> Self {
         let script = Script {
-            refuses: None,
-            fails_once: Vec::new(),
             dedup_messages: 1000,
-            calls: 0,
+            ..Script::default()
         };
         let script = Arc::new(Mutex::new(script));
         let (ingest_in, ingest) = mpsc::unbounded_channel();
         let (work_in, work) = mpsc::unbounded_channel();
         let (deliver_in, deliver) = mpsc::unbounded_channel();
+        let (watch_in, watch) = mpsc::unbounded_channel();
         let services = Services {
             script: Arc::clone(&script),
             ingest: ingest_in,
             work: work_in,
             deliver: deliver_in,
+            watch: watch_in,
         };
         let incoming = TcpIncoming::bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         let address = incoming.local_addr().unwrap().to_string();
         let stop = Arc::new(Notify::new());
         let stopping = Arc::clone(&stop);
         tokio::spawn(async move {
+            let guard = services.clone();
             let serving = tonic::transport::Server::builder()
+                .layer(InterceptorLayer::new(move |request| {
+                    guard.authenticate(request)
+                }))
+                .add_service(AccessServiceServer::new(services.clone()))
+                .add_service(WatchServiceServer::new(services.clone()))
                 .add_service(IngestServiceServer::new(services.clone()))
                 .add_service(WorkServiceServer::new(services.clone()))
                 .add_service(DeliveryServiceServer::new(services.clone()))
@@ -137,6 +173,7 @@ impl Node {
             ingest,
             work,
             deliver,
+            watch,
             stop,
         }
     }
@@ -161,6 +198,10 @@ impl Node {
     pub async fn deliver(&mut self) -> Deliver {
         within(self.deliver.recv()).await.unwrap()
     }
+
+    pub async fn watch(&mut self) -> Watching {
+        within(self.watch.recv()).await.unwrap()
+    }
 }
 
 impl Drop for Node {
@@ -170,6 +211,30 @@ impl Drop for Node {
 }
 
 impl Services {
+    fn authenticate(&self, request: Request<()>) -> Result<Request<()>, Status> {
+        let value = request.metadata().get(ordo_wire::token::METADATA);
+        let value = value.map_or("", |value| value.to_str().unwrap());
+        let mut script = self.script.lock().unwrap();
+        script.authorizations.push(value.to_owned());
+        match script.refuses_tokens.get(value) {
+            Some(failure) => Err(failure.to_status()),
+            None => Ok(request),
+        }
+    }
+
+    /// The page of identities after `after`, and whether there are more.
+    fn identities(&self, after: &str) -> (Vec<String>, bool) {
+        let script = self.script.lock().unwrap();
+        let mut rest = script
+            .identities
+            .iter()
+            .filter(|name| name.as_str() > after);
+        (
+            rest.by_ref().take(2).cloned().collect(),
+            rest.next().is_some(),
+        )
+    }
+
     fn admit(&self) -> Result<(), Status> {
         let mut script = self.script.lock().unwrap();
         script.calls += 1;
@@ -252,6 +317,65 @@ impl DeliveryService for Services {
     }
 }
 
+#[tonic::async_trait]
+impl WatchService for Services {
+    type WatchStream = UnboundedReceiverStream<Result<WatchResponse, Status>>;
+
+    async fn watch(
+        &self,
+        request: Request<WatchRequest>,
+    ) -> Result<Response<Self::WatchStream>, Status> {
+        self.admit()?;
+        let (responses, stream) = mpsc::unbounded_channel();
+        let request = request.into_inner();
+        let _ = self.watch.send(Watching { request, responses });
+        Ok(Response::new(UnboundedReceiverStream::new(stream)))
+    }
+}
+
+/// Implements the lists of the access service, and the calls that these tests do not make.
+macro_rules! unused_access {
+    ($($name:ident $request:ty => $response:ty;)*) => {
+        #[tonic::async_trait]
+        impl AccessService for Services {
+            async fn list_tokens(
+                &self,
+                request: Request<ListTokensRequest>,
+            ) -> Result<Response<ListTokensResponse>, Status> {
+                let (names, more) = self.identities(&request.get_ref().after_name);
+                let token = |name| Token { name, ..Token::default() };
+                let tokens = names.into_iter().map(token).collect();
+                Ok(Response::new(ListTokensResponse { tokens, more }))
+            }
+
+            async fn list_grants(
+                &self,
+                request: Request<ListGrantsRequest>,
+            ) -> Result<Response<ListGrantsResponse>, Status> {
+                let (names, more) = self.identities(&request.get_ref().after_identity);
+                let grant = |identity| RoleGrant { identity, ..RoleGrant::default() };
+                let grants = names.into_iter().map(grant).collect();
+                Ok(Response::new(ListGrantsResponse { grants, more }))
+            }
+
+            $(async fn $name(&self, _: Request<$request>) -> Result<Response<$response>, Status> {
+                Err(Status::unimplemented("not played"))
+            })*
+        }
+    };
+}
+
+unused_access! {
+    create_token CreateTokenRequest => CreateTokenResponse;
+    revoke_token RevokeTokenRequest => RevokeTokenResponse;
+    grant_role GrantRoleRequest => GrantRoleResponse;
+    revoke_role RevokeRoleRequest => RevokeRoleResponse;
+    check_access CheckAccessRequest => CheckAccessResponse;
+    set_certificate_denied SetCertificateDeniedRequest => SetCertificateDeniedResponse;
+    list_denied_certificates ListDeniedCertificatesRequest => ListDeniedCertificatesResponse;
+    set_audit_retention SetAuditRetentionRequest => SetAuditRetentionResponse;
+}
+
 /// Implements the calls that these tests do not make.
 macro_rules! unused {
     ($($name:ident $request:ty => $response:ty;)*) => {
@@ -271,6 +395,13 @@ macro_rules! unused {
             ) -> Result<Response<GetInterfaceResponse>, Status> {
                 let interface = Some(self.interface(&request.into_inner().name)?);
                 Ok(Response::new(GetInterfaceResponse { interface }))
+            }
+
+            async fn list_audit_rows(
+                &self,
+                _: Request<ListAuditRowsRequest>,
+            ) -> Result<Response<ListAuditRowsResponse>, Status> {
+                Ok(Response::new(self.script.lock().unwrap().audit_page.clone()))
             }
 
             $(async fn $name(&self, _: Request<$request>) -> Result<Response<$response>, Status> {
@@ -314,5 +445,4 @@ unused! {
     resend_messages ResendMessagesRequest => ResendMessagesResponse;
     find_messages FindMessagesRequest => FindMessagesResponse;
     account_for_messages AccountForMessagesRequest => AccountForMessagesResponse;
-    list_audit_rows ListAuditRowsRequest => ListAuditRowsResponse;
 }

@@ -2,9 +2,9 @@
 
 use super::Admin;
 use super::call::Kind;
-use crate::error::CallError;
+use crate::error::{CallError, Refusal};
 use ordo_wire::convert::{AuditHash, audit_hash};
-use ordo_wire::v1::{ListAuditRowsRequest, ListAuditRowsResponse};
+use ordo_wire::v1::{ListAuditRowsRequest, ListAuditRowsResponse, Reason};
 
 /// Result of a check of the audit rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -33,7 +33,7 @@ impl Admin {
     /// Checks that each audit row follows the one before it, from the last one that is no longer kept on.
     ///
     /// # Errors
-    /// See [`CallError`].
+    /// See [`CallError`]. [`Reason::PermissionDenied`] if the caller may not see every row in full.
     pub async fn verify_audit_rows(&self) -> Result<AuditCheck, CallError> {
         let mut check = AuditCheck::default();
         let mut before: Option<(u64, AuditHash)> = None;
@@ -43,6 +43,12 @@ impl Admin {
                 ..ListAuditRowsRequest::default()
             };
             let page = self.audit_rows(request).await?;
+            if page.filtered {
+                let text = "verifying the audit trail needs the role `reader` on all interfaces; \
+                            this caller sees only a part of it";
+                let refusal = Refusal::of_item(Reason::PermissionDenied.into(), text.to_owned(), 0);
+                return Err(CallError::Refused(Box::new(refusal)));
+            }
             let hash = |bytes: &[u8]| AuditHash::try_from(bytes).unwrap_or_default();
             let (mut number, mut last) =
                 before.unwrap_or((page.anchor_number, hash(&page.anchor_hash)));

@@ -1,18 +1,18 @@
 //! Sends a call to the leader and decides whether to retry it.
 
 use super::Admin;
+use crate::dialer::Transport;
 use crate::error::{CallError, Refusal};
 use crate::leader_finder::LeaderFinder;
 use crate::operator::Operator;
 use ordo_wire::limits::RESPONSE_BYTES_MAX;
 use ordo_wire::v1::admin_service_client::AdminServiceClient;
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-pub(super) type Client = AdminServiceClient<InterceptedService<Channel, Operator>>;
+pub(super) type Client = AdminServiceClient<InterceptedService<Transport, Operator>>;
 
 /// Kind of call: decides when it is repeated, and what an answer says about the node.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl Admin {
         &self,
         kind: Kind,
         request: Q,
-        call: impl Fn(Channel, Q) -> F,
+        call: impl Fn(Transport, Q) -> F,
     ) -> Result<R, CallError>
     where
         Q: Clone,
@@ -67,8 +67,8 @@ impl Admin {
             "no node was reached",
         ));
         loop {
-            let Ok(address) = tokio::time::timeout_at(deadline, leader_finder.next()).await else {
-                return Err(CallError::Unsent(last));
+            let Ok(address) = timeout_at(deadline, leader_finder.next()).await else {
+                return Err(CallError::Unsent(Box::new(leader_finder.cause(*last))));
             };
             let left = deadline.saturating_duration_since(Instant::now());
             // A read that hangs leaves time for another node; a change is waited for.
@@ -94,37 +94,51 @@ impl Admin {
                         return Err(final_error(Box::new(refusal), kind));
                     }
                     leader_finder.failed(&address, &refusal);
+                    if leader_finder.is_refused_everywhere() {
+                        return Err(CallError::Unsent(Box::new(refusal)));
+                    }
                     *last = refusal;
                 }
             }
         }
     }
 
+    /// Calls the node at `address`: once, and once more if it refuses credentials that have been replaced.
     pub(super) async fn attempt<R, F>(
         &self,
         address: &str,
         limit: Duration,
-        call: impl FnOnce(Channel) -> F,
+        call: impl Fn(Transport) -> F,
     ) -> Result<R, Refusal>
     where
         F: Future<Output = Result<Response<R>, Status>>,
     {
-        let channel = self.cluster.shared_channel(address);
-        let channel =
-            channel.map_err(|error| Refusal::local(Code::InvalidArgument, error.to_string()))?;
-        match timeout(limit, call(channel)).await {
-            Ok(result) => Ok(result?.into_inner()),
-            Err(_) => {
-                self.cluster.gave_no_answer(address);
-                let text = format!("{address} did not respond within {} ms", limit.as_millis());
-                Err(Refusal::local(Code::DeadlineExceeded, text))
+        let begin = Instant::now();
+        let mut may_repeat = true;
+        loop {
+            let channel = self.cluster.shared_channel(address);
+            let (channel, dialed) =
+                channel.map_err(|error| error.into_refusal(Code::InvalidArgument))?;
+            let refusal = match timeout(limit.saturating_sub(begin.elapsed()), call(channel)).await
+            {
+                Ok(Ok(response)) => return Ok(response.into_inner()),
+                Ok(Err(status)) => dialed.refusal(status),
+                Err(_) => {
+                    self.cluster.gave_no_answer(address);
+                    let text = format!("{address} did not respond within {} ms", limit.as_millis());
+                    Refusal::local(Code::DeadlineExceeded, text)
+                }
+            };
+            if !(refusal.has_new_credentials && may_repeat) {
+                return Err(refusal);
             }
+            may_repeat = false;
         }
     }
 }
 
-pub(super) fn client(channel: Channel, operator: Operator) -> Client {
-    AdminServiceClient::with_interceptor(channel, operator)
+pub(super) fn client(channel: Transport, operator: Operator) -> Client {
+    AdminServiceClient::new(InterceptedService::new(channel, operator))
         .max_decoding_message_size(RESPONSE_BYTES_MAX)
         .max_encoding_message_size(RESPONSE_BYTES_MAX)
 }

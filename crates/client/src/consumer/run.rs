@@ -430,11 +430,16 @@ impl ConsumerTask {
             self.shared.answers(subscription, hint);
             return Ok(());
         }
-        Err(Refusal::of_item(
-            result.reason,
-            format!("answer refused: {}", result.text),
-            0,
-        ))
+        let refusal =
+            Refusal::of_item(result.reason, format!("answer refused: {}", result.text), 0);
+        if reason == Reason::PermissionDenied {
+            // Roles are per interface, so the other subscriptions go on.
+            subscription.failed(&refusal);
+            self.subscriptions.remove(&answered.subscription);
+            self.outbox.unsubscribe(answered.subscription);
+            return Ok(());
+        }
+        Err(refusal)
     }
 
     /// Sends the last answers, then returns the grants, and waits for the results until `by`.

@@ -3,7 +3,7 @@
 use super::send_queues::{SendQueues, UnexpectedResult};
 use super::{ProducerBuilder, ProducerShared};
 use crate::admin::Admin;
-use crate::error::Refusal;
+use crate::error::{CallError, Refusal};
 use crate::leader_finder::LeaderFinder;
 use crate::session::{self, Patience};
 use futures_util::StreamExt;
@@ -12,6 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use ordo_wire::limits::RESPONSE_BYTES_MAX;
 use ordo_wire::v1::ingest_service_client::IngestServiceClient;
 use ordo_wire::v1::{IngestRequest, IngestResponse, Reason};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -23,7 +24,10 @@ use tonic::Code;
 const WARN_EVERY: Duration = Duration::from_secs(30);
 /// Most requests for interfaces' limits at once.
 const QUESTIONS_MAX: usize = 16;
+/// Pause before a limit is requested again after a denial. Nodes count and audit every denial.
+const DENIED_PAUSE: Duration = Duration::from_secs(10);
 
+type Limit = Result<Option<u32>, CallError>;
 type Connection = session::Connection<IngestRequest, IngestResponse>;
 
 pub(super) struct ProducerTask {
@@ -33,7 +37,9 @@ pub(super) struct ProducerTask {
     leader_finder: LeaderFinder,
     patience: Patience,
     /// Pending requests for interfaces' `dedup_messages`.
-    questions: FuturesUnordered<BoxFuture<'static, (u32, Option<u32>)>>,
+    questions: FuturesUnordered<BoxFuture<'static, (u32, Limit)>>,
+    /// Queues whose request was denied, by the time from which it may be repeated.
+    denied: VecDeque<(Instant, u32)>,
     /// Time of the last warning that ingest is refused.
     warned_at: Option<Instant>,
 }
@@ -52,6 +58,7 @@ impl ProducerTask {
             leader_finder,
             patience,
             questions: FuturesUnordered::new(),
+            denied: VecDeque::new(),
             warned_at: None,
         }
     }
@@ -106,6 +113,9 @@ impl ProducerTask {
         };
         for name in queues {
             self.queues.add_queue(name);
+        }
+        while let Some((_, queue)) = self.denied.pop_front_if(|(at, _)| *at <= Instant::now()) {
+            self.queues.learned(queue, None);
         }
         for (queue, entry) in entries {
             self.queues.push(queue, entry);
@@ -177,7 +187,12 @@ impl ProducerTask {
                     }
                 }
                 Some((queue, known)) = self.questions.next(), if !self.questions.is_empty() => {
-                    self.queues.learned(queue, known);
+                    match known {
+                        Err(error) if error.refusal().is_about_credentials() => {
+                            self.denied.push_back((Instant::now() + DENIED_PAUSE, queue));
+                        }
+                        known => self.queues.learned(queue, known.unwrap_or_default()),
+                    }
                     self.ask();
                 }
                 () = sleep_until(opening.unwrap_or(heard_at)), if opening.is_some() => {}
@@ -245,7 +260,8 @@ impl ProducerTask {
             .give_up_after
             .is_some_and(|limit| self.leader_finder.failing_for() >= limit);
         if too_long || ends_every_stream(refusal) {
-            self.queues.fail_all(refusal);
+            self.queues
+                .fail_all(&self.leader_finder.cause(refusal.clone()));
             self.leader_finder.gave_up();
             self.give_back();
         }
@@ -259,22 +275,18 @@ fn ends_every_stream(refusal: &Refusal) -> bool {
     refusal.is_final() || refusal.code == Code::OutOfRange
 }
 
-/// Asks for an interface's `dedup_messages`; `None` if nobody told.
-async fn dedup_messages(admin: Admin, interface: &str) -> Option<u32> {
-    let found = match admin.get_interface(interface).await {
-        Ok(found) => found,
-        Err(error) => {
-            tracing::debug!(
-                interface,
-                %error,
-                "the interface's dedup_messages is unknown; sending one message at a time"
-            );
-            return None;
-        }
-    };
-    match found.config?.dedup_messages {
+/// Asks for an interface's `dedup_messages`; `None` if the response lacks it.
+async fn dedup_messages(admin: Admin, interface: &str) -> Limit {
+    let found = admin.get_interface(interface).await.inspect_err(|error| {
+        tracing::debug!(
+            interface,
+            %error,
+            "the interface's dedup_messages is unknown; sending one message at a time"
+        );
+    })?;
+    Ok(found.config.map(|config| match config.dedup_messages {
         // Stands for the default.
-        0 => Some(1000),
-        known => Some(known),
-    }
+        0 => 1000,
+        known => known,
+    }))
 }

@@ -294,7 +294,12 @@ impl SendQueues {
                 refusal.expected_producer_sequence = (expected > 0).then_some(expected);
                 let conflicting = refused.conflicting_sequence;
                 refusal.sequence = (conflicting > 0).then_some(conflicting);
-                self.answer(entry, Err(SendError::Refused(Box::new(refusal))));
+                // A denial comes before deduplication, so it says nothing about an earlier try.
+                let error = match entry.in_doubt && refusal.is_about_credentials() {
+                    true => SendError::OutcomeUnknown(Box::new(refusal)),
+                    false => SendError::Refused(Box::new(refusal)),
+                };
+                self.answer(entry, Err(error));
             }
             Some(Item::Refused(refused)) => {
                 queue.latest_refusal = refused.refusal;
@@ -371,6 +376,8 @@ impl SendQueues {
             let refusal = Box::new(refusal.clone());
             let error = if entry.sent {
                 SendError::OutcomeUnknown(refusal)
+            } else if refusal.is_about_credentials() && !refusal.is_transient() {
+                SendError::Refused(refusal)
             } else {
                 SendError::Unsent(refusal)
             };

@@ -295,7 +295,11 @@ impl InFlightWork {
             Reason::Stale | Reason::UnknownMessage | Reason::Quarantined => {
                 Counters::count(&self.counters.stale)
             }
-            Reason::NotLeader | Reason::Superseded | Reason::OutcomeUnknown | Reason::NodeFull => {
+            Reason::NotLeader
+            | Reason::Superseded
+            | Reason::OutcomeUnknown
+            | Reason::NodeFull
+            | Reason::RateLimited => {
                 self.postponed.push(report);
             }
             reason => self.on_refused(report, reason, &result.text),
@@ -308,6 +312,8 @@ impl InFlightWork {
     /// as an attempt, with a reason that a person can read.
     fn on_refused(&mut self, report: Report, reason: Reason, text: &str) {
         Counters::count(&self.counters.refused);
+        // A denial is no fault of the message, and must not cost it an attempt.
+        let is_denied = reason == Reason::PermissionDenied;
         let reason = reason.as_str_name();
         let stage = &self.stages[report.held.stage].name;
         tracing::warn!(
@@ -317,7 +323,7 @@ impl InFlightWork {
             text,
             "report refused"
         );
-        if let Some(what) = report.outcome.refusable() {
+        if !is_denied && let Some(what) = report.outcome.refusable() {
             let outcome = Outcome::retry(format!("{what} refused: {text} ({reason})"));
             self.outbox.push_back(Report {
                 held: report.held,

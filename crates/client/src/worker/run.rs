@@ -97,7 +97,7 @@ impl WorkerTask {
                 let count = self.in_flight.reports_open();
                 return Err(WorkError::ReportsUnanswered {
                     count,
-                    last: Box::new(refusal),
+                    last: Box::new(self.leader_finder.cause(refusal)),
                 });
             }
             self.leader_finder.failed(&address, &refusal);

@@ -144,3 +144,52 @@ fn addresses_that_cannot_be_used_are_named() {
         );
     }
 }
+
+#[tokio::test]
+async fn a_failure_to_connect_names_the_address_and_the_cause() {
+    // Bound, so that nobody else takes the port, but not listening.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    let admin = Cluster::connect([&address]).unwrap().admin();
+    let error = within(admin.init_cluster(&address)).await.unwrap_err();
+    let refusal = error.refusal();
+    assert!(
+        refusal.text.starts_with(&address) && refusal.text.contains("refused"),
+        "{error}"
+    );
+    assert!(!refusal.is_about_credentials());
+}
+
+#[tokio::test]
+async fn tokens_and_grants_are_collected_from_all_pages() {
+    let node = Node::start().await;
+    node.script(|script| script.identities = ["a", "b", "c"].map(str::to_owned).into());
+    let admin = node.cluster().admin();
+    let tokens = within(admin.all_tokens()).await.unwrap();
+    assert!(tokens.iter().map(|token| &token.name).eq(["a", "b", "c"]));
+    let grants = within(admin.all_grants("")).await.unwrap();
+    assert!(
+        grants
+            .iter()
+            .map(|grant| &grant.identity)
+            .eq(["a", "b", "c"])
+    );
+}
+
+#[tokio::test]
+async fn a_filtered_audit_trail_cannot_be_verified() {
+    let node = Node::start().await;
+    let admin = node.cluster().admin();
+    assert_eq!(
+        within(admin.verify_audit_rows()).await.unwrap().broken,
+        None
+    );
+    node.script(|script| script.audit_page.filtered = true);
+    let error = within(admin.verify_audit_rows()).await.unwrap_err();
+    assert_eq!(error.refusal().reason, Reason::PermissionDenied);
+    assert!(
+        error.to_string().contains("`reader` on all interfaces"),
+        "{error}"
+    );
+}

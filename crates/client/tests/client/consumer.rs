@@ -820,3 +820,52 @@ async fn heartbeats_follow_quickly_until_one_is_answered() {
         begin.elapsed()
     );
 }
+
+#[tokio::test]
+async fn a_denied_subscription_or_answer_ends_only_its_own_subscription() {
+    let mut node = Node::start().await;
+    let consumer = node.cluster().consumer().start().unwrap();
+    let [mut never, mut revoked, mut allowed] =
+        ["a", "b", "c"].map(|name| consumer.subscribe(name));
+    let (mut side, first) = Side::open(&mut node).await;
+    let [a, b, c] = [0, 1, 2].map(|index| first.subscribe[index].subscription);
+    let reason = Reason::PermissionDenied.into();
+    side.send(state(
+        a,
+        State::Ended(SubscriptionEnded {
+            reason,
+            ..SubscriptionEnded::default()
+        }),
+    ));
+    side.send(granted(b, 1, 0));
+    side.send(granted(c, 1, 0));
+    side.send(deliver(b, 1, [message(1)]));
+    within(revoked.next()).await.unwrap().unwrap().ack();
+    loop {
+        let request = side.stream.next().await;
+        side.send(heartbeat(request.heartbeat));
+        if !request.answers.is_empty() {
+            break;
+        }
+    }
+    let results = vec![AnswerResult {
+        subscription: b,
+        reason,
+        ..AnswerResult::default()
+    }];
+    side.send(DeliverResponse {
+        results,
+        ..DeliverResponse::default()
+    });
+    for subscription in [&mut never, &mut revoked] {
+        let ended = within(subscription.next()).await.unwrap();
+        assert!(
+            matches!(ended, Err(ConsumeError::Ended(refusal)) if refusal.is_about_credentials())
+        );
+    }
+    while side.unsubscribed != [b] {
+        side.step().await;
+    }
+    side.send(deliver(c, 1, [message(1)]));
+    assert_eq!(within(allowed.next()).await.unwrap().unwrap().sequence(), 1);
+}

@@ -4,5 +4,7 @@
 
 mod admin;
 mod consumer;
+mod credentials;
 mod producer;
+mod tls;
 mod worker;

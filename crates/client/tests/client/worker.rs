@@ -543,3 +543,19 @@ async fn wrong_settings_are_named() {
         assert_eq!(field, wrong);
     }
 }
+
+#[tokio::test]
+async fn a_denied_report_is_dropped_without_costing_an_attempt_and_the_worker_goes_on() {
+    let mut node = Node::start().await;
+    let builder = node
+        .cluster()
+        .worker()
+        .stage_sync("check", |_| Outcome::complete());
+    let (worker, mut stream, _) = greeted(&mut node, builder).await;
+    assign(&stream, [1]);
+    reports(&mut stream, 1).await;
+    record(&stream, [Reason::PermissionDenied]);
+    assign(&stream, [2]);
+    assert_eq!(reports(&mut stream, 1).await[0].sequence, 2);
+    assert_eq!(worker.stats().refused, 1);
+}

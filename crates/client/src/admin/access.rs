@@ -1,0 +1,261 @@
+//! Calls for tokens, grants of roles, denied certificates and the retention of audit rows.
+
+use super::Admin;
+use super::call::{Kind, present};
+use crate::dialer::Transport;
+use crate::error::CallError;
+use crate::operator::Operator;
+use ordo_wire::limits::RESPONSE_BYTES_MAX;
+use ordo_wire::token::Secret;
+use ordo_wire::v1::access_service_client::AccessServiceClient;
+use ordo_wire::v1::{
+    CheckAccessRequest, CheckAccessResponse, CreateTokenRequest, GrantRoleRequest,
+    GrantRoleResponse, ListDeniedCertificatesRequest, ListGrantsRequest, ListGrantsResponse,
+    ListTokensRequest, ListTokensResponse, RevokeRoleRequest, RevokeTokenRequest, RoleGrant,
+    SetAuditRetentionRequest, SetCertificateDeniedRequest, Token,
+};
+use std::time::Duration;
+use tonic::service::interceptor::InterceptedService;
+use tonic::{Response, Status};
+
+type Client = AccessServiceClient<InterceptedService<Transport, Operator>>;
+
+/// A new token.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct CreatedToken {
+    /// Its name and expiry.
+    pub token: Token,
+    /// The only copy of its secret; the cluster stores a hash.
+    pub secret: Secret,
+}
+
+impl Admin {
+    /// Creates a token, whose identity is `token:NAME`.
+    ///
+    /// # Errors
+    /// See [`CallError`]. After an unknown outcome the token may exist with a secret that nobody has: revoke it.
+    pub async fn create_token(
+        &self,
+        name: &str,
+        valid_for: Duration,
+    ) -> Result<CreatedToken, CallError> {
+        let request = CreateTokenRequest {
+            name: name.to_owned(),
+            valid_for_ms: u64::try_from(valid_for.as_millis()).unwrap_or(u64::MAX),
+        };
+        let response = self
+            .call_access(Kind::Change, request, async |mut c, r| {
+                c.create_token(r).await
+            })
+            .await?;
+        Ok(CreatedToken {
+            token: present(response.token)?,
+            secret: present(response.secret.parse().ok())?,
+        })
+    }
+
+    /// Returns one page of the tokens, ordered by name.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn list_tokens(
+        &self,
+        request: ListTokensRequest,
+    ) -> Result<ListTokensResponse, CallError> {
+        self.call_access(Kind::Read, request, async |mut c, r| c.list_tokens(r).await)
+            .await
+    }
+
+    /// Returns every token, ordered by name.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn all_tokens(&self) -> Result<Vec<Token>, CallError> {
+        let mut all: Vec<Token> = Vec::new();
+        loop {
+            let request = ListTokensRequest {
+                after_name: all
+                    .last()
+                    .map(|token| token.name.clone())
+                    .unwrap_or_default(),
+                limit: 0,
+            };
+            let page = self.list_tokens(request).await?;
+            let more = page.more && !page.tokens.is_empty();
+            all.extend(page.tokens);
+            if !more {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Invalidates a token, removes its grants and ends its streams. Returns false if it was already revoked.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn revoke_token(&self, name: &str) -> Result<bool, CallError> {
+        let request = RevokeTokenRequest {
+            name: name.to_owned(),
+        };
+        let response = self
+            .call_access(Kind::Repeatable, request, async |mut c, r| {
+                c.revoke_token(r).await
+            })
+            .await?;
+        Ok(response.changed)
+    }
+
+    /// Grants a role. A scope that matches nothing yet is refused unless `allow_unmatched` is set.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn grant_role(
+        &self,
+        grant: RoleGrant,
+        allow_unmatched: bool,
+    ) -> Result<GrantRoleResponse, CallError> {
+        let request = GrantRoleRequest {
+            grant: Some(grant),
+            allow_unmatched,
+        };
+        self.call_access(Kind::Repeatable, request, async |mut c, r| {
+            c.grant_role(r).await
+        })
+        .await
+    }
+
+    /// Removes exactly this grant.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Refused if the grant does not exist, or if no admin would remain.
+    pub async fn revoke_role(&self, grant: RoleGrant) -> Result<(), CallError> {
+        let request = RevokeRoleRequest { grant: Some(grant) };
+        self.call_access(Kind::Change, request, async |mut c, r| {
+            c.revoke_role(r).await
+        })
+        .await?;
+        Ok(())
+    }
+
+    /// Returns one page of the grants, ordered by identity.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn list_grants(
+        &self,
+        request: ListGrantsRequest,
+    ) -> Result<ListGrantsResponse, CallError> {
+        self.call_access(Kind::Read, request, async |mut c, r| c.list_grants(r).await)
+            .await
+    }
+
+    /// Returns every grant of `identity`, or of all identities if it is empty.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn all_grants(&self, identity: &str) -> Result<Vec<RoleGrant>, CallError> {
+        let mut all: Vec<RoleGrant> = Vec::new();
+        loop {
+            let request = ListGrantsRequest {
+                identity: identity.to_owned(),
+                after_identity: all
+                    .last()
+                    .map(|grant| grant.identity.clone())
+                    .unwrap_or_default(),
+                limit: 0,
+            };
+            let page = self.list_grants(request).await?;
+            let more = page.more && !page.grants.is_empty();
+            all.extend(page.grants);
+            if !more {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Says whether an identity may act in a role, and why.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn check_access(
+        &self,
+        request: CheckAccessRequest,
+    ) -> Result<CheckAccessResponse, CallError> {
+        self.call_access(Kind::Read, request, async |mut c, r| {
+            c.check_access(r).await
+        })
+        .await
+    }
+
+    /// Denies the client certificate with this hexadecimal serial number and ends its streams, or allows it again.
+    /// Returns false if nothing changed.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn set_certificate_denied(
+        &self,
+        serial: &str,
+        denied: bool,
+    ) -> Result<bool, CallError> {
+        let request = SetCertificateDeniedRequest {
+            serial: serial.to_owned(),
+            denied,
+        };
+        let response = self
+            .call_access(Kind::Repeatable, request, async |mut c, r| {
+                c.set_certificate_denied(r).await
+            })
+            .await?;
+        Ok(response.changed)
+    }
+
+    /// Returns the serial numbers of all denied certificates.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn denied_certificates(&self) -> Result<Vec<String>, CallError> {
+        let request = ListDeniedCertificatesRequest {};
+        let response = self
+            .call_access(Kind::Read, request, async |mut c, r| {
+                c.list_denied_certificates(r).await
+            })
+            .await?;
+        Ok(response.serials)
+    }
+
+    /// Sets the number of days for which audit rows are kept, and returns the previous one.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn set_audit_retention(&self, days: u32) -> Result<u32, CallError> {
+        let request = SetAuditRetentionRequest { days };
+        let response = self
+            .call_access(Kind::Change, request, async |mut c, r| {
+                c.set_audit_retention(r).await
+            })
+            .await?;
+        Ok(response.previous_days)
+    }
+
+    async fn call_access<Q, R, F>(
+        &self,
+        kind: Kind,
+        request: Q,
+        call: impl Fn(Client, Q) -> F,
+    ) -> Result<R, CallError>
+    where
+        Q: Clone,
+        F: Future<Output = Result<Response<R>, Status>>,
+    {
+        let call = |channel, request| {
+            let client =
+                AccessServiceClient::new(InterceptedService::new(channel, self.operator()));
+            call(
+                client.max_decoding_message_size(RESPONSE_BYTES_MAX),
+                request,
+            )
+        };
+        self.call_service(kind, request, call).await
+    }
+}

@@ -1,0 +1,225 @@
+//! Whom a client trusts, and how it authenticates.
+
+use crate::error::ConnectError;
+use ordo_tls::{Connector, Protocol, Reload, Settings};
+use ordo_wire::token::{METADATA, SCHEME, Secret, SecretError};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tonic::metadata::AsciiMetadataValue;
+use tonic::service::Interceptor;
+use tonic::{Request, Status};
+
+/// The CAs that a client trusts, and its certificate or token. The default is plaintext without an identity.
+///
+/// Files are read again for every new connection and after a refusal of the credentials, so they can be replaced while
+/// the program runs. If a new file cannot be used, that is logged and the previous contents stay in use. A stream or
+/// call whose credentials are refused is retried if the files have changed since it began, and fails otherwise.
+///
+/// ```no_run
+/// # use ordo_client::{Cluster, Credentials};
+/// let credentials = Credentials::new().ca("ca.crt").token_file("lab.token");
+/// let cluster = Cluster::builder().addresses(["ordo-1:7400"]).credentials(credentials).build()?;
+/// # Ok::<(), ordo_client::ConnectError>(())
+/// ```
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Credentials {
+    ca: Option<PathBuf>,
+    certificate: Option<(PathBuf, PathBuf)>,
+    server_name: Option<String>,
+    token: Option<Token>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Token {
+    File(PathBuf),
+    Value(Secret),
+}
+
+impl Credentials {
+    /// Creates credentials without TLS and without an identity.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Turns TLS on, and trusts the CAs in this PEM file.
+    #[must_use]
+    pub fn ca(mut self, path: impl Into<PathBuf>) -> Self {
+        self.ca = Some(path.into());
+        self
+    }
+
+    /// Presents the client certificate in this PEM file, with its unencrypted key. Needs a [CA](Self::ca).
+    #[must_use]
+    pub fn certificate(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
+        self.certificate = Some((certificate.into(), key.into()));
+        self
+    }
+
+    /// Expects this name in the certificate of every node, instead of the host in its address. Needs a [CA](Self::ca).
+    #[must_use]
+    pub fn server_name(mut self, name: impl Into<String>) -> Self {
+        self.server_name = Some(name.into());
+        self
+    }
+
+    /// Sends the token in this file, instead of any token set before. Without TLS it is sent only to loopback addresses.
+    #[must_use]
+    pub fn token_file(mut self, path: impl Into<PathBuf>) -> Self {
+        self.token = Some(Token::File(path.into()));
+        self
+    }
+
+    /// Sends this token, instead of any token set before. Without TLS it is sent only to loopback addresses.
+    #[must_use]
+    pub fn token(mut self, secret: Secret) -> Self {
+        self.token = Some(Token::Value(secret));
+        self
+    }
+
+    /// Reads and checks the files.
+    pub(crate) fn load(self) -> Result<LoadedCredentials, ConnectError> {
+        let tls = self.tls()?;
+        let (secret, token_file) = match self.token {
+            None => (None, None),
+            Some(Token::Value(secret)) => (Some(secret), None),
+            Some(Token::File(path)) => {
+                let secret = Secret::read(&path);
+                let secret = secret.map_err(|error| ConnectError::setting("token_file", error))?;
+                // A pipe can be read only once.
+                (Some(secret), path.is_file().then_some(path))
+            }
+        };
+        Ok(LoadedCredentials {
+            tls,
+            token_file,
+            has_token: secret.is_some(),
+            current: Mutex::new(Current {
+                version: 0,
+                bearer: Bearer(secret.as_ref().map(authorization)),
+                token_error: None,
+            }),
+        })
+    }
+
+    fn tls(&self) -> Result<Option<Arc<Tls>>, ConnectError> {
+        const NEEDS_CA: &str = "is used only with TLS; also give the CA of the nodes' certificates";
+        if self.ca.is_none() {
+            return match (&self.certificate, &self.server_name) {
+                (Some(_), _) => Err(ConnectError::setting("certificate", NEEDS_CA)),
+                (_, Some(_)) => Err(ConnectError::setting("server_name", NEEDS_CA)),
+                (None, None) => Ok(None),
+            };
+        }
+        if let Some(name) = self.server_name.as_ref().filter(|name| !is_host(name)) {
+            let text = format!(
+                "{name:?} is invalid; allowed: a DNS name or an IP address, without a port"
+            );
+            return Err(ConnectError::setting("server_name", text));
+        }
+        let (certificate, key) = self.certificate.clone().unzip();
+        let settings = Settings {
+            ca: self.ca.clone(),
+            certificate,
+            key,
+            ..Settings::default()
+        };
+        let connector = Connector::new(settings, Protocol::Grpc)
+            .map_err(|error| ConnectError::setting(error.setting, error.text))?;
+        Ok(Some(Arc::new(Tls {
+            connector,
+            server_name: self.server_name.clone(),
+        })))
+    }
+}
+
+fn is_host(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+    name.parse::<std::net::IpAddr>().is_ok() || !name.is_empty() && name.bytes().all(is_allowed)
+}
+
+/// Credentials whose files have been read.
+pub(crate) struct LoadedCredentials {
+    pub(crate) tls: Option<Arc<Tls>>,
+    pub(crate) has_token: bool,
+    token_file: Option<PathBuf>,
+    current: Mutex<Current>,
+}
+
+pub(crate) struct Tls {
+    pub(crate) connector: Connector,
+    pub(crate) server_name: Option<String>,
+}
+
+struct Current {
+    /// Number of times that the files have changed.
+    version: u64,
+    bearer: Bearer,
+    /// The error that was last logged.
+    token_error: Option<SecretError>,
+}
+
+impl LoadedCredentials {
+    /// The version of the files in use.
+    pub(crate) fn version(&self) -> u64 {
+        self.current().version
+    }
+
+    /// Reads the files again, and returns the version and the token that are in use then. It blocks.
+    pub(crate) fn reload(&self) -> (u64, Bearer) {
+        // Locked throughout, so that no caller sees new files under the old version.
+        let mut current = self.current();
+        if self.tls.as_ref().is_some_and(|tls| tls.connector.reload()) {
+            current.version += 1;
+        }
+        if let Some(path) = &self.token_file {
+            current.take_token(Secret::read(path));
+        }
+        (current.version, current.bearer.clone())
+    }
+
+    fn current(&self) -> MutexGuard<'_, Current> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Current {
+    fn take_token(&mut self, read: Result<Secret, SecretError>) {
+        match &read {
+            Ok(secret) => {
+                let value = Some(authorization(secret));
+                if value != self.bearer.0 {
+                    tracing::info!("reloaded the token file");
+                    self.bearer = Bearer(value);
+                    self.version += 1;
+                }
+            }
+            Err(error) if self.token_error.as_ref() == Some(error) => {}
+            Err(error) => {
+                tracing::error!(%error, "the new token file cannot be used; the previous token stays in use");
+            }
+        }
+        self.token_error = read.err();
+    }
+}
+
+/// Adds the token, if there is one, to each call.
+#[derive(Clone)]
+pub(crate) struct Bearer(Option<AsciiMetadataValue>);
+
+impl Interceptor for Bearer {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(value) = &self.0 {
+            request.metadata_mut().insert(METADATA, value.clone());
+        }
+        Ok(request)
+    }
+}
+
+fn authorization(secret: &Secret) -> AsciiMetadataValue {
+    let value = AsciiMetadataValue::try_from(format!("{SCHEME}{}", secret.expose()));
+    let mut value = value.expect("a secret is printable ASCII");
+    // Keeps it out of debug output and of HTTP/2's compression tables.
+    value.set_sensitive(true);
+    value
+}
