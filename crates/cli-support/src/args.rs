@@ -1,5 +1,6 @@
 //! Arguments that several commands take: the options of every command, and parsers of values.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -8,7 +9,6 @@ use ordo_client::{Admin, Cluster, proto};
 use ordo_wire::limits::REASON_BYTES_MAX;
 use ordo_wire::units;
 
-use crate::exit::UsageError;
 use crate::values;
 
 const TIMEOUT_MAX: Duration = Duration::from_secs(86_400);
@@ -18,16 +18,35 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(86_400);
 #[command(next_help_heading = "Global options")]
 pub struct Global {
     /// Client addresses of cluster nodes, as host:port. One is enough; list several so that the command still works
-    /// while a node is down.
+    /// while a node is down. Default: those of the context, or else 127.0.0.1:7400, 127.0.0.1:7410 and 127.0.0.1:7420.
     #[arg(
         long,
         global = true,
         env = "ORDO_CLUSTER",
         value_name = "ADDR,ADDR",
-        value_delimiter = ',',
-        default_values = ["127.0.0.1:7400", "127.0.0.1:7410", "127.0.0.1:7420"]
+        value_delimiter = ','
     )]
     pub cluster: Vec<String>,
+    /// Stored addresses and credentials to use instead of the current context (`ordo context list`). Without this flag,
+    /// a context is not used if --cluster has addresses that are not its own. Environment: ORDO_CONTEXT.
+    #[arg(long, global = true, value_name = "NAME", value_parser = not_blank)]
+    pub context: Option<String>,
+    /// PEM file with the CAs that sign the nodes' certificates. Turns TLS on. Environment: ORDO_CA.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub ca: Option<PathBuf>,
+    /// PEM file with a client certificate. Needs --key-file and --ca. Environment: ORDO_CERT.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub cert: Option<PathBuf>,
+    /// PEM file with the private key of the client certificate. Environment: ORDO_KEY_FILE.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
+    /// Name to expect in the nodes' certificates, instead of the host of each address. Environment: ORDO_SERVER_NAME.
+    #[arg(long, global = true, value_name = "NAME", value_parser = not_blank)]
+    pub server_name: Option<String>,
+    /// File with a token. Beyond loopback it needs --ca. Environment: ORDO_TOKEN_FILE, or ORDO_TOKEN with the token
+    /// itself.
+    #[arg(long, global = true, value_name = "FILE")]
+    pub token_file: Option<PathBuf>,
     /// Output format.
     #[arg(long, short, global = true, value_enum, default_value_t)]
     pub output: OutputFormat,
@@ -37,7 +56,8 @@ pub struct Global {
     /// Reason for a change, recorded in the audit trail (`ordo audit list`). At most 1,024 bytes.
     #[arg(long, global = true, value_name = "TEXT", default_value = "", value_parser = why)]
     pub why: String,
-    /// Name of the operator, recorded in the audit trail. It is not authenticated.
+    /// Name for the audit trail if the command has no token or client certificate; it is not verified. Otherwise the
+    /// authenticated identity is recorded.
     #[arg(
         long,
         global = true,
@@ -76,10 +96,9 @@ pub enum LogFormat {
 }
 
 impl Global {
-    /// Connects to the cluster that the arguments name.
+    /// Connects to the cluster that the flags, the environment or a context name.
     pub fn connect(&self) -> Result<Cluster> {
-        Cluster::connect(&self.cluster)
-            .map_err(|error| UsageError(format!("--cluster: {error}")).into())
+        self.connection()?.connect()
     }
 
     /// Administrative calls to the cluster.

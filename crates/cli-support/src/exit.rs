@@ -16,6 +16,8 @@ pub enum Exit {
     Conflict = 4,
     /// No node could do it now. It may work later, and does nothing twice then.
     Unavailable = 5,
+    /// The caller is not authenticated or lacks a role, or a TLS handshake was refused.
+    Denied = 6,
 }
 
 /// An error in the arguments that the argument parser can't detect.
@@ -76,6 +78,7 @@ impl Exit {
         if let Some(error) = cause.downcast_ref::<CallError>() {
             return Some(match error {
                 CallError::Refused(refusal) => Self::of_refusal(refusal),
+                CallError::Unsent(last) if last.is_about_credentials() => Self::Denied,
                 CallError::Unsent(_) => Self::Unavailable,
                 _ => Self::Failure,
             });
@@ -84,6 +87,11 @@ impl Exit {
             return Some(match error {
                 SendError::Refused(refusal) => Self::of_refusal(refusal),
                 SendError::Invalid { .. } => Self::Usage,
+                SendError::Unsent(last) | SendError::OutcomeUnknown(last)
+                    if last.is_about_credentials() =>
+                {
+                    Self::Denied
+                }
                 // Under the same id a message may be sent again.
                 SendError::Unsent(_) | SendError::OutcomeUnknown(_) => Self::Unavailable,
                 _ => Self::Failure,
@@ -92,6 +100,9 @@ impl Exit {
         if let Some(error) = cause.downcast_ref::<WorkError>() {
             return Some(match error {
                 WorkError::Refused(refusal) => Self::of_refusal(refusal),
+                WorkError::ReportsUnanswered { last, .. } if last.is_about_credentials() => {
+                    Self::Denied
+                }
                 WorkError::ReportsUnanswered { .. } => Self::Unavailable,
                 _ => Self::Failure,
             });
@@ -105,6 +116,7 @@ impl Exit {
     /// Status for a node's refusal.
     pub fn of_refusal(refusal: &Refusal) -> Self {
         match refusal.reason {
+            _ if refusal.is_about_credentials() => Self::Denied,
             Reason::InvalidField => Self::Usage,
             // Another node has to answer first.
             Reason::Membership if refusal.retry_after.is_some() => Self::Unavailable,
@@ -114,6 +126,7 @@ impl Exit {
             | Reason::UnknownMessage
             | Reason::UnknownDeadLetter
             | Reason::Trimmed
+            | Reason::UnknownIdentity
             | Reason::UnknownOrder => Self::NotFound,
             Reason::InterfaceExists
             | Reason::ConflictingPayload
@@ -139,6 +152,8 @@ impl Exit {
             | Reason::Membership
             | Reason::Replaced
             | Reason::FeatureLevel
+            | Reason::TokenExists
+            | Reason::LastAdmin
             | Reason::Quarantined => Self::Conflict,
             Reason::TooLarge | Reason::CapReached => Self::Failure,
             _ if refusal.is_transient() => Self::Unavailable,
@@ -152,8 +167,33 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use anyhow::Context;
+    use ordo_wire::status::Failure;
 
     use super::*;
+
+    #[test]
+    fn refusals_of_callers_have_their_statuses() {
+        let refusal = |reason| Box::new(Refusal::from(Failure::new(reason, "x").to_status()));
+        let cases = [
+            (Reason::Unauthenticated, Exit::Denied),
+            (Reason::CredentialsExpired, Exit::Denied),
+            (Reason::CredentialsRevoked, Exit::Denied),
+            (Reason::PermissionDenied, Exit::Denied),
+            (Reason::RateLimited, Exit::Unavailable),
+            (Reason::UnknownIdentity, Exit::NotFound),
+            (Reason::TokenExists, Exit::Conflict),
+            (Reason::LastAdmin, Exit::Conflict),
+        ];
+        for (reason, exit) in cases {
+            assert_eq!(
+                Exit::of(&CallError::Refused(refusal(reason)).into()),
+                exit,
+                "{reason:?}"
+            );
+        }
+        let in_doubt = SendError::OutcomeUnknown(refusal(Reason::CredentialsRevoked));
+        assert_eq!(Exit::of(&in_doubt.into()), Exit::Denied);
+    }
 
     #[test]
     fn the_first_cause_that_says_something_decides() {

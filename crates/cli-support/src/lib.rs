@@ -1,9 +1,11 @@
-//! What the commands of `ordo` share with its demos and its benchmark: global arguments, output, exit statuses, signals,
-//! and a cluster of local node processes.
+//! What the commands of `ordo` share with its demos and its benchmark: global arguments, contexts, output, exit
+//! statuses, signals, and a cluster of local node processes.
 //!
 //! This crate does not depend on `ordo-node`, so that the crates built on it compile in parallel with the node.
 
 pub mod args;
+pub mod connection;
+pub mod contexts;
 pub mod escape;
 pub mod exit;
 pub mod files;

@@ -3,6 +3,10 @@
 //! They end with this process however it ends: their standard input is a pipe of ours, and `serve --exit-with-parent`
 //! exits when it closes. Those that are to run on have no such pipe.
 
+mod security;
+
+pub use security::{CertificateFiles, Security};
+
 use std::fmt::Write as _;
 use std::fs::File;
 use std::net::TcpListener;
@@ -12,11 +16,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use ordo_client::proto::{InterfaceConfig, Reason};
-use ordo_client::{Admin, CallError, Cluster};
+use ordo_client::{Admin, CallError, Cluster, Credentials};
 use rand::Rng;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 use tokio::time::{Instant, sleep};
+
+use crate::connection::TOKEN_VARIABLE;
 
 const COUNT: u64 = 3;
 /// Time limit for starting a node; far longer than it takes.
@@ -41,6 +47,8 @@ pub struct Setup {
     pub within: Option<PathBuf>,
     /// The `ordo` that they run. If not given, it is this program.
     pub program: Option<PathBuf>,
+    /// They require roles, and TLS on the client and peer ports.
+    pub secure: bool,
 }
 
 /// Three nodes.
@@ -48,6 +56,7 @@ pub struct Nodes {
     folder: TempDir,
     nodes: Vec<Node>,
     setup: Setup,
+    security: Option<Security>,
 }
 
 /// What is left of nodes that run on.
@@ -87,15 +96,22 @@ impl Nodes {
                 "\n[[peers]]\nnode_id = {id}\npeer = \"{peer}\"\npublic = \"{public}\"\n"
             )?;
         }
+        let security = setup
+            .secure
+            .then(|| Security::create(folder.path()))
+            .transpose()?;
         let mut nodes = Vec::new();
         for id in 1..=COUNT {
             let config = folder.path().join(format!("node{id}.toml"));
             let data = folder.path().join(format!("node{id}"));
             let (public, peer, http) = (address(id, 0), address(id, 1), address(id, 2));
-            let text = format!(
+            let mut text = format!(
                 "node_id = {id}\ndata_dir = {:?}\npublic = \"{public}\"\npeer = \"{peer}\"\nhttp = \"{http}\"\n{peers}",
                 data.display().to_string()
             );
+            if let Some(security) = &security {
+                text += &security.configure(id)?;
+            }
             std::fs::write(&config, text)?;
             let log = folder.path().join(format!("node{id}.log"));
             nodes.push(Node {
@@ -111,7 +127,30 @@ impl Nodes {
             folder,
             nodes,
             setup,
+            security,
         })
+    }
+
+    /// Their CA, if they are secure.
+    pub fn security(&self) -> Option<&Security> {
+        self.security.as_ref()
+    }
+
+    /// The first admin's credentials; none if the nodes are not secure.
+    pub fn credentials(&self) -> Credentials {
+        let admin = self.security().map(Security::admin);
+        admin.map(CertificateFiles::credentials).unwrap_or_default()
+    }
+
+    /// Creates a client that may do everything.
+    pub fn connect(&self) -> Result<Cluster> {
+        self.connect_with(self.credentials())
+    }
+
+    /// Creates a client with these credentials.
+    pub fn connect_with(&self, credentials: Credentials) -> Result<Cluster> {
+        let builder = Cluster::builder().addresses(self.addresses());
+        Ok(builder.credentials(credentials).build()?)
     }
 
     /// Addresses for clients.
@@ -170,6 +209,7 @@ impl Nodes {
         let log = File::options().create(true).append(true).open(&node.log)?;
         let mut command = Command::new(&program);
         command.arg("serve").arg("--config").arg(&node.config);
+        command.env_remove(TOKEN_VARIABLE);
         // A process group of its own, so that an interrupt at the terminal reaches only this process, which then ends
         // the nodes.
         command
@@ -357,5 +397,31 @@ mod tests {
             addresses.extend([config.public, config.peer, config.http]);
         }
         assert_eq!(addresses.len(), 9);
+    }
+
+    #[test]
+    fn secure_nodes_have_a_valid_configuration_and_usable_certificates() {
+        let setup = Setup {
+            secure: true,
+            ..Setup::default()
+        };
+        let nodes = Nodes::configure(setup).unwrap();
+        for node in &nodes.nodes {
+            Config::load_with(
+                Some(&node.config),
+                std::iter::empty(),
+                &Overrides::default(),
+            )
+            .unwrap();
+            let path = nodes.folder.path().join(format!("node-{}.crt", node.id));
+            let certificate = ordo_tls::Certificate::read(&path).unwrap().remove(0);
+            assert!(certificate.has_name(&format!("ordo-node-{}", node.id)));
+        }
+        nodes.connect().unwrap();
+        let security = nodes.security().unwrap();
+        let lab = security.issue_server("lab", &["localhost"]).unwrap();
+        nodes.connect_with(lab.credentials()).unwrap();
+        let admin = ordo_tls::Certificate::read(&security.admin().certificate).unwrap();
+        assert_eq!(admin[0].common_name, "admin");
     }
 }

@@ -23,7 +23,7 @@ use exit::Exit;
 fn main() -> ExitCode {
     let cli = Cli::parse();
     let output = cli.global.output;
-    let cluster = cli.global.cluster.join(",");
+    let global = cli.global.clone();
     match run(cli) {
         Ok(code) => code,
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
@@ -31,6 +31,7 @@ fn main() -> ExitCode {
             let status = exit_status(&error);
             match output {
                 OutputFormat::Table => {
+                    let cluster = global.addresses().unwrap_or_default().join(",");
                     let text = format!("ordo: {error:#}{}", hint(&error, &cluster));
                     eprintln!("{}", escape::lines(&text));
                 }

@@ -122,17 +122,17 @@ pub struct Transfer {
 }
 
 pub async fn run(global: &Global, command: Command) -> Result<()> {
-    let admin = global.admin()?;
+    let (admin, addresses) = (global.admin()?, global.addresses()?);
     let output = Output::new(global.output);
     match command {
         Command::Init => {
-            let address = global.cluster.first().map_or("", String::as_str);
+            let address = addresses.first().map_or("", String::as_str);
             let id = init(&admin, address, global.call_timeout()).await?;
             let object = json!({ "cluster_id": id.to_string() });
             output.done(&format!("cluster {id} initialized"), &object)
         }
         Command::Status(StatusArgs { hash }) => {
-            output.card(&status(&admin, &global.cluster, hash).await?)
+            output.card(&status(&admin, &addresses, hash).await?)
         }
         Command::Add(Add {
             node_id,
@@ -190,13 +190,13 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             )
         }
         Command::Level(Level { change: None }) => {
-            output.card(&initialized(&admin, &global.cluster).await?.levels())
+            output.card(&initialized(&admin, &addresses).await?.levels())
         }
         Command::Level(Level {
             change: Some(LevelChange::Raise),
         }) => raise(&admin, output).await,
         Command::Reclaim(Reclaim { node }) => {
-            let status = initialized(&admin, &global.cluster).await?;
+            let status = initialized(&admin, &addresses).await?;
             let admin = admin.timeout(global.call_timeout().max(RECLAIM_WITHIN));
             reclaim(&admin, &status, node, output).await
         }

@@ -166,7 +166,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         Some(path) => load(path, change)?,
         None => {
             let mut config = GatewayConfig {
-                cluster: global.cluster.clone(),
+                cluster: global.addresses()?,
                 ..GatewayConfig::default()
             };
             change(&mut config);

@@ -91,7 +91,9 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     if let Some(stands_still_at) = args.packer {
-        packers::pack(&global.connect()?, args.day, stands_still_at).await?;
+        // The demo's own nodes, whatever the user's context and credentials are.
+        let cluster = ordo_client::Cluster::connect(&global.cluster)?;
+        packers::pack(&cluster, args.day, stands_still_at).await?;
         return Ok(ExitCode::SUCCESS);
     }
     let mut signals = Signals::new()?;

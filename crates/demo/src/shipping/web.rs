@@ -193,6 +193,7 @@ impl IntoResponse for Problem {
             Exit::NotFound => StatusCode::NOT_FOUND,
             Exit::Conflict => StatusCode::CONFLICT,
             Exit::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+            Exit::Denied => StatusCode::FORBIDDEN,
             Exit::Failure => StatusCode::INTERNAL_SERVER_ERROR,
         };
         (status, format!("{:#}", self.0)).into_response()

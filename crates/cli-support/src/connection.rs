@@ -1,0 +1,246 @@
+//! Decides which cluster a command talks to, and with which credentials: flags, then the environment, then a context.
+//!
+//! The environment is read here, not by the argument parser. So help pages cannot show its values, and commands that do
+//! not connect are not affected by it.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use anyhow::Result;
+use ordo_client::{Cluster, ConnectError, Credentials, Secret};
+
+use crate::args::Global;
+use crate::contexts::{Context, ContextFile, Contexts};
+use crate::exit::UsageError;
+
+/// The variable that holds a token. Child processes that do not need it should not inherit it.
+pub const TOKEN_VARIABLE: &str = "ORDO_TOKEN";
+/// The nodes of `cluster/`.
+const ADDRESSES_DEFAULT: [&str; 3] = ["127.0.0.1:7400", "127.0.0.1:7410", "127.0.0.1:7420"];
+
+/// The addresses and credentials that apply to a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Connection {
+    /// The values from all sources together.
+    pub settings: Context,
+    /// Name of the context that was used.
+    pub context: Option<String>,
+    /// Name of the current context, if it was not used because the given addresses are not its own.
+    pub skipped_context: Option<String>,
+}
+
+impl Connection {
+    /// Reads the credential files and creates the client. It connects on first use.
+    pub fn connect(&self) -> Result<Cluster> {
+        let builder = Cluster::builder().addresses(&self.settings.addresses);
+        let built = builder.credentials(self.settings.credentials()).build();
+        Ok(built.map_err(|error| {
+            let text = match error {
+                ConnectError::Credentials { setting, text } => {
+                    format!("{}: {text}", flag_of(setting))
+                }
+                error => format!("--cluster: {error}"),
+            };
+            UsageError(match &self.context {
+                Some(name) => format!("{text} (using the context {name:?})"),
+                None => text,
+            })
+        })?)
+    }
+}
+
+fn flag_of(setting: &str) -> &str {
+    match setting {
+        "ca" => "--ca",
+        "certificate" => "--cert",
+        "key" => "--key-file",
+        "server_name" => "--server-name",
+        "token_file" => "--token-file",
+        other => other,
+    }
+}
+
+impl Global {
+    /// Combines flags, environment and context. Reads the context file, but no credential file.
+    pub fn connection(&self) -> Result<Connection> {
+        self.connection_in(&Environment::of_process())
+    }
+
+    /// The addresses that apply.
+    pub fn addresses(&self) -> Result<Vec<String>> {
+        Ok(self.connection()?.settings.addresses)
+    }
+
+    /// The credentials that apply. Use them only with [`Global::addresses`].
+    pub fn credentials(&self) -> Result<Credentials> {
+        Ok(self.connection()?.settings.credentials())
+    }
+
+    /// The file that holds this user's contexts.
+    pub fn context_file(&self) -> Result<ContextFile> {
+        let environment = Environment::of_process();
+        let path = environment
+            .path("ORDO_CONTEXTS")?
+            .or_else(|| environment.default_contexts());
+        let missing = || {
+            UsageError("contexts need ORDO_CONTEXTS, XDG_CONFIG_HOME or HOME to be set".to_owned())
+        };
+        Ok(ContextFile::at(path.ok_or_else(missing)?))
+    }
+
+    /// A context made of the flags and the environment alone, with its addresses and files checked.
+    pub fn new_context(&self) -> Result<Context> {
+        let connection = Connection {
+            settings: merged(self.given(&Environment::of_process())?, Context::default()),
+            context: None,
+            skipped_context: None,
+        };
+        connection.connect()?;
+        Ok(connection.settings)
+    }
+
+    fn connection_in(&self, environment: &Environment) -> Result<Connection> {
+        let given = self.given(environment)?;
+        let contexts = environment.contexts()?;
+        let name = or_else(&self.context, || environment.text("ORDO_CONTEXT"))?;
+        let name = name.or_else(|| contexts.current.clone());
+        let stored = name.as_deref().map(|name| contexts.get(name)).transpose()?;
+        // Its credentials go to other addresses than its own only if the command line says so.
+        let applies = |stored: &&Context| {
+            let is_own = |address| stored.addresses.contains(address);
+            self.context.is_some() || given.addresses.iter().all(is_own)
+        };
+        let stored = stored.filter(applies).cloned();
+        let (context, skipped_context) = match stored {
+            Some(_) => (name, None),
+            None => (None, name),
+        };
+        Ok(Connection {
+            settings: merged(given, stored.unwrap_or_default()),
+            context,
+            skipped_context,
+        })
+    }
+
+    /// What the flags say, or else the environment.
+    fn given(&self, environment: &Environment) -> Result<Context> {
+        let path = |flag, variable| or_else(flag, || environment.path(variable));
+        let given = Context {
+            addresses: self.cluster.clone(),
+            ca: path(&self.ca, "ORDO_CA")?,
+            certificate: path(&self.cert, "ORDO_CERT")?,
+            key: path(&self.key_file, "ORDO_KEY_FILE")?,
+            server_name: or_else(&self.server_name, || environment.text("ORDO_SERVER_NAME"))?,
+            token_file: path(&self.token_file, "ORDO_TOKEN_FILE")?,
+            token: match self.token_file {
+                Some(_) => None,
+                None => environment.token()?,
+            },
+        };
+        let problem = if given.token.is_some() && given.token_file.is_some() {
+            "ORDO_TOKEN and ORDO_TOKEN_FILE are both set; unset one of them"
+        } else if given.certificate.is_some() != given.key.is_some() {
+            "--cert (ORDO_CERT) and --key-file (ORDO_KEY_FILE) must be given together"
+        } else {
+            return Ok(given);
+        };
+        Err(UsageError(problem.to_owned()).into())
+    }
+}
+
+/// Fills in what is not given from a stored context, and then from the defaults.
+fn merged(mut given: Context, stored: Context) -> Context {
+    // Nodes prefer a token to a certificate, so a stored token would override a given certificate.
+    if given.certificate.is_none() && given.token_file.is_none() && given.token.is_none() {
+        (given.token_file, given.token) = (stored.token_file, stored.token);
+    }
+    let addresses = [given.addresses, stored.addresses]
+        .into_iter()
+        .find(|list| !list.is_empty());
+    Context {
+        addresses: addresses.unwrap_or_else(|| ADDRESSES_DEFAULT.map(str::to_owned).into()),
+        ca: given.ca.or(stored.ca),
+        certificate: given.certificate.or(stored.certificate),
+        key: given.key.or(stored.key),
+        server_name: given.server_name.or(stored.server_name),
+        token_file: given.token_file,
+        token: given.token,
+    }
+}
+
+fn or_else<T: Clone>(
+    flag: &Option<T>,
+    variable: impl FnOnce() -> Result<Option<T>>,
+) -> Result<Option<T>> {
+    match flag {
+        Some(_) => Ok(flag.clone()),
+        None => variable(),
+    }
+}
+
+/// Environment variables, which tests replace.
+struct Environment(Vec<(OsString, OsString)>);
+
+impl Environment {
+    fn of_process() -> Self {
+        Self(std::env::vars_os().collect())
+    }
+
+    fn raw(&self, name: &str) -> Option<&OsString> {
+        let found = self.0.iter().find(|(key, _)| key == name);
+        found.map(|(_, value)| value)
+    }
+
+    /// An empty value is refused: it usually comes from a shell variable that is not set.
+    fn path(&self, name: &str) -> Result<Option<PathBuf>> {
+        match self.raw(name) {
+            Some(value) if value.as_encoded_bytes().trim_ascii().is_empty() => {
+                Err(UsageError(format!("{name} is empty; give it a value or unset it")).into())
+            }
+            value => Ok(value.map(PathBuf::from)),
+        }
+    }
+
+    fn text(&self, name: &str) -> Result<Option<String>> {
+        let text = self
+            .path(name)?
+            .map(|value| value.into_os_string().into_string());
+        Ok(text
+            .transpose()
+            .map_err(|_| UsageError(format!("{name} is not valid UTF-8")))?)
+    }
+
+    fn token(&self) -> Result<Option<Secret>> {
+        let secret = self
+            .text(TOKEN_VARIABLE)?
+            .map(|text| text.parse::<Secret>());
+        Ok(secret
+            .transpose()
+            .map_err(|error| UsageError(format!("{TOKEN_VARIABLE}: {error}")))?)
+    }
+
+    fn default_contexts(&self) -> Option<PathBuf> {
+        // The XDG specification says to ignore empty and relative values.
+        let directory = |name| {
+            self.raw(name)
+                .map(PathBuf::from)
+                .filter(|path| path.is_absolute())
+        };
+        let base =
+            directory("XDG_CONFIG_HOME").or_else(|| Some(directory("HOME")?.join(".config")));
+        Some(base?.join("ordo/contexts.toml"))
+    }
+
+    fn contexts(&self) -> Result<Contexts> {
+        // A service account often cannot enter the directory that HOME names, and has no contexts.
+        let default = || self.default_contexts().filter(|path| path.exists());
+        let path = self.path("ORDO_CONTEXTS")?.or_else(default);
+        path.map_or_else(
+            || Ok(Contexts::default()),
+            |path| ContextFile::at(path).list(),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,108 @@
+//! The certificates of a local cluster, and the part of its configuration that requires TLS and roles.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use ordo_client::Credentials;
+use ordo_tls::issue::{Authority, Issued, Subject, valid_for};
+
+/// Common name of the first admin's certificate.
+const ADMIN: &str = "admin";
+const VALID_FOR: Duration = Duration::from_secs(365 * 86_400);
+
+/// A CA whose files are in the nodes' folder, under the names that `ordo cert` uses.
+pub struct Security {
+    authority: Authority,
+    folder: PathBuf,
+    admin: CertificateFiles,
+}
+
+/// A certificate, its key, and the CA that signed it.
+#[derive(Clone, Debug)]
+pub struct CertificateFiles {
+    /// PEM file of the CA.
+    pub ca: PathBuf,
+    /// PEM file of the certificate.
+    pub certificate: PathBuf,
+    /// PEM file of its key.
+    pub key: PathBuf,
+}
+
+impl CertificateFiles {
+    /// Credentials that present this certificate.
+    pub fn credentials(&self) -> Credentials {
+        Credentials::new()
+            .ca(&self.ca)
+            .certificate(&self.certificate, &self.key)
+    }
+}
+
+impl Security {
+    pub(super) fn create(folder: &Path) -> Result<Self> {
+        let (authority, own) = Authority::create("Ordo local CA", valid_for(VALID_FOR))?;
+        write(&own, folder, "ca")?;
+        let admin = authority.issue(&Subject::client(ADMIN), valid_for(VALID_FOR))?;
+        Ok(Self {
+            authority,
+            admin: write(&admin, folder, ADMIN)?,
+            folder: folder.to_owned(),
+        })
+    }
+
+    /// PEM file of the CA.
+    pub fn ca(&self) -> &Path {
+        &self.admin.ca
+    }
+
+    /// The certificate of the first admin, `cert:admin`.
+    pub fn admin(&self) -> &CertificateFiles {
+        &self.admin
+    }
+
+    /// Issues a certificate for the identity `cert:NAME`, which has no roles yet.
+    pub fn issue_client(&self, name: &str) -> Result<CertificateFiles> {
+        self.issue(&Subject::client(name), name)
+    }
+
+    /// Issues a certificate for a server at `hosts`. It also works as a client certificate.
+    pub fn issue_server(&self, name: &str, hosts: &[&str]) -> Result<CertificateFiles> {
+        let subject = Subject {
+            name: name.to_owned(),
+            hosts: hosts.iter().map(|&host| host.to_owned()).collect(),
+        };
+        self.issue(&subject, name)
+    }
+
+    /// Issues a node's certificate, and returns the tables for its configuration.
+    pub(super) fn configure(&self, node_id: u64) -> Result<String> {
+        let subject = Subject::node(node_id, &["127.0.0.1", "localhost"]);
+        let files = self.issue(&subject, &format!("node-{node_id}"))?;
+        let [certificate, key, ca] = [files.certificate, files.key, files.ca]
+            .map(|path| toml::Value::from(path.display().to_string()));
+        Ok(format!(
+            "\n[tls]\nmode = \"required\"\ncertificate = {certificate}\nkey = {key}\nca = {ca}\n\
+             \n[tls.http]\nmode = \"off\"\n\
+             \n[access]\nmode = \"required\"\nadmin_certificate_name = \"{ADMIN}\"\n"
+        ))
+    }
+
+    fn issue(&self, subject: &Subject, stem: &str) -> Result<CertificateFiles> {
+        write(
+            &self.authority.issue(subject, valid_for(VALID_FOR))?,
+            &self.folder,
+            stem,
+        )
+    }
+}
+
+fn write(issued: &Issued, folder: &Path, stem: &str) -> Result<CertificateFiles> {
+    issued
+        .write(folder, stem)
+        .with_context(|| format!("writing the certificate {stem:?}"))?;
+    Ok(CertificateFiles {
+        ca: folder.join("ca.crt"),
+        certificate: folder.join(format!("{stem}.crt")),
+        key: folder.join(format!("{stem}.key")),
+    })
+}
