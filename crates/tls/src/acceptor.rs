@@ -141,7 +141,7 @@ async fn begins_tls(io: &mut BufReader<impl Io>) -> Result<bool, HandshakeError>
         Ok([first, ..]) => Ok(*first == HANDSHAKE_RECORD),
         _ => {
             let text = "the client closed the connection without sending anything";
-            Err(HandshakeError::new(Cause::Closed, text))
+            Err(HandshakeError::new(Cause::Probe, text))
         }
     }
 }

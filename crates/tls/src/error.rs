@@ -32,7 +32,7 @@ pub enum Cause {
     Expired,
     /// A certificate is not valid yet.
     NotYetValid,
-    /// The server's certificate is for another host.
+    /// The server's certificate is for another host, or a certificate on the peer port is not that of a node.
     WrongName,
     /// A certificate is self-signed, or signed by a CA that is not trusted.
     UnknownCa,
@@ -52,6 +52,8 @@ pub enum Cause {
     Timeout,
     /// The other end closed the connection.
     Closed,
+    /// The client closed the connection without sending anything, as a probe of the port does.
+    Probe,
     /// Any other violation of the protocol.
     Other,
 }
@@ -73,6 +75,7 @@ impl Cause {
             Self::Plaintext => "plaintext",
             Self::Timeout => "timeout",
             Self::Closed => "closed",
+            Self::Probe => "probe",
             Self::Other => "other",
         }
     }
@@ -180,6 +183,10 @@ fn of_certificate(error: &CertificateError) -> HandshakeError {
             "is self-signed or signed by an unknown CA".to_owned(),
         ),
         CertificateError::Revoked => (Cause::Denied, "is denied by its serial number".to_owned()),
+        CertificateError::ApplicationVerificationFailure => (
+            Cause::WrongName,
+            "has no node's name; only nodes may connect to the peer port".to_owned(),
+        ),
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => (
             Cause::BadCertificate,
             format!("has the wrong extended key usage: {error}"),
@@ -210,10 +217,13 @@ fn of_alert(alert: AlertDescription) -> HandshakeError {
         AlertDescription::BadCertificate
         | AlertDescription::UnsupportedCertificate
         | AlertDescription::CertificateUnknown
-        | AlertDescription::DecryptError
-        | AlertDescription::AccessDenied => (
+        | AlertDescription::DecryptError => (
             Cause::BadCertificate,
             "does not accept our certificate; its log has the reason",
+        ),
+        AlertDescription::AccessDenied => (
+            Cause::BadCertificate,
+            "does not accept our certificate on this port; a node's peer port is only for other nodes",
         ),
         AlertDescription::HandshakeFailure => (
             Cause::NoCommonCipher,

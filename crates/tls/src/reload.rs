@@ -2,7 +2,7 @@
 
 use crate::certificate::Certificate;
 use crate::error::LoadError;
-use crate::files::{Contents, Material};
+use crate::files::{Contents, Material, now_ms};
 use crate::settings::{Protocol, Settings};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -86,7 +86,7 @@ impl<T> Reloading<T> {
 
     pub(crate) fn reload(&self) -> bool {
         let changed = Contents::read(&self.settings).and_then(|contents| {
-            let is_new = contents != self.loaded().contents;
+            let is_new = self.loaded().is_outdated(&contents);
             let load = || Loaded::new(contents, &self.settings, self.protocol, self.build);
             is_new.then(load).transpose()
         });
@@ -114,6 +114,12 @@ impl<T> Reloading<T> {
 }
 
 impl<T> Loaded<T> {
+    /// Returns true if the files have changed, or a CA has expired: webpki does not check the dates of those.
+    fn is_outdated(&self, contents: &Contents) -> bool {
+        let has_expired = |at_ms| at_ms < now_ms();
+        *contents != self.contents || self.status.ca_expires_at_ms.is_some_and(has_expired)
+    }
+
     fn new(
         contents: Contents,
         settings: &Settings,

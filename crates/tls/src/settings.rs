@@ -14,6 +14,16 @@ pub fn node_name(pattern: &str, node_id: u64) -> String {
     pattern.replace("{id}", &node_id.to_string())
 }
 
+/// Returns true if `pattern` gives `name` for some node.
+pub(crate) fn is_node_name(pattern: &str, name: &str) -> bool {
+    let Some(rest) = pattern.find("{id}").and_then(|at| name.get(at..)) else {
+        return pattern.eq_ignore_ascii_case(name);
+    };
+    // The pattern may continue with a digit, so every length is tried. A `u64` has at most 20 digits.
+    let mut ids = (1..=20).filter_map(|digits| rest.get(..digits)?.parse().ok());
+    ids.any(|node_id| node_name(pattern, node_id).eq_ignore_ascii_case(name))
+}
+
 /// Whether TLS, or a client certificate, is used.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
@@ -95,4 +105,7 @@ pub struct Settings {
     pub denied_serials: Vec<Serial>,
     /// For a listener: whether it asks for client certificates.
     pub client_certificate: Mode,
+    /// For the peer port: a client's certificate must have one of these names, in which `{id}` stands for any node's
+    /// number. Empty on other ports.
+    pub node_names: Vec<String>,
 }

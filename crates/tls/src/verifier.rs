@@ -3,7 +3,7 @@
 use crate::certificate::Certificate;
 use crate::error::{Cause, HandshakeError, LoadError};
 use crate::files::{Material, provider};
-use crate::settings::{Mode, Settings};
+use crate::settings::{Mode, Settings, is_node_name};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -157,10 +157,15 @@ impl ClientCertVerifier for Verifier {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.check(end_entity, now)?;
-        match &self.cas {
-            Some((_, clients)) => clients.verify_client_cert(end_entity, intermediates, now),
-            None => Ok(ClientCertVerified::assertion()),
+        let certificate = self.check(end_entity, now)?;
+        if let Some((_, clients)) = &self.cas {
+            clients.verify_client_cert(end_entity, intermediates, now)?;
+        }
+        let patterns = &self.settings.node_names;
+        let is_node = |name: &String| patterns.iter().any(|it| is_node_name(it, name));
+        match patterns.is_empty() || certificate.names.iter().any(is_node) {
+            true => Ok(ClientCertVerified::assertion()),
+            false => Err(CertificateError::ApplicationVerificationFailure.into()),
         }
     }
 
