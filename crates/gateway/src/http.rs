@@ -37,7 +37,7 @@ pub(crate) async fn serve(
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(show_ready))
         .with_state(AppState { metrics, health });
-    let incoming = accept(listener, CONNECTIONS_MAX);
+    let incoming = accept(listener, CONNECTIONS_MAX, None);
     ordo_server::http::serve(incoming, router, end.cancelled(), Shutdown::Immediate).await;
 }
 

@@ -4,10 +4,12 @@
 //! the keys it did not ask for are reported as unknown.
 
 mod table;
+mod tls;
 
 pub use figment::value::{Dict, Value};
 pub use ordo_wire::config_errors::{ConfigErrors, Problem};
 pub use table::{Table, render};
+pub use tls::{TlsKey, TlsTable, file_problem};
 
 use std::cell::RefCell;
 use std::path::Path;

@@ -14,12 +14,15 @@ use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::server::graceful::GracefulShutdown;
 use hyper_util::service::TowerToHyperService;
+use ordo_tls::Io;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpListener;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
+
+use crate::tls::TlsPort;
 
 /// Content type of `/metrics`.
 pub const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -62,27 +65,40 @@ pub enum Shutdown {
 }
 
 /// Accepts connections, at most `connections_max` at a time; further ones wait in the listener's backlog. A failed
-/// `accept` is logged and retried, so the stream neither fails nor ends.
+/// `accept` is logged and retried, so the stream neither fails nor ends. With `tls` it serves HTTPS.
 pub fn accept(
     listener: TcpListener,
     connections_max: usize,
-) -> impl Stream<Item = io::Result<Accepted<TcpStream>>> + Unpin {
+    tls: Option<Arc<TlsPort>>,
+) -> impl Stream<Item = io::Result<Accepted<Box<dyn Io>>>> + Unpin {
     let state = (listener, Arc::new(Semaphore::new(connections_max)));
-    Box::pin(stream::unfold(state, |(listener, permits)| async move {
+    let incoming = stream::unfold(state, |(listener, permits)| async move {
         let permit = Arc::clone(&permits).acquire_owned().await.ok()?;
-        let stream = loop {
+        let (stream, address) = loop {
             match listener.accept().await {
-                Ok((stream, _)) => break stream,
+                Ok(accepted) => break accepted,
                 Err(error) => {
                     tracing::warn!(%error, "an HTTP connection could not be accepted");
                     sleep(ACCEPT_PAUSE).await;
                 }
             }
         };
+        Some(((stream, Some(address), permit), (listener, permits)))
+    });
+    let accepted = |stream: Box<dyn Io>, permit| {
         let mut accepted = Accepted::new(stream, || {});
         accepted.permit = Some(permit);
-        Some((Ok(accepted), (listener, permits)))
-    }))
+        Ok(accepted)
+    };
+    match tls {
+        None => incoming
+            .map(move |(stream, _, permit)| accepted(Box::new(stream), permit))
+            .boxed(),
+        Some(tls) => tls
+            .handshakes(incoming)
+            .map(move |(stream, _, _, permit)| accepted(stream, permit))
+            .boxed(),
+    }
 }
 
 /// Serves `router` until `closing` resolves or `incoming` ends or fails. Returns once all connections are closed.

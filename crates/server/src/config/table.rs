@@ -1,6 +1,8 @@
 //! One table of a configuration.
 
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::str::FromStr;
 
 use ordo_wire::units::{ByteSize, DURATION_EXAMPLES, Milliseconds, SIZE_EXAMPLES};
 use serde::de::DeserializeOwned;
@@ -30,6 +32,12 @@ impl<'a> Table<'a> {
         }
     }
 
+    /// Returns true if the key or subtable is present, valid or not.
+    #[must_use]
+    pub fn has(&self, name: &str) -> bool {
+        self.values.contains_key(name)
+    }
+
     /// Reads a value as it was given.
     pub fn value(&mut self, name: &'static str) -> Option<Value> {
         self.known.push(name);
@@ -56,6 +64,27 @@ impl<'a> Table<'a> {
         read
     }
 
+    /// Reads an optional string that must parse as a `T`.
+    pub fn parsed<T: FromStr>(&mut self, name: &'static str, allowed: &str) -> Option<T> {
+        let text = self.get_if(name, allowed, |text: &String| text.parse::<T>().is_ok());
+        text?.parse().ok()
+    }
+
+    /// Reads an optional path. A value with several lines is not shown, because it may be a key that was pasted in
+    /// place of its file's name.
+    pub fn path(&mut self, name: &'static str, allowed: &str) -> Option<PathBuf> {
+        let value = self.value(name)?;
+        let found = match value.as_str() {
+            Some(text) if text.contains('\n') || text.contains("-----BEGIN") => {
+                "a file's content instead of its path".to_owned()
+            }
+            Some(text) if !text.is_empty() => return Some(text.into()),
+            _ => render(&value),
+        };
+        self.invalid(name, found, allowed);
+        None
+    }
+
     /// Overwrites `target` if the key has a valid value.
     pub fn set<T: DeserializeOwned>(&mut self, name: &'static str, target: &mut T, allowed: &str) {
         if let Some(value) = self.get(name, allowed) {
@@ -79,7 +108,7 @@ impl<'a> Table<'a> {
         allowed: &str,
         valid: impl FnOnce(&T) -> bool,
     ) -> Option<T> {
-        if !self.values.contains_key(name) {
+        if !self.has(name) {
             self.invalid(name, "missing", allowed);
         }
         self.get_if(name, allowed, valid)
