@@ -23,7 +23,8 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 /// client may then lose the reason.
 const LINGER: Duration = Duration::from_secs(1);
 const LINGER_BYTES: u64 = 256 * 1024;
-const NEEDS_TLS: &str = "this port requires TLS";
+/// What a plaintext client is told.
+pub const NEEDS_TLS: &str = "this port requires TLS";
 
 /// Accepts TLS on one listener.
 pub struct Acceptor(Reloading<ServerConfig>);

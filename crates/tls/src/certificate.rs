@@ -12,7 +12,10 @@ use x509_parser::time::ASN1Time;
 /// RFC 5280 allows 20 bytes; some CAs use more.
 const SERIAL_DIGITS_MAX: usize = 64;
 /// The end of the year 9999, the last time that RFC 3339 can express.
-const TIME_MS_MAX: u64 = 253_402_300_799_000;
+pub(crate) const TIME_MS_MAX: u64 = 253_402_300_799_000;
+
+/// Names of a certificate that an error lists.
+const NAMES_SHOWN: usize = 8;
 
 /// A parsed certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -64,6 +67,12 @@ impl Certificate {
     #[must_use]
     pub fn has_name(&self, name: &str) -> bool {
         self.names.iter().any(|it| it.eq_ignore_ascii_case(name))
+    }
+
+    /// The first of its names, for an error.
+    #[must_use]
+    pub fn names_shown(&self) -> &[String] {
+        &self.names[..self.names.len().min(NAMES_SHOWN)]
     }
 }
 

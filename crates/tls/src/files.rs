@@ -69,7 +69,7 @@ impl Contents {
         })
     }
 
-    pub(crate) fn parse(&self) -> Result<Material, LoadError> {
+    pub(crate) fn parse(&self, own_name: Option<&str>) -> Result<Material, LoadError> {
         let own = match (&self.certificate, &self.key) {
             (Some(certificate), Some(key)) => Some(certified(certificate, key)?),
             (Some(_), None) => return Err(LoadError::new("key", "a certificate needs its key")),
@@ -78,6 +78,14 @@ impl Contents {
             }
             (None, None) => None,
         };
+        if let (Some(file), Some((_, own)), Some(name)) = (&self.certificate, &own, own_name)
+            && !own.has_name(name)
+        {
+            return Err(file.error(&format!(
+                "lacks this node's name {name:?} among its subject alternative names {:?}",
+                own.names_shown()
+            )));
+        }
         let (roots, ca_expires_at_ms) = self.ca.as_ref().map(roots).transpose()?.unzip();
         Ok(Material {
             own,

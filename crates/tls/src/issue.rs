@@ -1,20 +1,19 @@
 //! A small certificate authority, for sites without their own. Keys are ECDSA P-256.
 
-use crate::certificate::Certificate;
+use crate::certificate::{Certificate, TIME_MS_MAX};
 use crate::error::LoadError;
 use crate::files::{File, certified};
-use crate::settings::{NODE_NAME_DEFAULT, node_name};
+use crate::settings::{NODE_NAME_DEFAULT, is_host, node_name};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     Issuer, KeyPair, KeyUsagePurpose,
 };
-use rustls::pki_types::ServerName;
 use std::fs::OpenOptions;
 use std::io::{self, Write as _};
 use std::ops::Range;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use time::OffsetDateTime;
 
 /// Time by which validity begins early, for machines whose clocks are behind.
@@ -71,7 +70,8 @@ impl Subject {
 #[must_use]
 pub fn valid_for(duration: Duration) -> Range<SystemTime> {
     let now = SystemTime::now();
-    now - BACKDATED..now + duration
+    // The sum must not overflow; a period this long is refused when it is used.
+    now - BACKDATED..now + duration.min(Duration::from_millis(TIME_MS_MAX))
 }
 
 /// A new certificate and its private key, in PEM.
@@ -201,8 +201,7 @@ impl Authority {
 }
 
 fn leaf(subject: &Subject, validity: Range<SystemTime>) -> Result<CertificateParams, IssueError> {
-    let is_invalid = |host: &&String| ServerName::try_from(host.as_str()).is_err();
-    if let Some(host) = subject.hosts.iter().find(is_invalid) {
+    if let Some(host) = subject.hosts.iter().find(|host| !is_host(host)) {
         return Err(IssueError::Invalid(format!(
             "the host {host:?} is invalid; allowed: a DNS name or an IP address, without a port"
         )));
@@ -226,6 +225,15 @@ fn params(
         return Err(IssueError::Invalid(format!(
             "the name {name:?} is invalid; allowed: 1 to {NAME_CHARS_MAX} printable characters"
         )));
+    }
+    let possible = UNIX_EPOCH..=UNIX_EPOCH + Duration::from_millis(TIME_MS_MAX);
+    if validity.is_empty()
+        || !possible.contains(&validity.start)
+        || !possible.contains(&validity.end)
+    {
+        let text =
+            "the validity period is invalid; allowed: a period between the years 1970 and 9999";
+        return Err(IssueError::Invalid(text.to_owned()));
     }
     let mut params = CertificateParams::new(hosts)?;
     params.distinguished_name = DistinguishedName::new();

@@ -15,12 +15,12 @@ mod reload;
 mod settings;
 mod verifier;
 
-pub use acceptor::{Acceptor, Session};
+pub use acceptor::{Acceptor, NEEDS_TLS, Session};
 pub use certificate::{Certificate, Fingerprint, Serial};
 pub use connector::Connector;
 pub use error::{Cause, HandshakeError, LoadError};
 pub use reload::{FileStatus, Reload, watch};
-pub use settings::{Mode, NODE_NAME_DEFAULT, Protocol, Settings, node_name};
+pub use settings::{Mode, NODE_NAME_DEFAULT, Protocol, Settings, is_host, node_name};
 
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -126,7 +126,7 @@ impl<T> Loaded<T> {
         protocol: Protocol,
         build: Build<T>,
     ) -> Result<Self, LoadError> {
-        let material = contents.parse()?;
+        let material = contents.parse(settings.own_name.as_deref())?;
         Ok(Self {
             contents,
             config: Arc::new(build(settings, protocol, &material)?),

@@ -1,6 +1,7 @@
 //! What one end of a connection presents, and whom it trusts.
 
 use crate::certificate::{Fingerprint, Serial};
+use rustls::pki_types::ServerName;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -12,6 +13,12 @@ pub const NODE_NAME_DEFAULT: &str = "ordo-node-{id}";
 #[must_use]
 pub fn node_name(pattern: &str, node_id: u64) -> String {
     pattern.replace("{id}", &node_id.to_string())
+}
+
+/// Returns true if `name` is a DNS name or an IP address, without a port or a wildcard.
+#[must_use]
+pub fn is_host(name: &str) -> bool {
+    ServerName::try_from(name).is_ok()
 }
 
 /// Returns true if `pattern` gives `name` for some node.
@@ -108,4 +115,6 @@ pub struct Settings {
     /// For the peer port: a client's certificate must have one of these names, in which `{id}` stands for any node's
     /// number. Empty on other ports.
     pub node_names: Vec<String>,
+    /// For the peer port: a name that this end's own certificate must have, also after a reload.
+    pub own_name: Option<String>,
 }

@@ -17,9 +17,6 @@ use rustls::{
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Names of a certificate that an error lists.
-const NAMES_SHOWN: usize = 8;
-
 /// Verifies servers and clients.
 #[derive(Debug)]
 pub(crate) struct Verifier {
@@ -107,7 +104,7 @@ impl ServerCertVerifier for Verifier {
             );
             verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all)?;
             verify_server_name(&parsed, name).map_err(|_| {
-                let names = &certificate.names[..certificate.names.len().min(NAMES_SHOWN)];
+                let names = certificate.names_shown();
                 let text = format!(
                     "wrong name: the other end's certificate is for {names:?}, not for {:?}",
                     name.to_str()
