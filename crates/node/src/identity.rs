@@ -7,8 +7,9 @@
 use crate::config::Config;
 use figment::providers::{Format, Toml};
 use serde::Deserialize;
-use std::fs::{self, File, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use uuid::Uuid;
@@ -119,7 +120,7 @@ impl Identity {
     /// When the folder is in use, belongs to another node, or lacks files that it once had.
     pub fn open(config: &Config, fresh: impl FnOnce() -> Uuid) -> Result<Self, IdentityError> {
         let folder = config.data_dir.clone();
-        fs::create_dir_all(&folder).map_err(IdentityError::io("create", &folder))?;
+        create_private(&folder).map_err(IdentityError::io("create", &folder))?;
         let lock = lock(&folder)?;
         let path = folder.join(IDENTITY);
         let text = match fs::read_to_string(&path) {
@@ -263,6 +264,25 @@ fn parse(path: &Path, text: &str) -> Result<(u64, Uuid, Option<Uuid>), IdentityE
         )));
     }
     Ok((stored.node_id, storage_id, cluster_id))
+}
+
+/// Creates the data directory for its owner only. An existing one keeps its mode, on which a backup may depend.
+fn create_private(folder: &Path) -> io::Result<()> {
+    if let Some(parent) = folder.parent() {
+        fs::create_dir_all(parent)?;
+    }
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(folder)?;
+    let mode = fs::metadata(folder)?.permissions().mode() & 0o777;
+    if mode & 0o077 != 0 {
+        tracing::warn!(
+            "the data directory {folder:?} holds messages and is accessible to other users (mode {mode:04o}); run \
+             `chmod 700` on it"
+        );
+    }
+    Ok(())
 }
 
 fn lock(folder: &Path) -> Result<FolderLock, IdentityError> {

@@ -116,3 +116,16 @@ fn a_changed_identity_is_noticed() {
         ));
     }
 }
+
+#[test]
+fn a_new_data_directory_is_private_and_an_existing_one_keeps_its_mode() {
+    use std::os::unix::fs::PermissionsExt;
+    let parent = tempfile::tempdir().unwrap();
+    let folder = parent.path().join("ordo/data");
+    let mode = || std::fs::metadata(&folder).unwrap().permissions().mode() & 0o777;
+    drop(open(&folder, 1).unwrap());
+    assert_eq!(mode(), 0o700);
+    std::fs::set_permissions(&folder, PermissionsExt::from_mode(0o750)).unwrap();
+    drop(open(&folder, 1).unwrap());
+    assert_eq!(mode(), 0o750);
+}
