@@ -10,6 +10,7 @@ use crate::proposer::{Proposer, WallClock};
 use crate::raft::{Peers, Raft};
 use crate::resources::admission::Admission;
 use crate::resources::cluster::ClusterResources;
+use crate::transport::security::Security;
 use ordo_core::Rules;
 use ordo_storage::{Driver, MachineHandle, StateStore};
 use ordo_wire::lease::BEGIN_WITHIN;
@@ -56,6 +57,8 @@ pub struct Context {
     pub rng: Arc<Mutex<StdRng>>,
     /// Channels to the other nodes.
     pub(crate) peers: Peers,
+    /// TLS on the ports.
+    pub(crate) security: Arc<Security>,
     /// Cancelled when the node begins to stop: streams end then.
     pub stop: CancellationToken,
 }

@@ -1,5 +1,6 @@
 //! Errors of a node.
 
+use crate::config::ConfigErrors;
 use crate::identity::IdentityError;
 use crate::raft::LogPosition;
 use std::io;
@@ -8,6 +9,9 @@ use std::net::SocketAddr;
 /// Error that keeps a node from starting, or that stopped it. The process ends with [`ServeError::exit_status`].
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
+    /// A file that the configuration names can't be used.
+    #[error("invalid configuration:\n{0}")]
+    Config(ConfigErrors),
     /// The data folder can't be used.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -68,8 +72,8 @@ pub enum ServeError {
 }
 
 impl ServeError {
-    /// The exit status of the process: 1 for what a person can fix in the configuration or its surroundings, 10 when
-    /// the storage failed or is damaged, 11 when the node stopped for another reason.
+    /// The exit status of the process: 2 for an invalid configuration, 1 for what else a person can fix in it or its
+    /// surroundings, 10 when the storage failed or is damaged, 11 when the node stopped for another reason.
     #[must_use]
     pub fn exit_status(&self) -> u8 {
         match self {
@@ -77,6 +81,7 @@ impl ServeError {
             | Self::Storage(_)
             | Self::StateBehindLog { .. }
             | Self::OlderCopy { .. } => 10,
+            Self::Config(_) => 2,
             Self::Identity(_) | Self::Listen { .. } => 1,
             Self::Raft(_) | Self::Server { .. } => 11,
         }

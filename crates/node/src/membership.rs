@@ -8,16 +8,20 @@ mod transfer;
 use crate::config::{Config, PeerConfig};
 use crate::identity::Identity;
 use crate::leader::Event;
+use crate::proposer::WallClock;
 use crate::raft::{Identified, Peers, Raft, Unsupported, check_level};
 use crate::resources::cluster::ClusterResources;
+use crate::transport::security::Security;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, RaftMetrics, ReadPolicy, ServerState};
 use ordo_storage::{MachineHandle, Member, TypeConfig};
+use ordo_tls::{Cause, HandshakeError};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
 use rand::rngs::StdRng;
 use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -46,6 +50,8 @@ pub struct Membership {
     pub(crate) peers: Peers,
     pub(crate) machine: MachineHandle<Event>,
     pub(crate) resources: Arc<ClusterResources>,
+    pub(crate) security: Arc<Security>,
+    pub(crate) wall: WallClock,
     /// Source of the cluster's id.
     pub(crate) rng: Arc<std::sync::Mutex<StdRng>>,
     /// Held during a change, so that two changes by one node can't interfere.
@@ -210,7 +216,7 @@ impl Membership {
             self.agreed(&metrics).await?;
             return Err(unknown(node_id));
         };
-        let found = self.peers.identify(&member.peer).await;
+        let found = self.peers.identify(node_id, &member.peer).await;
         if let Ok(found) = &found
             && found.name.node_id == node_id
             && found.name.storage_id != member.storage_id
@@ -316,7 +322,7 @@ impl Membership {
 impl Membership {
     /// Asks the node at a peer address who it is. Refuses a node of another number.
     async fn identify(&self, node: &PeerConfig) -> Result<Identified, Failure> {
-        let found = self.peers.identify(&node.peer).await;
+        let found = self.peers.identify(node.node_id, &node.peer).await;
         let found = found.map_err(|status| unreachable(node.node_id, &node.peer, &status))?;
         let other = found.name.node_id;
         if other != node.node_id {
@@ -537,6 +543,21 @@ fn unsupported(error: Unsupported) -> Failure {
 
 fn unreachable(node_id: u64, address: &str, status: &Status) -> Failure {
     let text = |why: &str| format!("node {node_id} at {address} can't be reached: {why}");
+    let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
+    // A plaintext caller is told in the connection's GOAWAY frame.
+    if causes
+        .clone()
+        .any(|cause| cause.to_string().contains(ordo_tls::NEEDS_TLS))
+    {
+        return refused(text(
+            "it requires TLS, and tls.peer.mode is \"off\" on this node",
+        ));
+    }
+    let handshake = causes.find_map(|cause| HandshakeError::within(cause.downcast_ref()?));
+    if let Some(error) = handshake.filter(|it| !matches!(it.cause, Cause::Closed | Cause::Timeout))
+    {
+        return refused(text(&error.to_string()));
+    }
     match status.code() {
         // It is there, and does not know the call.
         Code::Unimplemented => refused(text("this is not a node's `peer` address")),

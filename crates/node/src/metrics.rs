@@ -1,8 +1,10 @@
 //! Metrics for Prometheus. No label has more values than the protocol has names, but for `interface`, which has a bound of
 //! its own.
 
+mod connections;
 mod interfaces;
 
+pub(crate) use connections::ConnectionMetrics;
 pub use interfaces::InterfaceMetrics;
 pub(crate) use interfaces::Survey;
 
@@ -71,6 +73,7 @@ pub struct Metrics {
     pub raft: RaftMetrics,
     /// Disk and memory used by storage.
     pub storage: StorageMetrics,
+    pub(crate) connections: ConnectionMetrics,
 }
 
 /// State of consensus; updated when the metrics are read.
@@ -159,6 +162,7 @@ impl Default for Metrics {
             body_read_seconds: Histogram::new(exponential_buckets(0.000_1, 4.0, 10)),
             raft: RaftMetrics::default(),
             storage: StorageMetrics::default(),
+            connections: ConnectionMetrics::default(),
         };
         metrics.register();
         metrics
@@ -174,6 +178,7 @@ impl Metrics {
         self.register_proposals(&mut registry);
         self.raft.register(&mut registry);
         self.storage.register(&mut registry);
+        self.connections.register(&mut registry);
         self.registry = registry;
     }
 
@@ -342,9 +347,7 @@ impl Metrics {
     /// Counts a stream of `service` as open until the returned value is dropped.
     #[must_use]
     pub fn stream(&self, service: &'static str) -> OpenStream {
-        let gauge = self.streams.get_or_create_owned(&[("service", service)]);
-        gauge.inc();
-        OpenStream(gauge)
+        OpenStream::new(self.streams.get_or_create_owned(&[("service", service)]))
     }
 
     /// All metrics, in OpenMetrics text format.
@@ -487,9 +490,16 @@ impl StorageMetrics {
     }
 }
 
-/// Counts a stream as open until dropped.
+/// Counts a stream or a connection as open until dropped.
 #[derive(Debug)]
 pub struct OpenStream(Gauge);
+
+impl OpenStream {
+    pub(crate) fn new(gauge: Gauge) -> Self {
+        gauge.inc();
+        Self(gauge)
+    }
+}
 
 impl Drop for OpenStream {
     fn drop(&mut self) {

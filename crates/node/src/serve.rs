@@ -23,14 +23,17 @@ pub use stop::leave;
 pub use storage::SimulatedStorage;
 
 use crate::components::Components;
-use crate::config::Config;
+use crate::config::{Config, TlsFiles};
 use crate::context::{Context, READERS_MAX};
 use crate::error::ServeError;
 use crate::identity::Identity;
 use crate::ids::draw_uuid;
 use crate::membership::Membership;
+use crate::metrics::Metrics;
 use crate::proposer::WallClock;
 use crate::raft::{PeerNetwork, Peers, Raft, RaftConsensus};
+use crate::transport::peer_dialer::PeerDialer;
+use crate::transport::security::Security;
 use consensus::{refuse_rollback, start_raft};
 use machine::{Intake, start_machine};
 use ordo_core::Production;
@@ -104,7 +107,7 @@ fn storage_failed(error: impl fmt::Display) -> ServeError {
 /// Starts a node.
 ///
 /// # Errors
-/// When an address is taken, or the data folder is damaged or belongs to another node.
+/// When a configured file can't be used, an address is taken, or the data folder is damaged or belongs to another node.
 pub async fn start(config: Config, seams: Seams) -> Result<ServeHandle, ServeError> {
     start_with(config, seams, Production).await
 }
@@ -118,14 +121,19 @@ pub async fn start_with<P: Components>(
     mut seams: Seams,
     components: P,
 ) -> Result<ServeHandle, ServeError> {
-    // First of all, since a taken port is the most common mistake.
+    let files = config.load_files().map_err(ServeError::Config)?;
+    for warning in config.warnings() {
+        tracing::warn!("{warning}");
+    }
+    // Before the data is opened, since a taken port is the most common mistake.
     let listeners = servers::listen(&config, &mut seams).await?;
     let (public, peer, http) = listeners.addresses();
-    let basis = Basis::new(config, &seams)?;
+    let basis = Basis::new(config, files, &seams)?;
     let (config, peers) = (Arc::clone(&basis.config), basis.peers.clone());
     let mut storage = open_storage(&config, &basis.identity, seams.storage.take()).await?;
     let level = Arc::clone(&peers.levels.cluster);
-    let mut started = start_machine(&config, &seams, &components, level, &mut storage)?;
+    let metrics = Arc::clone(&basis.metrics);
+    let mut started = start_machine(&config, &seams, &components, level, metrics, &mut storage)?;
     started
         .machine
         .snapshot_if_ahead_of_log(storage.last_log_id)
@@ -167,21 +175,29 @@ struct Basis {
     config: Arc<Config>,
     identity: Arc<Identity>,
     peers: Peers,
+    security: Arc<Security>,
+    metrics: Arc<Metrics>,
     wall: WallClock,
     rng: Arc<Mutex<StdRng>>,
 }
 
 impl Basis {
-    fn new(config: Config, seams: &Seams) -> Result<Self, ServeError> {
+    fn new(config: Config, files: TlsFiles, seams: &Seams) -> Result<Self, ServeError> {
         let rng = Arc::new(Mutex::new(seams.rng()));
         let identity = Arc::new(Identity::open(&config, || draw_uuid(&rng))?);
+        let (config, metrics) = (Arc::new(config), Arc::new(Metrics::default()));
+        let dialer = PeerDialer::new(
+            Arc::clone(&seams.dial),
+            config.tls.clone(),
+            files.connector.clone(),
+            metrics.connections.clone(),
+        );
+        let security = Security::new(Arc::clone(&config), files, metrics.connections.clone());
         Ok(Self {
-            peers: Peers::new(
-                Arc::clone(&seams.dial),
-                Arc::clone(&identity),
-                &config.peers,
-            ),
-            config: Arc::new(config),
+            peers: Peers::new(dialer, Arc::clone(&identity), &config.peers),
+            security: Arc::new(security),
+            metrics,
+            config,
             identity,
             wall: Arc::clone(&seams.wall),
             rng,
@@ -197,6 +213,8 @@ impl Basis {
             peers: self.peers.clone(),
             machine: intake.machine.clone(),
             resources: Arc::clone(&intake.resources),
+            security: Arc::clone(&self.security),
+            wall: Arc::clone(&self.wall),
             rng: Arc::clone(&self.rng),
             changing: AsyncMutex::new(()),
         };
@@ -212,10 +230,11 @@ impl Basis {
             admission: intake.admission,
             resources: intake.resources,
             cluster: Arc::new(cluster),
-            metrics: intake.metrics,
+            metrics: self.metrics,
             wall: self.wall,
             rng: self.rng,
             peers: self.peers,
+            security: self.security,
             stop: CancellationToken::new(),
         }
     }

@@ -1,4 +1,7 @@
-//! Connections, and limits on the requests that arrive over them.
+//! Connections, their TLS, and limits on the requests that arrive over them.
 
+mod insecure_clients;
 pub mod net;
+pub(crate) mod peer_dialer;
 pub(crate) mod request_limiter;
+pub(crate) mod security;

@@ -11,7 +11,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
-const TOP: [&str; 9] = [
+const TOP: [&str; 11] = [
     "node_id",
     "data_dir",
     "public",
@@ -21,6 +21,8 @@ const TOP: [&str; 9] = [
     "peers",
     "limits",
     "raft",
+    "tls",
+    "access",
 ];
 
 static FILE: LazyLock<PathBuf> =

@@ -14,7 +14,7 @@ const TOP: [&str; 7] = [
     "peers",
 ];
 
-/// The variables `ORDO_KEY` and `ORDO_SECTION__KEY`.
+/// The variables `ORDO_KEY`, `ORDO_SECTION__KEY` and `ORDO_SECTION__SUBSECTION__KEY`.
 pub(super) fn environment(env: impl Iterator<Item = (String, String)>) -> Layer {
     let mut values = Dict::new();
     for (name, text) in env {
@@ -23,13 +23,10 @@ pub(super) fn environment(env: impl Iterator<Item = (String, String)>) -> Layer 
         };
         // Infallible: anything that is nothing else is a string.
         let Ok(value) = text.parse::<Value>();
-        match key.split_once("__") {
+        match key.rsplit_once("__") {
             // Refused later, with its name, when the section or key is unknown.
-            Some((section, inner)) => {
-                let dict = values
-                    .entry(section.to_owned())
-                    .or_insert_with(|| Value::from(Dict::new()));
-                if let Value::Dict(_, dict) = dict {
+            Some((sections, inner)) => {
+                if let Some(dict) = sections.split("__").try_fold(&mut values, section) {
                     dict.insert(inner.to_owned(), value);
                 }
             }
@@ -52,6 +49,15 @@ pub(super) fn environment(env: impl Iterator<Item = (String, String)>) -> Layer 
     })
 }
 
+/// The subtable `name`; `None` if another variable has given it a plain value.
+fn section<'a>(values: &'a mut Dict, name: &str) -> Option<&'a mut Dict> {
+    let entry = values.entry(name.to_owned());
+    match entry.or_insert_with(|| Value::from(Dict::new())) {
+        Value::Dict(_, values) => Some(values),
+        _ => None,
+    }
+}
+
 /// The flags of `ordo serve`.
 pub(super) fn flags(overrides: &Overrides) -> Layer {
     let values = Value::serialize(overrides).expect("plain values serialize");
@@ -70,6 +76,9 @@ mod tests {
         let reader = Reader::new([Layer::text("other = 1").expect("it is TOML")]);
         assert_eq!(read::config(reader.root(), &Limits::default()), None);
         let unknown = reader.into_problems().pop().expect("`other` is unknown");
-        assert_eq!(unknown.allowed, TOP.join(", ") + ", limits, raft");
+        assert_eq!(
+            unknown.allowed,
+            TOP.join(", ") + ", limits, raft, tls, access"
+        );
     }
 }

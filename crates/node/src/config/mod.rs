@@ -2,13 +2,19 @@
 //!
 //! Every value has a range, and every wrong one is reported, with where it came from and what is allowed.
 
+mod access;
 mod host_memory;
 mod layers;
 mod read;
+mod tls;
 
+pub use access::{AccessConfig, AccessMode};
 pub use ordo_server::config::{ConfigErrors, Problem};
+pub(crate) use tls::TlsFiles;
+pub use tls::{Port, TlsConfig};
 
 use ordo_server::config::{Layer, Reader};
+use ordo_tls::Mode;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -39,6 +45,10 @@ pub struct Config {
     pub limits: Limits,
     /// Consensus timing and log compaction.
     pub raft: RaftTiming,
+    /// TLS on the three ports.
+    pub tls: TlsConfig,
+    /// Access control on the client port.
+    pub access: AccessConfig,
 }
 
 /// One member of the cluster.
@@ -226,6 +236,8 @@ impl Config {
             peers: Vec::new(),
             limits: Limits::default(),
             raft: RaftTiming::default(),
+            tls: TlsConfig::default(),
+            access: AccessConfig::default(),
         }
     }
 
@@ -238,6 +250,8 @@ impl Config {
         self.check_addresses(&mut problems);
         self.check_peers(&mut problems);
         self.raft.check(&mut problems);
+        self.tls.check(&self.peers, &mut problems);
+        self.access.check(&mut problems);
         if problems.is_empty() {
             Ok(())
         } else {
@@ -245,18 +259,77 @@ impl Config {
         }
     }
 
-    fn check_addresses(&self, problems: &mut Vec<Problem>) {
-        let listeners = [
-            ("public", self.public),
-            ("peer", self.peer),
-            ("http", self.http),
-        ];
-        for (key, address) in listeners {
-            if !address.ip().is_loopback() && !self.allow_plaintext {
-                let allowed = "a loopback address, or allow_plaintext = true on a trusted network: traffic is not encrypted";
-                problems.push(Problem::new(key, address.to_string(), allowed));
+    /// Reads the certificates, keys and the first admin's token, as a node does when it starts.
+    ///
+    /// # Errors
+    /// Every file that cannot be used, under its key, and a first admin who could not authenticate.
+    pub fn check_files(&self) -> Result<(), ConfigErrors> {
+        self.load_files().map(drop)
+    }
+
+    pub(crate) fn load_files(&self) -> Result<TlsFiles, ConfigErrors> {
+        let mut problems = Vec::new();
+        let files = self.tls.load(self.node_id, &mut problems);
+        self.access.check_admin(&self.tls, &mut problems);
+        match problems.is_empty() {
+            true => Ok(files),
+            false => Err(ConfigErrors(problems)),
+        }
+    }
+
+    /// What is allowed but leaves the node unprotected, in sentences. A node logs them when it starts.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for port in Port::ALL {
+            let (name, address) = (port.name(), self.address(port));
+            if self.exposes_plaintext(port) {
+                warnings.push(format!(
+                    "allow_plaintext is set, and the {name} port {address} accepts unencrypted connections from other \
+                     machines; set tls.{name}.mode = \"required\""
+                ));
+            }
+            if self.tls.has_unused_ca(port) {
+                warnings.push(format!(
+                    "tls.{name}.ca has no effect, because tls.{name}.client_certificate is \"off\""
+                ));
             }
         }
+        if !self.public.ip().is_loopback() && self.access.mode != AccessMode::Required {
+            warnings.push(format!(
+                "access.mode is {:?}: whoever can connect to the public port {} can read and change all messages; set \
+                 access.mode = \"required\"",
+                self.access.mode.as_str(),
+                self.public
+            ));
+        }
+        warnings
+    }
+
+    const fn address(&self, port: Port) -> SocketAddr {
+        match port {
+            Port::Public => self.public,
+            Port::Peer => self.peer,
+            Port::Http => self.http,
+        }
+    }
+
+    fn exposes_plaintext(&self, port: Port) -> bool {
+        !self.address(port).ip().is_loopback() && self.tls.of(port).mode != Mode::Required
+    }
+
+    fn check_addresses(&self, problems: &mut Vec<Problem>) {
+        for port in Port::ALL {
+            if self.exposes_plaintext(port) && !self.allow_plaintext {
+                let key = port.name();
+                let allowed = format!(
+                    "a loopback address, or allow_plaintext = true on a trusted network, or any address with a \
+                     certificate and tls.{key}.mode = \"required\""
+                );
+                problems.push(Problem::new(key, self.address(port).to_string(), allowed));
+            }
+        }
+        let listeners = Port::ALL.map(|port| (port.name(), self.address(port)));
         for (i, (key, address)) in listeners.iter().enumerate() {
             let taken = listeners[..i].iter().any(|(_, other)| other == address);
             if address.port() != 0 && taken {

@@ -1,7 +1,12 @@
 //! The keys of a node's configuration, with their ranges.
 
-use super::{Config, Limits, MEMORY_BYTES_MIN, MIB, PeerConfig, RaftTiming, dead_letters_for};
+use super::{
+    AccessConfig, Config, Limits, MEMORY_BYTES_MIN, MIB, PeerConfig, RaftTiming, TlsConfig,
+    dead_letters_for,
+};
 use ordo_server::config::{Table, render};
+use serde::Deserialize;
+use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 
 /// Reads all keys, with defaults in place of invalid values; the reader has those as problems. `None` if a required
@@ -13,9 +18,11 @@ pub(super) fn config(mut root: Table<'_>, default_limits: &Limits) -> Option<Con
     let peer = address(&mut root, "peer", 7401);
     let http = address(&mut root, "http", 7402);
     let allow_plaintext = root.get("allow_plaintext", "true or false");
-    let peers = peers(&mut root);
+    let (peers, certificate_names) = peers(&mut root);
     let limits = limits(root.table("limits"), default_limits);
     let raft = raft(root.table("raft"));
+    let tls = TlsConfig::read(root.table("tls"), certificate_names);
+    let access = AccessConfig::read(root.table("access"));
     root.finish();
     Some(Config {
         node_id: node_id?,
@@ -27,6 +34,8 @@ pub(super) fn config(mut root: Table<'_>, default_limits: &Limits) -> Option<Con
         peers,
         limits,
         raft,
+        tls,
+        access,
     })
 }
 
@@ -36,21 +45,47 @@ fn address(root: &mut Table<'_>, name: &'static str, default_port: u16) -> Socke
     root.get(name, allowed).unwrap_or(default)
 }
 
-/// The list of members; empty when there is none.
-fn peers(root: &mut Table<'_>) -> Vec<PeerConfig> {
-    let allowed = "tables with node_id (at least 1), peer (host:port) and public (host:port)";
-    let mut peers = Vec::new();
+/// One table `[[peers]]`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a table")]
+struct PeerTable {
+    node_id: u64,
+    peer: String,
+    public: String,
+    certificate_name: Option<String>,
+}
+
+impl PeerTable {
+    fn is_valid(&self) -> bool {
+        let name = self.certificate_name.as_deref();
+        self.node_id > 0
+            && is_address(&self.peer)
+            && is_address(&self.public)
+            && name.is_none_or(ordo_tls::is_host)
+    }
+}
+
+/// The list of members, empty when there is none, and the names that their certificates have.
+fn peers(root: &mut Table<'_>) -> (Vec<PeerConfig>, BTreeMap<u64, String>) {
+    let allowed = "tables with node_id (at least 1), peer (host:port) and public (host:port), and optionally \
+                   certificate_name (a DNS name)";
+    let (mut peers, mut names) = (Vec::new(), BTreeMap::new());
     let Some(found) = root.value("peers") else {
-        return peers;
+        return (peers, names);
     };
     let Some(list) = found.as_array() else {
         root.invalid("peers", render(&found), allowed);
-        return peers;
+        return (peers, names);
     };
     for (i, value) in list.iter().enumerate() {
-        match value.deserialize::<PeerConfig>() {
-            Ok(peer) if peer.node_id > 0 && is_address(&peer.peer) && is_address(&peer.public) => {
-                peers.push(peer);
+        match value.deserialize::<PeerTable>() {
+            Ok(table) if table.is_valid() => {
+                names.extend(table.certificate_name.map(|name| (table.node_id, name)));
+                peers.push(PeerConfig {
+                    node_id: table.node_id,
+                    peer: table.peer,
+                    public: table.public,
+                });
             }
             Ok(_) => root.invalid_item("peers", i, render(value), allowed),
             Err(error) => {
@@ -59,7 +94,7 @@ fn peers(root: &mut Table<'_>) -> Vec<PeerConfig> {
             }
         }
     }
-    peers
+    (peers, names)
 }
 
 fn limits(mut table: Table<'_>, default: &Limits) -> Limits {

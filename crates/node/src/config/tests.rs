@@ -1,5 +1,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod security;
+
 use super::{Config, Overrides};
 use std::path::{Path, PathBuf};
 

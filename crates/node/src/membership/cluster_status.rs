@@ -30,6 +30,9 @@ impl Membership {
         let unsupported = members.filter_map(|(node_id, _)| levels.check(*node_id).err());
         let mut problems = self.resources.problems();
         problems.extend(unsupported.map(|error| error.to_string()));
+        problems.extend(self.leader_problem(&metrics, leader_confirmed));
+        problems.extend(self.security.problems((self.wall)()));
+        problems.extend(self.peers.dialer.problems(self.own_id()));
         let nodes = metrics.membership_config.nodes().map(|(node_id, member)| {
             let role = if metrics.current_leader == Some(*node_id) {
                 v1::NodeRole::Leader
@@ -79,7 +82,26 @@ impl Membership {
             problems,
             feature_level: levels.cluster.get().0,
             feature_level_max: SUPPORTED,
+            security: Some(self.security.status()),
+            caller: String::new(),
         }
+    }
+
+    /// Says if this node is a member that has no leader, or leads without a quorum.
+    fn leader_problem(
+        &self,
+        metrics: &RaftMetrics<TypeConfig>,
+        is_confirmed: bool,
+    ) -> Option<String> {
+        metrics.membership_config.nodes().next()?;
+        let own = self.own_id();
+        if metrics.state == ServerState::Leader {
+            let text = || format!("node {own} is the leader, but no quorum responds to it");
+            return (!is_confirmed).then(text);
+        }
+        // Consensus goes on naming a leader that has long been silent.
+        let has_none = metrics.current_leader.is_none() || self.resources.is_apart(&self.raft);
+        has_none.then(|| format!("node {own} knows no leader"))
     }
 
     /// Hash of the whole state, with the index that it belongs to.

@@ -9,7 +9,10 @@ use crate::identity::Identity;
 use crate::level::{BASE, ClusterLevel};
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
 use crate::raft::convert;
-use crate::transport::net::Dial;
+use crate::transport::net::Io;
+use crate::transport::peer_dialer::PeerDialer;
+use futures_util::TryFutureExt;
+use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use openraft::raft::AppendEntriesRequest;
 use ordo_storage::{Member, TypeConfig};
@@ -53,7 +56,7 @@ type ChannelKey = (u64, String, Purpose);
 /// Channels to the other nodes.
 #[derive(Clone)]
 pub(crate) struct Peers {
-    dial: Arc<dyn Dial>,
+    pub(crate) dialer: Arc<PeerDialer>,
     pub(crate) identity: Arc<Identity>,
     /// Log positions that the other nodes have shown.
     pub(crate) fences: Fences,
@@ -69,7 +72,7 @@ pub(crate) struct Peers {
 
 impl Peers {
     pub(crate) fn new(
-        dial: Arc<dyn Dial>,
+        dialer: Arc<PeerDialer>,
         identity: Arc<Identity>,
         configured: &[PeerConfig],
     ) -> Self {
@@ -78,7 +81,7 @@ impl Peers {
             .map(|peer| (peer.node_id, peer.peer.clone()));
         Self {
             configured: Arc::new(configured.collect()),
-            dial,
+            dialer,
             levels: Levels::new(Arc::new(ClusterLevel::new(Arc::clone(&identity)))),
             identity,
             fences: Fences::default(),
@@ -135,8 +138,7 @@ impl Peers {
             None => {
                 let configured = self.configured.get(&node_id);
                 let elsewhere = configured.filter(|there| *there != address);
-                let elsewhere = elsewhere.map(|there| (node_id, there));
-                let channel = channel(&self.dial, address, elsewhere)?;
+                let channel = channel(&self.dialer, node_id, address, elsewhere)?;
                 channels.insert(key, channel.clone());
                 channel
             }
@@ -144,17 +146,29 @@ impl Peers {
         Ok(over(channel))
     }
 
-    /// Identifies the node at `address`.
-    pub(crate) async fn identify(&self, address: &str) -> Result<Identified, Status> {
-        identify(&self.dial, address).await
+    /// Identifies the node at `address`. With TLS it must have the certificate of `node_id`.
+    pub(crate) async fn identify(&self, node_id: u64, address: &str) -> Result<Identified, Status> {
+        identify(&self.dialer, node_id, address).await
     }
 
-    /// Storage id of the node that serves clients at `address`.
+    /// Storage id of the node that serves clients at `address`, in plaintext and without credentials.
     pub(crate) async fn storage_at(&self, address: &str) -> Result<Uuid, Status> {
-        let mut client = AdminServiceClient::new(channel(&self.dial, address, None)?);
+        let (plain, there) = (Arc::clone(&self.dialer.plain), address.to_owned());
+        let mut client = AdminServiceClient::new(lazy(address, move || plain.dial(&there))?);
         let call = client.get_cluster_status(Request::new(GetClusterStatusRequest::default()));
         let response = within(CALL_TIMEOUT, call).await?.into_inner();
         Ok(convert::uuid(&response.storage_id)?)
+    }
+
+    /// Checks that something accepts connections at `address`. Nothing is sent.
+    pub(crate) async fn probe(&self, address: &str) -> Result<(), Status> {
+        let dialed = self.dialer.plain.dial(address);
+        let dialed = async {
+            dialed
+                .await
+                .map_err(|error| Status::unavailable(error.to_string()))
+        };
+        within(CONNECT_TIMEOUT, dialed).await.map(drop)
     }
 
     /// Tells the node at `address` which cluster it belongs to.
@@ -164,7 +178,7 @@ impl Peers {
         name: NodeName,
         cluster_id: Uuid,
     ) -> Result<(), Status> {
-        let mut client = over(channel(&self.dial, address, None)?);
+        let mut client = over(channel(&self.dialer, name.node_id, address, None)?);
         let call = client.adopt(Request::new(proto::AdoptRequest {
             cluster_id: convert::bytes_of(cluster_id),
             node_id: name.node_id,
@@ -183,9 +197,28 @@ fn over(channel: Channel) -> PeerServiceClient<Channel> {
 /// Connects to whoever is at `address`; or, if a node may also be `elsewhere`, to that one only: another one would refuse
 /// its calls, on a connection that stays.
 fn channel(
-    dial: &Arc<dyn Dial>,
+    dialer: &Arc<PeerDialer>,
+    node_id: u64,
     address: &str,
-    elsewhere: Option<(u64, &String)>,
+    elsewhere: Option<&String>,
+) -> Result<Channel, Status> {
+    let (dialer, first, elsewhere) = (Arc::clone(dialer), address.to_owned(), elsewhere.cloned());
+    lazy(address, move || {
+        let (dialer, first, elsewhere) = (Arc::clone(&dialer), first.clone(), elsewhere.clone());
+        Box::pin(async move {
+            let place = match elsewhere {
+                Some(there) => find(&dialer, node_id, [first, there]).await?,
+                None => first,
+            };
+            dialer.dial(node_id, &place).await
+        })
+    })
+}
+
+/// A channel that calls `connect` on first use, and whenever the connection was lost.
+fn lazy(
+    address: &str,
+    connect: impl Fn() -> BoxFuture<'static, io::Result<Box<dyn Io>>> + Send + 'static,
 ) -> Result<Channel, Status> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| {
@@ -197,25 +230,14 @@ fn channel(
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
-    let (dial, address) = (Arc::clone(dial), address.to_owned());
-    let elsewhere = elsewhere.map(|(node_id, there)| (node_id, there.clone()));
-    let connector = tower::service_fn(move |_| {
-        let (dial, address, elsewhere) = (Arc::clone(&dial), address.clone(), elsewhere.clone());
-        async move {
-            let place = match elsewhere {
-                Some((node_id, there)) => find(&dial, node_id, [address, there]).await?,
-                None => address,
-            };
-            dial.dial(&place).await.map(TokioIo::new)
-        }
-    });
+    let connector = tower::service_fn(move |_| connect().map_ok(TokioIo::new));
     Ok(endpoint.connect_with_connector_lazy(connector))
 }
 
 /// The first of these addresses at which the node is.
-async fn find(dial: &Arc<dyn Dial>, node_id: u64, places: [String; 2]) -> io::Result<String> {
+async fn find(dialer: &Arc<PeerDialer>, node_id: u64, places: [String; 2]) -> io::Result<String> {
     for place in places {
-        let found = within(FOUND_WITHIN, identify(dial, &place)).await;
+        let found = within(FOUND_WITHIN, identify(dialer, node_id, &place)).await;
         if found.is_ok_and(|found| found.name.node_id == node_id) {
             return Ok(place);
         }
@@ -223,9 +245,13 @@ async fn find(dial: &Arc<dyn Dial>, node_id: u64, places: [String; 2]) -> io::Re
     Err(io::ErrorKind::HostUnreachable.into())
 }
 
-async fn identify(dial: &Arc<dyn Dial>, address: &str) -> Result<Identified, Status> {
+async fn identify(
+    dialer: &Arc<PeerDialer>,
+    node_id: u64,
+    address: &str,
+) -> Result<Identified, Status> {
     // Uses a connection of its own: that node may be no member, now or ever.
-    let mut client = over(channel(dial, address, None)?);
+    let mut client = over(channel(dialer, node_id, address, None)?);
     let call = client.identify(Request::new(proto::IdentifyRequest {}));
     let response = within(CALL_TIMEOUT, call).await?.into_inner();
     let cluster_id = match response.cluster_id.is_empty() {
@@ -290,7 +316,7 @@ pub(crate) async fn within<T>(
 mod tests {
     #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-    use super::{Peers, Purpose};
+    use super::{PeerDialer, Peers, Purpose};
     use crate::config::{Config, PeerConfig};
     use crate::identity::Identity;
     use crate::transport::net::{Dial, Io};
@@ -324,7 +350,13 @@ mod tests {
             public: String::new(),
         };
         let nobody = Nobody::default();
-        let peers = Peers::new(Arc::new(nobody.clone()), Arc::new(identity), &[configured]);
+        let dialer = PeerDialer::new(
+            Arc::new(nobody.clone()),
+            config.tls,
+            None,
+            Default::default(),
+        );
+        let peers = Peers::new(dialer, Arc::new(identity), &[configured]);
         let mut client = peers.client(2, "member:1", Purpose::Log).unwrap();
         let call = client.identify(proto::IdentifyRequest {});
         assert!(call.await.is_err());

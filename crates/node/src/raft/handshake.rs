@@ -2,9 +2,11 @@
 
 use super::Raft;
 use super::levels::{Levels, check_level};
+use crate::config::TlsConfig;
 use crate::identity::Identity;
 use crate::level::{BASE, SUPPORTED};
-use ordo_storage::StoredMembership;
+use ordo_storage::{StoredMembership, Vote};
+use ordo_tls::{Certificate, Mode};
 use std::fmt;
 use std::str::FromStr;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
@@ -112,6 +114,37 @@ pub(crate) fn check(metadata: &MetadataMap, identity: &Identity) -> Result<NodeN
         )));
     }
     Ok(from)
+}
+
+/// Refuses a caller whose certificate is not that of the node it claims to be. Only a plaintext connection has none.
+pub(super) fn check_certificate(
+    from: NodeName,
+    certificate: Option<&Certificate>,
+    tls: &TlsConfig,
+) -> Result<(), Status> {
+    if certificate.is_none() && tls.peer.mode != Mode::Required {
+        return Ok(());
+    }
+    let name = tls.name_of(from.node_id);
+    if certificate.is_some_and(|certificate| certificate.has_name(&name)) {
+        return Ok(());
+    }
+    Err(Status::unauthenticated(format!(
+        "the caller claims to be node {}, but its certificate is for {:?}, not for {name:?}",
+        from.node_id,
+        certificate.map_or(&[][..], Certificate::names_shown)
+    )))
+}
+
+/// Refuses a message in which the caller leads or stands for election as another node.
+pub(super) fn check_vote(from: NodeName, vote: &Vote) -> Result<(), Status> {
+    match vote.leader_id.node_id {
+        node_id if node_id == from.node_id => Ok(()),
+        node_id => Err(Status::unauthenticated(format!(
+            "node {} sent a message with the vote of node {node_id}",
+            from.node_id
+        ))),
+    }
 }
 
 /// Refuses a caller that does not support the cluster's feature level.

@@ -1,15 +1,19 @@
 //! Answers calls from the other nodes.
 
 use super::fence::Fences;
-use super::handshake::{self, NodeName, check, check_caller_level, check_candidate};
+use super::handshake::{
+    self, NodeName, check, check_caller_level, check_candidate, check_certificate, check_vote,
+};
 use super::levels::Levels;
 use super::succession::Succession;
 use super::{Peers, Raft, convert, snapshot};
+use crate::config::TlsConfig;
 use crate::identity::{Identity, IdentityError};
 use crate::level::SUPPORTED;
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
 use crate::log_throttle::LogThrottle;
 use crate::resources::cluster::ClusterResources;
+use crate::transport::net::Remote;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use ordo_storage::{Snapshot, StateStore};
 use ordo_wire::internal::v1 as proto;
@@ -32,6 +36,7 @@ pub(crate) struct PeerService {
     raft: Raft,
     succession: Succession,
     identity: Arc<Identity>,
+    tls: TlsConfig,
     fences: Fences,
     levels: Levels,
     store: StateStore,
@@ -57,6 +62,7 @@ impl PeerService {
             succession: Succession::new(raft.clone()),
             raft,
             identity,
+            tls: peers.dialer.tls.clone(),
             fences: peers.fences.clone(),
             levels: peers.levels.clone(),
             store,
@@ -70,10 +76,13 @@ impl PeerService {
     }
 
     /// Checks the caller and the addressee. A refusal is logged, since a person has to act on it: the caller has data
-    /// of another cluster, was set up anew, or needs an upgrade.
+    /// of another cluster, was set up anew, has the wrong certificate, or needs an upgrade.
     fn check<T>(&self, request: &Request<T>) -> Result<NodeName, Status> {
         let metadata = request.metadata();
+        let remote = request.extensions().get::<Remote>();
+        let certificate = remote.and_then(|remote| remote.session.certificate.as_deref());
         let from = check(metadata, &self.identity)
+            .and_then(|from| check_certificate(from, certificate, &self.tls).map(|()| from))
             .and_then(|from| check_caller_level(from, metadata, &self.levels).map(|()| from));
         let from = from.inspect_err(|status| {
             let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
@@ -106,6 +115,7 @@ impl PeerService {
     /// and the next one must not disturb an installation.
     async fn receive(
         &self,
+        from: NodeName,
         mut parts: Streaming<proto::InstallSnapshotRequest>,
     ) -> Result<mpsc::Receiver<Result<proto::InstallSnapshotResponse, Status>>, Status> {
         let silence = self.raft.config().install_snapshot_timeout();
@@ -117,6 +127,7 @@ impl PeerService {
             ));
         };
         let (vote, meta) = convert::snapshot_meta(head)?;
+        check_vote(from, &vote)?;
         let raft = self.raft.clone();
         let install = move |snapshot: Snapshot| async move {
             if snapshot.meta != meta {
@@ -190,14 +201,15 @@ impl proto::peer_service_server::PeerService for PeerService {
                 return None;
             }
             let synced = request.leader_synced;
-            match convert::append(request) {
+            let request = convert::append(request).map_err(Status::from);
+            match request.and_then(|request| check_vote(from, &request.vote).map(|()| request)) {
                 Ok(request) => {
                     fence.has(request.vote.leader_id, synced);
                     appends.received();
                     Some((request, (requests, fence, appends, resources)))
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "a leader sent a malformed request");
+                    tracing::warn!(error = error.message(), "a leader sent a malformed request");
                     None
                 }
             }
@@ -218,6 +230,7 @@ impl proto::peer_service_server::PeerService for PeerService {
     ) -> Result<Response<proto::VoteResponse>, Status> {
         let from = self.candidate(&request)?;
         let request = convert::vote_request(request.into_inner())?;
+        check_vote(from, &request.vote)?;
         // A candidate saves its vote for itself before it asks for others.
         let fence = self.fences.of(from.node_id, from.storage_id);
         fence.has(request.vote.leader_id, 0);
@@ -229,18 +242,16 @@ impl proto::peer_service_server::PeerService for PeerService {
         &self,
         request: Request<proto::PreVoteRequest>,
     ) -> Result<Response<proto::PreVoteResponse>, Status> {
-        self.candidate(&request)?;
+        let from = self.candidate(&request)?;
         let proto::PreVoteRequest { vote, last_log_id } = request.into_inner();
         let request = proto::VoteRequest {
             vote,
             last_log_id,
             leadership_transfer: false,
         };
-        let answer = self
-            .raft
-            .pre_vote(convert::vote_request(request)?)
-            .await
-            .map_err(stopped)?;
+        let request = convert::vote_request(request)?;
+        check_vote(from, &request.vote)?;
+        let answer = self.raft.pre_vote(request).await.map_err(stopped)?;
         let proto::VoteResponse {
             vote,
             granted,
@@ -257,8 +268,9 @@ impl proto::peer_service_server::PeerService for PeerService {
         &self,
         request: Request<proto::TransferLeaderRequest>,
     ) -> Result<Response<proto::TransferLeaderResponse>, Status> {
-        self.check(&request)?;
+        let from = self.check(&request)?;
         let request = convert::transfer(request.into_inner())?;
+        check_vote(from, request.from_leader())?;
         let answer = self
             .raft
             .handle_transfer_leader(request)
@@ -283,7 +295,7 @@ impl proto::peer_service_server::PeerService for PeerService {
                 );
             }
         };
-        let answers = self.receive(request.into_inner()).await;
+        let answers = self.receive(from, request.into_inner()).await;
         let answers = ReceiverStream::new(answers.inspect_err(&report)?);
         Ok(Response::new(Box::pin(answers.inspect_err(report))))
     }

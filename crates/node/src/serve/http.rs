@@ -67,6 +67,7 @@ impl Pages {
             cached.surveyed = Some(Instant::now());
         }
         self.look_at_consensus();
+        self.context.security.update_metrics((self.context.wall)());
         // With many interfaces the rest takes some milliseconds, for which no stream should wait.
         let (context, log) = (Arc::clone(&self.context), self.log.clone());
         let write = move |store: &StateStore| {

@@ -34,7 +34,6 @@ pub(super) struct Intake {
     pub(super) proposer: Proposer,
     pub(super) admission: Arc<Admission>,
     pub(super) resources: Arc<ClusterResources>,
-    pub(super) metrics: Arc<Metrics>,
 }
 
 /// Loads the state and begins to drive the machine. It has nothing to do until consensus runs.
@@ -43,9 +42,9 @@ pub(super) fn start_machine<P: Components>(
     seams: &Seams,
     components: &P,
     level: Arc<ClusterLevel>,
+    metrics: Arc<Metrics>,
     storage: &mut OpenedStorage,
 ) -> Result<StartedMachine, ServeError> {
-    let metrics = Arc::new(Metrics::default());
     let waiting_max = config.limits.proposal_bytes;
     let (proposer, proposing) = Proposer::new(
         usize::try_from(waiting_max).unwrap_or(usize::MAX),
@@ -86,7 +85,6 @@ pub(super) fn start_machine<P: Components>(
             proposer,
             admission,
             resources,
-            metrics,
         },
         machine,
     })

@@ -1,7 +1,7 @@
 //! Keeps [`ClusterResources`] up to date, and leadership on a node with capacity.
 
 use super::Measure;
-use crate::config::Config;
+use crate::config::{AccessMode, Config};
 use crate::limits::RESOURCES_ASKED_EVERY;
 use crate::membership::Membership;
 use crate::raft::{Peers, Raft, ask_resources};
@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver;
 use ordo_storage::Member;
+use ordo_tls::Mode;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -152,7 +153,12 @@ async fn hidden(config: &Config, peers: &Peers, member: &Member) -> Option<Mispl
         return None;
     }
     let own = peers.identity.storage_id();
-    let there = match peers.storage_at(&member.public).await {
+    // A node has no credentials for a client port. Where it needs some, it can only tell that something listens.
+    let found = match (config.tls.public.mode, config.access.mode) {
+        (Mode::Off, AccessMode::Off) => peers.storage_at(&member.public).await,
+        _ => peers.probe(&member.public).await.map(|()| own),
+    };
+    let there = match found {
         Ok(storage_id) if storage_id == own => return None,
         Ok(_) => "another node answers".to_owned(),
         Err(status) => format!("nobody answers ({})", status.message()),

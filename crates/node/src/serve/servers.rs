@@ -2,7 +2,7 @@
 
 use super::health::Readiness;
 use super::{Seams, descriptors, http};
-use crate::config::Config;
+use crate::config::{Config, Port};
 use crate::context::Context;
 use crate::error::ServeError;
 use crate::limits::{PEER_MESSAGE_BYTES_MAX, PROGRESS_BYTES};
@@ -166,7 +166,8 @@ fn serve_clients(
         .add_service(HealthServer::new(readiness))
         .add_service(reflection().build_v1().expect(OWN_DESCRIPTORS))
         .add_service(reflection().build_v1alpha().expect(OWN_DESCRIPTORS));
-    let (incoming, open) = listening.bounded(connections, HTTP2_HELLO_BYTES);
+    let security = context.security.port(Port::Public);
+    let (incoming, open) = listening.bounded(connections, HTTP2_HELLO_BYTES, security);
     let closed = closing.clone().cancelled_owned();
     tasks.spawn(async move {
         ended(
@@ -220,7 +221,8 @@ fn serve_peers(
             request_limiter::peer,
         ))
         .add_service(service);
-    let (incoming, open) = listening.bounded(PEER_CONNECTIONS, HTTP2_HELLO_BYTES);
+    let security = context.security.port(Port::Peer);
+    let (incoming, open) = listening.bounded(PEER_CONNECTIONS, HTTP2_HELLO_BYTES, security);
     let closed = closing.clone().cancelled_owned();
     tasks.spawn(async move {
         ended(
@@ -239,8 +241,9 @@ fn serve_pages(
     closing: &CancellationToken,
     tasks: &mut JoinSet<Result<(), ServeError>>,
 ) -> ConnectionTracker {
+    let security = readiness.context.security.port(Port::Http);
     let router = http::router(readiness, log.clone());
-    let (incoming, open) = listening.bounded(HTTP_CONNECTIONS, HTTP1_HELLO_BYTES);
+    let (incoming, open) = listening.bounded(HTTP_CONNECTIONS, HTTP1_HELLO_BYTES, security);
     let closed = closing.clone().cancelled_owned();
     tasks.spawn(async move {
         http::serve(incoming, router, closed).await;

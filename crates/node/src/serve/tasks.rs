@@ -53,6 +53,16 @@ pub(super) fn spawn(
     let cluster = Arc::clone(&context.cluster);
     tasks.spawn(cluster.end_changes(closing.clone()).map(Ok));
     tasks.spawn(watch_raft(context.raft.clone(), closing.clone()));
+    let reloaded = context.security.reloaded();
+    if !reloaded.is_empty() {
+        let watch = ordo_tls::watch(reloaded);
+        tasks.spawn(
+            closing
+                .clone()
+                .run_until_cancelled_owned(watch)
+                .map(|_| Ok(())),
+        );
+    }
 }
 
 /// Starts the tasks that track the capacity of all nodes. A simulation may have its own measurements, since the usage

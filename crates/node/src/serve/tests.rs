@@ -1,9 +1,10 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod resources;
+mod tls;
 
 use super::{Measure, Seams, ServeHandle, start};
-use crate::config::{Config, PeerConfig, RaftTiming};
+use crate::config::{Config, PeerConfig, RaftTiming, TlsConfig};
 use crate::context::READERS_MAX;
 use crate::error::ServeError;
 use crate::identity::IdentityError;
@@ -42,6 +43,8 @@ struct Cluster {
     peers: Vec<PeerConfig>,
     nodes: BTreeMap<u64, ServeHandle>,
     raft: RaftTiming,
+    /// The nodes that use TLS when they next start.
+    tls: BTreeMap<u64, TlsConfig>,
 }
 
 impl Cluster {
@@ -73,6 +76,15 @@ impl Cluster {
         raft: RaftTiming,
         measure: impl Fn(u64) -> Option<Measure>,
     ) -> Self {
+        Self::start_secured(count, raft, measure, BTreeMap::new()).await
+    }
+
+    async fn start_secured(
+        count: u64,
+        raft: RaftTiming,
+        measure: impl Fn(u64) -> Option<Measure>,
+        tls: BTreeMap<u64, TlsConfig>,
+    ) -> Self {
         let (mut peers, mut listeners) = (Vec::new(), Vec::new());
         for node_id in 1..=count {
             let (peer, public) = (listener().await, listener().await);
@@ -89,6 +101,7 @@ impl Cluster {
             peers,
             nodes: BTreeMap::new(),
             raft,
+            tls,
         };
         for (node_id, (peer, public)) in (1..).zip(listeners) {
             let listening = |listener| Some(Listening::on(listener).unwrap());
@@ -113,6 +126,7 @@ impl Cluster {
         config.peer = own.peer.parse().unwrap();
         config.public = own.public.parse().unwrap();
         config.peers.clone_from(&self.peers);
+        config.tls = self.tls.get(&node_id).cloned().unwrap_or_default();
         config.raft = RaftTiming {
             keep_entries: 0,
             ..self.raft.clone()

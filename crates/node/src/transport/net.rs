@@ -1,8 +1,14 @@
 //! Connections: dials, accepts and limits them. Simulations bring their own.
 
+pub use ordo_tls::Io;
+
+use super::insecure_clients::TrackedClient;
+use super::security::PortSecurity;
 use crate::log_throttle::LogThrottle;
+use crate::metrics::OpenStream;
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
+use ordo_tls::Session;
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -32,11 +38,6 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Bytes read from a connection in a row after which other tasks run. HTTP/2 would read its whole window at once, which
 /// takes milliseconds.
 const READ_IN_A_ROW_BYTES: usize = 64 * 1024;
-
-/// A byte stream in both directions.
-pub trait Io: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Io for T {}
 
 /// A connection and the address of its peer, where that is known.
 pub type Accepted = (Box<dyn Io>, Option<SocketAddr>);
@@ -113,16 +114,19 @@ impl Listening {
     /// its first `hello_bytes` take longer than 10 s, when it has no call for 5 minutes (10 s while all are taken), and
     /// when its client reads nothing of what is written for 30 s; so a silent client can't keep the others out. The
     /// second value returned closes all connections.
-    pub fn bounded(
+    ///
+    /// With TLS a connection counts from before its handshake, and is yielded after it.
+    pub(crate) fn bounded(
         self,
         connections: u32,
         hello_bytes: usize,
+        security: PortSecurity,
     ) -> (
         impl Stream<Item = io::Result<Connection>> + Send + Unpin + 'static,
         ConnectionTracker,
     ) {
         let permits = Arc::new(Semaphore::new(connections as usize));
-        let cut = CancellationToken::new();
+        let (cut, full) = (CancellationToken::new(), Arc::default());
         let open = ConnectionTracker {
             permits: Arc::clone(&permits),
             connections,
@@ -132,17 +136,40 @@ impl Listening {
             address: self.address,
             incoming: self.incoming,
             permits,
-            full: Arc::default(),
+            full: Arc::clone(&full),
             full_throttle: LogThrottle::default(),
             error_throttle: LogThrottle::default(),
-            hello_bytes,
-            cut,
         };
         let accepted = futures_util::stream::unfold(acceptor, |mut acceptor| async move {
-            let connection = acceptor.next().await?;
-            Some((Ok(connection), acceptor))
+            Some((acceptor.next().await?, acceptor))
         });
-        (Box::pin(accepted), open)
+        let accepted = match security.tls.clone() {
+            Some(tls) => tls.handshakes(accepted).boxed(),
+            None => accepted
+                .map(|(io, address, permit)| (io, Session::default(), address, permit))
+                .boxed(),
+        };
+        let mut id = 0;
+        let connections = accepted.map(move |(io, session, address, permit)| {
+            id += 1;
+            let counted = match session.is_tls {
+                true => &security.open_tls,
+                false => &security.open_plaintext,
+            };
+            Ok(Connection {
+                io,
+                remote: Remote::new(id, address, session, &security),
+                hello: hello_bytes,
+                read_in_a_row: 0,
+                look: Box::pin(sleep(HELLO_WITHIN)),
+                unwritten_since: None,
+                full: Arc::clone(&full),
+                cut: Box::pin(cut.clone().cancelled_owned()),
+                _counted: OpenStream::new(counted.clone()),
+                _permit: permit,
+            })
+        });
+        (connections, open)
     }
 }
 
@@ -155,8 +182,6 @@ struct ConnectionAcceptor {
     full: Arc<AtomicBool>,
     full_throttle: LogThrottle,
     error_throttle: LogThrottle,
-    hello_bytes: usize,
-    cut: CancellationToken,
 }
 
 impl ConnectionAcceptor {
@@ -173,23 +198,11 @@ impl ConnectionAcceptor {
         permit.expect("nobody closes this semaphore")
     }
 
-    async fn next(&mut self) -> Option<Connection> {
+    async fn next(&mut self) -> Option<(Box<dyn Io>, Option<SocketAddr>, OwnedSemaphorePermit)> {
         let permit = self.permit().await;
         loop {
             match self.incoming.next().await? {
-                Ok((io, remote)) => {
-                    return Some(Connection {
-                        io,
-                        remote: Remote::new(remote),
-                        hello: self.hello_bytes,
-                        read_in_a_row: 0,
-                        look: Box::pin(sleep(HELLO_WITHIN)),
-                        unwritten_since: None,
-                        full: Arc::clone(&self.full),
-                        cut: Box::pin(self.cut.clone().cancelled_owned()),
-                        _permit: permit,
-                    });
-                }
+                Ok((io, address)) => return Some((io, address, permit)),
                 // Out of file descriptors, or a peer that left at once: neither is a reason to stop listening.
                 Err(error) => {
                     if self.error_throttle.may_log() {
@@ -238,6 +251,7 @@ pub struct Connection {
     unwritten_since: Option<Instant>,
     full: Arc<AtomicBool>,
     cut: Pin<Box<WaitForCancellationFutureOwned>>,
+    _counted: OpenStream,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -252,15 +266,36 @@ impl fmt::Debug for Connection {
 /// The peer of a call's connection.
 #[derive(Clone, Debug)]
 pub struct Remote {
+    /// The connection's number, unique on its port while the node runs.
+    pub id: u64,
+    /// Whether it uses TLS, and its verified certificate.
+    pub session: Session,
     /// Its address, where that is known.
     pub address: Option<SocketAddr>,
     /// The calls on the connection.
     pub activity: Arc<Activity>,
+    tracked: Option<Arc<TrackedClient>>,
 }
 
 impl Remote {
-    fn new(address: Option<SocketAddr>) -> Self {
+    /// Notes a call other than a health check, and who made it, for the status's list of insecure clients.
+    pub fn saw_call(&self, identity: Option<&Arc<str>>) {
+        if let Some(tracked) = &self.tracked {
+            tracked.saw_call(identity);
+        }
+    }
+
+    pub(crate) fn new(
+        id: u64,
+        address: Option<SocketAddr>,
+        session: Session,
+        port: &PortSecurity,
+    ) -> Self {
+        let (ip, clients) = (address.map(|address| address.ip()), port.clients.as_ref());
         Self {
+            id,
+            tracked: clients.map(|clients| Arc::new(clients.track(ip, !session.is_tls))),
+            session,
             address,
             activity: Arc::new(Activity(Mutex::new(Calls {
                 open: 0,
@@ -402,7 +437,9 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.io).poll_shutdown(cx)
+        // TLS writes a last record.
+        let closed = Pin::new(&mut self.io).poll_shutdown(cx);
+        self.wrote(cx, closed)
     }
 
     fn poll_write_vectored(

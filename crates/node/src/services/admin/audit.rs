@@ -85,6 +85,7 @@ impl Reader {
             anchor_hash: Bytes::copy_from_slice(&anchor_hash),
             last_number: chain.last,
             last_hash: Bytes::copy_from_slice(&chain.hash),
+            ..Default::default()
         })
     }
 }

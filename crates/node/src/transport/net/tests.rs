@@ -1,8 +1,12 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-use super::{Connection, ConnectionTracker, Io, Listening, READ_IN_A_ROW_BYTES};
+use super::{Connection, ConnectionTracker, Io, Listening, PortSecurity, READ_IN_A_ROW_BYTES};
 use futures_util::{Stream, StreamExt};
+use ordo_server::tls::TlsPort;
+use ordo_tls::issue::{Issued, Subject, valid_for};
+use ordo_tls::{Acceptor, Cause, Connector, HANDSHAKE_WITHIN, Mode, Protocol, Settings};
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use tokio::sync::mpsc::UnboundedSender;
@@ -18,6 +22,18 @@ fn acceptor(
     impl Stream<Item = io::Result<Connection>> + Unpin,
     ConnectionTracker,
 ) {
+    secured_acceptor(connections, hello_bytes, PortSecurity::default())
+}
+
+fn secured_acceptor(
+    connections: u32,
+    hello_bytes: usize,
+    security: PortSecurity,
+) -> (
+    Dial,
+    impl Stream<Item = io::Result<Connection>> + Unpin,
+    ConnectionTracker,
+) {
     let (sender, receiver) = tokio::sync::mpsc::unbounded_channel();
     let incoming = tokio_stream::wrappers::UnboundedReceiverStream::new(receiver);
     let incoming = incoming.map(|io: DuplexStream| Ok((Box::new(io) as Box<dyn Io>, None)));
@@ -25,7 +41,7 @@ fn acceptor(
         address: ([127, 0, 0, 1], 1).into(),
         incoming: Box::pin(incoming),
     };
-    let (accepted, open) = listening.bounded(connections, hello_bytes);
+    let (accepted, open) = listening.bounded(connections, hello_bytes, security);
     (sender, accepted, open)
 }
 
@@ -153,4 +169,51 @@ async fn others_run_while_a_connection_has_much_to_read() {
     connection.read_exact(&mut half).await.unwrap();
     assert!(other.is_finished());
     assert_eq!(begun.elapsed(), Duration::ZERO, "no timer had to wake it");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stalled_handshake_delays_nobody_and_holds_one_place_for_ten_seconds() {
+    let directory = tempfile::tempdir().unwrap();
+    let validity = valid_for(Duration::from_secs(86_400));
+    let issued = Issued::self_signed(&Subject::client("own"), validity).unwrap();
+    issued.write(directory.path(), "own").unwrap();
+    let settings = Settings {
+        mode: Mode::Required,
+        certificate: Some(directory.path().join("own.crt")),
+        key: Some(directory.path().join("own.key")),
+        fingerprints: vec![issued.certificate.fingerprint],
+        ..Settings::default()
+    };
+    let connector = Connector::new(settings.clone(), Protocol::Http).unwrap();
+    let server = Arc::new(Acceptor::new(settings, Protocol::Http).unwrap());
+    let (report, causes) = std::sync::mpsc::channel();
+    let security = PortSecurity {
+        tls: Some(TlsPort::new("test", server, move |cause| {
+            report.send(cause).unwrap()
+        })),
+        ..PortSecurity::default()
+    };
+    let (dial, mut accepted, _open) = secured_acceptor(2, 1, security);
+    let open = || {
+        let (client, server) = duplex(64 * 1024);
+        dial.send(server).unwrap();
+        client
+    };
+    let (began, mut stalled) = (Instant::now(), open());
+    stalled.write_all(b"\x16\x03").await.unwrap();
+    // A probe of the port.
+    drop(open());
+    let (first, _client) = tokio::join!(accepted.next(), connector.connect(open(), "own"));
+    let first = first.unwrap().unwrap();
+    assert!(first.remote().session.is_tls && began.elapsed().is_zero());
+
+    // This client begins late, so that its own time limit is not the first to pass.
+    let late = async {
+        tokio::time::sleep(HANDSHAKE_WITHIN / 2).await;
+        connector.connect(open(), "own").await
+    };
+    let (second, _client) = tokio::join!(accepted.next(), late);
+    assert_ne!(second.unwrap().unwrap().remote().id, first.remote().id);
+    assert_eq!(began.elapsed(), HANDSHAKE_WITHIN, "both places were taken");
+    assert_eq!(Vec::from_iter(causes.try_iter()), [Cause::Timeout]);
 }

@@ -1,0 +1,132 @@
+//! The table `[access]`.
+
+use super::{Problem, TlsConfig};
+use ordo_server::config::Table;
+use ordo_tls::Mode;
+use ordo_wire::token::Secret;
+use serde::Deserialize;
+use std::path::{Path, PathBuf};
+
+const TOKEN_FILE: &str = "a file with a token, as `ordo token generate` writes it";
+/// RFC 5280's limit for a common name.
+const NAME_CHARS_MAX: usize = 64;
+
+/// Whether callers need a role.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AccessMode {
+    /// Every call is allowed.
+    #[default]
+    Off,
+    /// Every call is allowed, and those that would be denied are reported.
+    Log,
+    /// A call is denied unless a role allows it.
+    Required,
+}
+
+impl AccessMode {
+    /// The value as a configuration has it.
+    #[must_use]
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Off => "off",
+            Self::Log => "log",
+            Self::Required => "required",
+        }
+    }
+}
+
+/// Access control on the client port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AccessConfig {
+    /// Whether callers need a role.
+    pub mode: AccessMode,
+    /// File with the token of the first admin, `token:admin`.
+    pub admin_token_file: Option<PathBuf>,
+    /// Common name of the first admin's client certificate.
+    pub admin_certificate_name: Option<String>,
+    /// Connections of one identity at once.
+    pub connections_per_identity: u32,
+    /// Streams of one identity at once.
+    pub streams_per_identity: u32,
+}
+
+impl Default for AccessConfig {
+    fn default() -> Self {
+        Self {
+            mode: AccessMode::Off,
+            admin_token_file: None,
+            admin_certificate_name: None,
+            connections_per_identity: 2_000,
+            streams_per_identity: 4_000,
+        }
+    }
+}
+
+impl AccessConfig {
+    pub(super) fn read(mut table: Table<'_>) -> Self {
+        let mode = table.get("mode", "\"off\", \"log\" or \"required\"");
+        let admin_token_file = table.path("admin_token_file", TOKEN_FILE);
+        let names = format!(
+            "a certificate's common name, without \"cert:\": 1 to {NAME_CHARS_MAX} printable characters"
+        );
+        let admin_certificate_name =
+            table.get_if("admin_certificate_name", &names, |name: &String| {
+                is_name(name)
+            });
+        let connections = table.number("connections_per_identity", 1..=1_000_000);
+        let streams = table.number("streams_per_identity", 1..=2_000_000);
+        table.finish();
+        let narrow = |number: u64| u32::try_from(number).expect("at most 2,000,000");
+        let default = Self::default();
+        Self {
+            mode: mode.unwrap_or_default(),
+            admin_token_file,
+            admin_certificate_name,
+            connections_per_identity: connections.map_or(default.connections_per_identity, narrow),
+            streams_per_identity: streams.map_or(default.streams_per_identity, narrow),
+        }
+    }
+
+    pub(super) fn check(&self, problems: &mut Vec<Problem>) {
+        let has_admin = self.admin_token_file.is_some() || self.admin_certificate_name.is_some();
+        if self.mode != AccessMode::Off && !has_admin {
+            let allowed = "\"off\", unless access.admin_token_file or access.admin_certificate_name names the first admin";
+            let found = format!("{:?}", self.mode.as_str());
+            problems.push(Problem::new("access.mode", found, allowed));
+        }
+    }
+
+    /// Checks that the first admin can authenticate.
+    pub(super) fn check_admin(&self, tls: &TlsConfig, problems: &mut Vec<Problem>) {
+        if let Some(path) = &self.admin_token_file
+            && let Err(error) = Secret::read(path)
+        {
+            let found = match is_token(path) {
+                true => "a token instead of its file's path".to_owned(),
+                false => format!("unusable: {error}"),
+            };
+            problems.push(Problem::new("access.admin_token_file", found, TOKEN_FILE));
+        }
+        let asks = tls.public.mode != Mode::Off && tls.public.client_certificate != Mode::Off;
+        if let (Some(name), false) = (&self.admin_certificate_name, asks) {
+            problems.push(Problem::new(
+                "access.admin_certificate_name",
+                format!("{name:?}, but the public port does not ask for client certificates"),
+                "a name together with TLS on that port, a ca, and tls.public.client_certificate other than \"off\"",
+            ));
+        }
+    }
+}
+
+fn is_name(name: &str) -> bool {
+    (1..=NAME_CHARS_MAX).contains(&name.chars().count())
+        && !name.contains(char::is_control)
+        && !name.starts_with(ordo_core::access::CERTIFICATE_PREFIX)
+}
+
+/// Returns true if `path` looks like a secret, which an error must not repeat.
+fn is_token(path: &Path) -> bool {
+    let text = path.to_string_lossy();
+    !text.contains(['/', '.']) && text.parse::<Secret>().is_ok()
+}

@@ -1,0 +1,209 @@
+//! The table `[tls]` and its subtables, and the files that they name.
+
+use super::{PeerConfig, Problem};
+use ordo_server::config::{Table, TlsKey, TlsTable, file_problem};
+use ordo_tls::{
+    Acceptor, Connector, LoadError, Mode, NODE_NAME_DEFAULT, Protocol, Settings, is_host, node_name,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// One of a node's ports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Port {
+    /// For clients.
+    Public,
+    /// For other nodes.
+    Peer,
+    /// For health and metrics.
+    Http,
+}
+
+impl Port {
+    /// All ports.
+    pub const ALL: [Self; 3] = [Self::Public, Self::Peer, Self::Http];
+
+    /// Its name in the configuration, the metrics and the status.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Public => "public",
+            Self::Peer => "peer",
+            Self::Http => "http",
+        }
+    }
+}
+
+/// TLS on the three ports, with the defaults of `[tls]` applied.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TlsConfig {
+    /// The client port.
+    pub public: Settings,
+    /// The peer port, and connections to other nodes. Client certificates are always required.
+    pub peer: Settings,
+    /// The port of health and metrics.
+    pub http: Settings,
+    /// The name that a member's peer certificate must have, with `{id}` for its number.
+    pub node_name: String,
+    /// The members whose certificates have another name: `certificate_name` in `[[peers]]`.
+    pub certificate_names: BTreeMap<u64, String>,
+    /// The files that a port takes from `[tls]`, so that a problem names the key that was written.
+    inherited: BTreeSet<(Port, &'static str)>,
+}
+
+impl Default for TlsConfig {
+    fn default() -> Self {
+        Self {
+            public: Settings::default(),
+            peer: Settings::default(),
+            http: Settings::default(),
+            node_name: NODE_NAME_DEFAULT.to_owned(),
+            certificate_names: BTreeMap::new(),
+            inherited: BTreeSet::new(),
+        }
+    }
+}
+
+/// The loaded files of the ports that use TLS.
+#[derive(Debug, Default)]
+pub(crate) struct TlsFiles {
+    pub(crate) acceptors: BTreeMap<Port, Arc<Acceptor>>,
+    /// For connections to other nodes.
+    pub(crate) connector: Option<Arc<Connector>>,
+}
+
+impl TlsConfig {
+    /// The settings of a port.
+    #[must_use]
+    pub const fn of(&self, port: Port) -> &Settings {
+        match port {
+            Port::Public => &self.public,
+            Port::Peer => &self.peer,
+            Port::Http => &self.http,
+        }
+    }
+
+    /// The name that this member's peer certificate must have.
+    #[must_use]
+    pub fn name_of(&self, node_id: u64) -> String {
+        let own = self.certificate_names.get(&node_id).cloned();
+        own.unwrap_or_else(|| node_name(&self.node_name, node_id))
+    }
+
+    pub(super) fn read(mut table: Table<'_>, certificate_names: BTreeMap<u64, String>) -> Self {
+        let shared = TlsTable::read(&mut table, &[TlsKey::Mode]);
+        let mut config = Self {
+            certificate_names,
+            ..Self::default()
+        };
+        config.public = config.read_port(&mut table, Port::Public, &shared);
+        config.peer = config.read_port(&mut table, Port::Peer, &shared);
+        config.http = config.read_port(&mut table, Port::Http, &shared);
+        let is_unused = |port: &Port| config.of(*port).certificate.is_none();
+        if shared.lacks_certificate()
+            && !table.has("certificate")
+            && Port::ALL.iter().all(is_unused)
+        {
+            let allowed = "a PEM file with this node's certificate, or mode = \"off\"";
+            table.invalid("certificate", "missing", allowed);
+        }
+        table.finish();
+        config
+    }
+
+    fn read_port(&mut self, parent: &mut Table<'_>, port: Port, shared: &TlsTable) -> Settings {
+        const KEYS: [TlsKey; 3] = [
+            TlsKey::Mode,
+            TlsKey::DeniedSerials,
+            TlsKey::ClientCertificate,
+        ];
+        let (keys, client_certificate) = match port {
+            Port::Public => (&KEYS[..], Mode::Optional),
+            Port::Peer => (&KEYS[..2], Mode::Required),
+            Port::Http => (&KEYS[..], Mode::Off),
+        };
+        let mut table = parent.table(port.name());
+        let settings =
+            TlsTable::read(&mut table, keys).listener(&table, shared, client_certificate);
+        let files = ["certificate", "key", "ca"].into_iter();
+        let inherited = files.filter(|file| parent.has(file) && !table.has(file));
+        self.inherited.extend(inherited.map(|file| (port, file)));
+        if port == Port::Peer {
+            let allowed = "a DNS name with {id} for a node's number, such as \"ordo-node-{id}\"";
+            let is_pattern = |name: &String| name.contains("{id}") && is_host(&node_name(name, 1));
+            if let Some(name) = table.get_if("name", allowed, is_pattern) {
+                self.node_name = name;
+            }
+            if settings.mode != Mode::Off && !parent.has("ca") && !table.has("ca") {
+                let allowed = "a PEM file with the CA of the nodes' certificates: nodes always verify each other";
+                table.invalid("ca", "missing", allowed);
+            }
+        }
+        table.finish();
+        settings
+    }
+
+    /// Refuses a name that two members share: either could act as the other.
+    pub(super) fn check(&self, peers: &[PeerConfig], problems: &mut Vec<Problem>) {
+        for (i, peer) in peers.iter().enumerate() {
+            let Some(name) = self.certificate_names.get(&peer.node_id) else {
+                continue;
+            };
+            let mut others = peers.iter().filter(|other| other.node_id != peer.node_id);
+            if let Some(other) =
+                others.find(|it| self.name_of(it.node_id).eq_ignore_ascii_case(name))
+            {
+                problems.push(Problem::new(
+                    format!("peers[{i}].certificate_name"),
+                    format!("{name:?}, as for node {}", other.node_id),
+                    "distinct names",
+                ));
+            }
+        }
+    }
+
+    /// Returns true if a port's own table names a CA although the port asks for no client certificates.
+    pub(super) fn has_unused_ca(&self, port: Port) -> bool {
+        let settings = self.of(port);
+        let is_own = settings.ca.is_some() && !self.inherited.contains(&(port, "ca"));
+        is_own && settings.mode != Mode::Off && settings.client_certificate == Mode::Off
+    }
+
+    /// Reads the files of the node with this number. What fails is recorded in `problems`.
+    pub(super) fn load(&self, node_id: u64, problems: &mut Vec<Problem>) -> TlsFiles {
+        let mut files = TlsFiles::default();
+        for port in Port::ALL {
+            if self.of(port).mode == Mode::Off {
+                continue;
+            }
+            if let Err(error) = self.load_port(port, node_id, &mut files) {
+                let problem = match self.inherited.contains(&(port, error.setting)) {
+                    true => file_problem("tls", &error),
+                    false => file_problem(&format!("tls.{}", port.name()), &error),
+                };
+                if !problems.contains(&problem) {
+                    problems.push(problem);
+                }
+            }
+        }
+        files
+    }
+
+    fn load_port(&self, port: Port, node_id: u64, files: &mut TlsFiles) -> Result<(), LoadError> {
+        let mut settings = self.of(port).clone();
+        if port == Port::Peer {
+            let names = self.certificate_names.values().chain([&self.node_name]);
+            settings.node_names = names.cloned().collect();
+            settings.own_name = Some(self.name_of(node_id));
+            settings.client_certificate = Mode::Required;
+            files.connector = Some(Arc::new(Connector::new(settings.clone(), Protocol::Grpc)?));
+        }
+        let protocol = match port {
+            Port::Public | Port::Peer => Protocol::Grpc,
+            Port::Http => Protocol::Http,
+        };
+        let acceptor = Acceptor::new(settings, protocol)?;
+        files.acceptors.insert(port, Arc::new(acceptor));
+        Ok(())
+    }
+}

@@ -1,0 +1,64 @@
+//! Metrics of connections and of TLS.
+
+use super::Label;
+use ordo_tls::Cause;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use std::sync::atomic::AtomicU64;
+
+type Labels = [(&'static str, &'static str); 2];
+
+/// Connections and TLS, by `port`. The gauges about files are updated when the metrics are read.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ConnectionMetrics {
+    open: Family<Labels, Gauge>,
+    handshake_failures: Family<Labels, Counter>,
+    pub(crate) certificate_expiry_days: Family<Label, Gauge<f64, AtomicU64>>,
+    pub(crate) ca_expiry_days: Family<Label, Gauge<f64, AtomicU64>>,
+    pub(crate) reload_failed: Family<Label, Gauge>,
+}
+
+impl ConnectionMetrics {
+    /// The gauge of a port's open connections, by `transport`.
+    pub(crate) fn open(&self, port: &'static str, transport: &'static str) -> Gauge {
+        let labels = [("port", port), ("transport", transport)];
+        self.open.get_or_create_owned(&labels)
+    }
+
+    /// Counts a failed handshake.
+    pub(crate) fn handshake_failed(&self, port: &'static str, cause: Cause) {
+        let labels = [("port", port), ("cause", cause.label())];
+        self.handshake_failures.get_or_create(&labels).inc();
+    }
+
+    pub(super) fn register(&self, r: &mut Registry) {
+        r.register(
+            "connections",
+            "Number of open incoming connections, by port (public, peer or http) and transport (tls or plaintext)",
+            self.open.clone(),
+        );
+        r.register(
+            "tls_handshake_failures",
+            "Number of failed TLS handshakes, by port (public, peer, http, or peer_outgoing for connections to other \
+             nodes) and cause",
+            self.handshake_failures.clone(),
+        );
+        r.register(
+            "tls_certificate_expiry_days",
+            "Days until the certificate in use expires, by port; negative once it has expired",
+            self.certificate_expiry_days.clone(),
+        );
+        r.register(
+            "tls_ca_expiry_days",
+            "Days until the first of the trusted CA certificates expires, by port",
+            self.ca_expiry_days.clone(),
+        );
+        r.register(
+            "tls_reload_failed",
+            "1 while a port's certificate, key or CA file cannot be used and the previous files stay in use, otherwise 0",
+            self.reload_failed.clone(),
+        );
+    }
+}

@@ -1,0 +1,161 @@
+//! TLS on a node's ports, and what the status and the metrics show of it.
+
+use super::insecure_clients::InsecureClients;
+use crate::config::{Config, Port, TlsFiles};
+use crate::metrics::ConnectionMetrics;
+use ordo_server::tls::TlsPort;
+use ordo_tls::{FileStatus, Reload};
+use ordo_wire::v1;
+use prometheus_client::metrics::gauge::Gauge;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+/// Time before an expiry from which the status lists it as a problem.
+const EXPIRY_WARNING_MS: u64 = 30 * DAY_MS;
+
+/// TLS on all ports of a node.
+pub(crate) struct Security {
+    config: Arc<Config>,
+    files: TlsFiles,
+    metrics: ConnectionMetrics,
+    clients: Arc<InsecureClients>,
+}
+
+/// What one port does with a new connection. By default it uses plaintext and reports nothing.
+#[derive(Default)]
+pub(crate) struct PortSecurity {
+    pub(super) tls: Option<Arc<TlsPort>>,
+    pub(super) open_plaintext: Gauge,
+    pub(super) open_tls: Gauge,
+    pub(super) clients: Option<Arc<InsecureClients>>,
+}
+
+impl Security {
+    pub(crate) fn new(config: Arc<Config>, files: TlsFiles, metrics: ConnectionMetrics) -> Self {
+        Self {
+            config,
+            files,
+            metrics,
+            clients: Arc::default(),
+        }
+    }
+
+    /// The part for one port's listener.
+    pub(crate) fn port(&self, port: Port) -> PortSecurity {
+        let (name, metrics) = (port.name(), self.metrics.clone());
+        let count = move |cause| metrics.handshake_failed(name, cause);
+        let acceptor = self.files.acceptors.get(&port).cloned();
+        PortSecurity {
+            tls: acceptor.map(|acceptor| TlsPort::new(name, acceptor, count)),
+            open_plaintext: self.metrics.open(name, "plaintext"),
+            open_tls: self.metrics.open(name, "tls"),
+            clients: (port == Port::Public).then(|| Arc::clone(&self.clients)),
+        }
+    }
+
+    /// Everything that follows changes of its files; empty without TLS.
+    pub(crate) fn reloaded(&self) -> Vec<Arc<dyn Reload>> {
+        let acceptors = self.files.acceptors.values();
+        let acceptors = acceptors.map(|it| Arc::clone(it) as Arc<dyn Reload>);
+        let connector = self.files.connector.clone();
+        acceptors
+            .chain(connector.map(|it| it as Arc<dyn Reload>))
+            .collect()
+    }
+
+    /// This node's part of the cluster status.
+    pub(crate) fn status(&self) -> v1::NodeSecurity {
+        let listener = |port: Port| {
+            let acceptor = self.files.acceptors.get(&port);
+            let files = acceptor.map(|it| it.status()).unwrap_or_default();
+            let certificate = files.certificate.as_ref();
+            v1::ListenerSecurity {
+                name: port.name().to_owned(),
+                tls_mode: self.config.tls.of(port).mode.to_string(),
+                certificate_expires_at_ms: certificate.map_or(0, |it| it.not_after_ms),
+                ca_expires_at_ms: files.ca_expires_at_ms.unwrap_or(0),
+                reload_error: files.error.map(|it| it.to_string()).unwrap_or_default(),
+                certificate_serial: certificate
+                    .map(|it| it.serial.to_string())
+                    .unwrap_or_default(),
+            }
+        };
+        let (insecure_clients, insecure_clients_omitted) = self.clients.list();
+        v1::NodeSecurity {
+            access_mode: self.config.access.mode.as_str().to_owned(),
+            listeners: Port::ALL.map(listener).into(),
+            insecure_clients,
+            insecure_clients_omitted,
+        }
+    }
+
+    /// Sentences about unusable files and expiring certificates. Ports with the same problem share one.
+    pub(crate) fn problems(&self, wall_ms: u64) -> Vec<String> {
+        let mut found: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+        for (port, files) in self.statuses() {
+            let unusable = files.error.map(|error| {
+                format!(
+                    "the files on disk cannot be used, and the previous ones stay in use: {error}"
+                )
+            });
+            let own = files
+                .certificate
+                .and_then(|it| expiry(it.not_after_ms, wall_ms));
+            let own = own.map(|when| format!("the certificate {when}; replace its file"));
+            let ca = files
+                .ca_expires_at_ms
+                .and_then(|at_ms| expiry(at_ms, wall_ms));
+            let ca = ca.map(|when| {
+                format!("a trusted CA {when}; rotate it, or remove it from the CA file")
+            });
+            for text in [unusable, own, ca].into_iter().flatten() {
+                found.entry(text).or_default().push(port);
+            }
+        }
+        let node_id = self.config.node_id;
+        let sentence = |(text, ports): (String, Vec<&str>)| {
+            format!("node {node_id}, TLS ({}): {text}", ports.join(", "))
+        };
+        found.into_iter().map(sentence).collect()
+    }
+
+    /// Updates the gauges about the files.
+    pub(crate) fn update_metrics(&self, wall_ms: u64) {
+        let days = |at_ms: u64| (at_ms as f64 - wall_ms as f64) / DAY_MS as f64;
+        let metrics = &self.metrics;
+        for (port, files) in self.statuses() {
+            let label = [("port", port)];
+            let failed = i64::from(files.error.is_some());
+            metrics.reload_failed.get_or_create(&label).set(failed);
+            if let Some(certificate) = files.certificate {
+                let gauge = metrics.certificate_expiry_days.get_or_create(&label);
+                gauge.set(days(certificate.not_after_ms));
+            }
+            if let Some(at_ms) = files.ca_expires_at_ms {
+                metrics
+                    .ca_expiry_days
+                    .get_or_create(&label)
+                    .set(days(at_ms));
+            }
+        }
+    }
+
+    fn statuses(&self) -> impl Iterator<Item = (&'static str, FileStatus)> {
+        let acceptors = self.files.acceptors.iter();
+        acceptors.map(|(port, acceptor)| (port.name(), acceptor.status()))
+    }
+}
+
+/// Describes an expiry that is near or past.
+fn expiry(at_ms: u64, wall_ms: u64) -> Option<String> {
+    match at_ms.checked_sub(wall_ms) {
+        None => Some("has expired".to_owned()),
+        Some(EXPIRY_WARNING_MS..) => None,
+        Some(..DAY_MS) => Some("expires in less than a day".to_owned()),
+        Some(left_ms) => Some(format!(
+            "expires in less than {} days",
+            left_ms / DAY_MS + 1
+        )),
+    }
+}
