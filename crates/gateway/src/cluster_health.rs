@@ -12,6 +12,7 @@ use ordo_client::proto::ListInterfacesRequest;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use crate::denials::Denials;
 use crate::metrics::Metrics;
 
 /// Pause between requests.
@@ -24,7 +25,14 @@ const UNHEALTHY_AFTER: Duration = Duration::from_secs(5);
 const WARN_EVERY: Duration = Duration::from_secs(60);
 
 /// Reachability of the cluster, as this gateway sees it.
-pub(crate) struct ClusterHealth(Mutex<State>);
+pub(crate) struct ClusterHealth {
+    state: Mutex<State>,
+    /// Refusals of what the configuration names. The gateway is not ready while there is one.
+    pub(crate) denials: Denials,
+    /// Refusals on listeners with a template. Senders choose those interfaces, and must not be able to take the
+    /// gateway out of service by naming one outside its scope.
+    pub(crate) routed_denials: Denials,
+}
 
 struct State {
     /// Time of a leader's last answer, or of the start.
@@ -54,11 +62,19 @@ impl ClusterHealth {
             told: None,
             stopping: false,
         };
-        Self(Mutex::new(state))
+        Self {
+            state: Mutex::new(state),
+            denials: Denials::default(),
+            routed_denials: Denials::default(),
+        }
     }
 
     /// Returns an error that says what is missing if the gateway can't do its work.
     pub(crate) fn ready(&self) -> Result<(), String> {
+        self.denials.current().map_or_else(|| self.reached(), Err)
+    }
+
+    fn reached(&self) -> Result<(), String> {
         let state = self.state();
         if state.stopping {
             Err("the gateway is stopping".to_owned())
@@ -102,7 +118,7 @@ impl ClusterHealth {
 
     fn state(&self) -> MutexGuard<'_, State> {
         // Nothing in there can be left half changed by a panic.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -131,8 +147,15 @@ pub(crate) async fn monitor(
             () = end.cancelled() => return,
             answer = admin.list_interfaces(question) => answer,
         };
-        let told = health.note(answer.map(drop).map_err(|error| error.to_string()));
-        metrics.cluster_reached(health.ready().is_ok());
+        let told = match answer {
+            Err(error) if health.denials.record(error.refusal(), ASKED_EVERY) => {
+                HealthChange::Nothing
+            }
+            answer => health.note(answer.map(drop).map_err(|error| error.to_string())),
+        };
+        metrics.cluster_reached(health.reached().is_ok());
+        let denial = health.denials.current().or(health.routed_denials.current());
+        metrics.credentials_refused(denial.is_some());
         match told {
             HealthChange::Nothing => {}
             HealthChange::Recovery => tracing::info!("the cluster is reachable again"),

@@ -70,9 +70,15 @@
 //! An interface that begins to exist is taken up by a `[[send]]` for `"in/*"` within 10 s.
 //!
 //! Beside these: `http = "127.0.0.1:9120"`, where `/healthz`, `/readyz` and `/metrics` are (by default nowhere);
-//! `allow_plaintext = true`, without which every MLLP address must be on loopback, and `shutdown_ms`
+//! `allow_plaintext = true`, without which every MLLP address must be on loopback or require TLS, and `shutdown_ms`
 //! (10,000), how long messages in flight may take to finish when the gateway stops; `state`, a folder of this gateway's
 //! own in which its list of refused messages survives a restart; without one the list ends with the process.
+//!
+//! # TLS and credentials
+//! - `[credentials]`, for the cluster: `ca`, `certificate`, `key`, `server_name`, `token_file`.
+//! - `[http_tls]`: `mode`, `certificate`, `key`, `ca`, `client_certificate`.
+//! - `[listen.tls]`: the same, `fingerprints` as an alternative to `ca`, and `denied_serials`.
+//! - `[send.tls]`: `ca` or `fingerprints`, `certificate`, `key`, `server_name`, `denied_serials`.
 //!
 //! # What a `[[listen]]` may say of its messages
 //! - `charset`: their character set where MSH-18 does not say, by a name of HL7's table 0211 (`"ISO IR87"`, `"BIG-5"`) or
@@ -95,7 +101,9 @@
 
 mod check;
 mod read;
+mod security;
 
+pub use self::security::{CredentialsConfig, Endpoint, SendTls};
 pub use ordo_server::config::{ConfigErrors, Problem};
 
 use std::collections::BTreeMap;
@@ -105,11 +113,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ordo_server::config::Layer;
+use ordo_tls::Settings;
 use serde::Deserialize;
 
 use crate::charset::Charset;
 use crate::connection::FRAME_END;
+use crate::metrics::Metrics;
 use crate::mllp::PAYLOAD_BYTES_MAX;
+use crate::tls::Tls;
 
 /// Configuration of a gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,10 +128,14 @@ pub struct GatewayConfig {
     /// Addresses of any of the cluster's nodes. [`Gateway::start`](crate::gateway::Gateway::start) is handed its
     /// cluster and does not look here.
     pub cluster: Vec<String>,
-    /// Confirms that MLLP on addresses other than loopback, which is always plaintext, is intended.
+    /// Credentials for the cluster. [`Gateway::start`](crate::gateway::Gateway::start) only reports on their files.
+    pub credentials: Option<CredentialsConfig>,
+    /// Confirms that MLLP in plaintext on addresses other than loopback is intended.
     pub allow_plaintext: bool,
     /// Address of `/healthz`, `/readyz` and `/metrics`; port 0 takes a free one.
     pub http: Option<SocketAddr>,
+    /// TLS on that address.
+    pub http_tls: Settings,
     /// Addresses that receive messages.
     pub listen: Vec<ListenConfig>,
     /// Receivers that messages are delivered to.
@@ -149,6 +164,8 @@ pub struct ListenConfig {
     pub names: BTreeMap<String, String>,
     /// For a template: treatment of messages for an interface that does not exist.
     pub unknown: Unknown,
+    /// TLS on this address.
+    pub tls: Settings,
 }
 
 impl ListenConfig {
@@ -160,6 +177,7 @@ impl ListenConfig {
             messages: MessageConfig::default(),
             names: BTreeMap::new(),
             unknown: Unknown::Refuse,
+            tls: Settings::default(),
         }
     }
 }
@@ -326,6 +344,8 @@ pub struct SendConfig {
     pub connection: ConnectionUse,
     /// Connections used for the messages of several interfaces.
     pub connections: Connections,
+    /// TLS on its connections; `None` for plaintext.
+    pub tls: Option<SendTls>,
 }
 
 impl SendConfig {
@@ -447,6 +467,7 @@ impl Default for SendConfig {
             on_ar: None,
             connection: ConnectionUse::default(),
             connections: Connections::default(),
+            tls: None,
         }
     }
 }
@@ -455,8 +476,10 @@ impl Default for GatewayConfig {
     fn default() -> Self {
         Self {
             cluster: Vec::new(),
+            credentials: None,
             allow_plaintext: false,
             http: None,
+            http_tls: Settings::default(),
             listen: Vec::new(),
             send: Vec::new(),
             inbound: InboundConfig::default(),
@@ -525,6 +548,14 @@ impl GatewayConfig {
         } else {
             Err(ConfigErrors(problems))
         }
+    }
+
+    /// Reads and checks the certificates, keys and CAs that it names.
+    ///
+    /// # Errors
+    /// A file cannot be used: one is reported for each table, under its key.
+    pub fn check_files(&self) -> Result<(), ConfigErrors> {
+        Tls::load(self, &Metrics::new()).map(drop)
     }
 
     /// Checks a configuration that was built in code.

@@ -163,7 +163,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
             let slow = self.begun.map(|begun| begun + frame);
             let silent = self.heard + self.frame_end;
             self.buffer.reserve(READ_BYTES);
-            let read = self.stream.read_buf(&mut self.buffer);
+            let read = read_some(&mut self.stream, &mut self.buffer);
             tokio::select! {
                 biased;
                 read = read => {
@@ -222,7 +222,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
                 return std::future::pending().await;
             }
             self.buffer.reserve(READ_BYTES);
-            match self.stream.read_buf(&mut self.buffer).await {
+            match read_some(&mut self.stream, &mut self.buffer).await {
                 Ok(read) => {
                     self.heard = Instant::now();
                     self.ended = read == 0;
@@ -241,14 +241,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
 
     /// Closes the connection in the regular way.
     pub(crate) async fn close(mut self) {
-        // If this fails, the connection has ended already.
-        let _ = self.stream.shutdown().await;
+        self.end_writing().await;
     }
 
     /// Closes the connection while the peer is still sending, in such a way that the last reply arrives: ends our side,
     /// then lets the peer end its own.
     pub(crate) async fn close_early(mut self) {
-        if self.stream.shutdown().await.is_err() || self.ended {
+        if !self.end_writing().await || self.ended {
             return;
         }
         let drain = async {
@@ -265,5 +264,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
         };
         // Past the limit the connection is cut, which is what a time limit is for.
         let _ = timeout(LINGER_MAX, drain).await;
+    }
+
+    /// Ends our side; returns false if that failed. TLS writes to do so, and the peer may not be reading.
+    async fn end_writing(&mut self) -> bool {
+        matches!(
+            timeout(LINGER_SILENCE, self.stream.shutdown()).await,
+            Ok(Ok(()))
+        )
+    }
+}
+
+/// Reads into `buffer`; 0 is the end. Many peers close TLS without `close_notify`, which counts as an ordinary end
+/// because MLLP's own framing reveals a truncated message. Cancel-safe.
+async fn read_some(
+    stream: &mut (impl AsyncRead + Unpin),
+    buffer: &mut BytesMut,
+) -> io::Result<usize> {
+    match stream.read_buf(buffer).await {
+        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
+        read => read,
     }
 }

@@ -21,6 +21,7 @@ use crate::metrics::Metrics;
 use crate::outbound::{Outbound, PrefixSender};
 use crate::refusals::Refusals;
 use crate::template::Template;
+use crate::tls::Tls;
 
 /// Name by which people recognize a gateway's consumer.
 const NAME: &str = "gateway";
@@ -91,9 +92,15 @@ impl Gateway {
     /// can be reached.
     ///
     /// # Errors
-    /// The configuration contains invalid values, or it can't listen on an address. Then nothing runs.
+    /// The configuration contains invalid values or names an unusable file, or it can't listen on an address. Then
+    /// nothing runs.
     pub async fn start(config: GatewayConfig, cluster: &Cluster) -> Result<Self, StartError> {
         config.check()?;
+        let metrics = Metrics::new();
+        let tls = Tls::load(&config, &metrics)?;
+        for warning in config.warnings() {
+            tracing::warn!("{warning}");
+        }
         let refusals = match &config.state {
             None => Refusals::in_memory(),
             Some(folder) => Refusals::open(folder).map_err(|error| StartError::State {
@@ -115,7 +122,7 @@ impl Gateway {
             Some(address) => {
                 let bound = bind(address).await;
                 let bound = bound.map_err(|error| StartError::Http { address, error })?;
-                tracing::info!(address = %bound.1, "health and metrics");
+                tracing::info!(address = %bound.1, tls = %config.http_tls.mode, "health and metrics");
                 Some(bound)
             }
         };
@@ -123,7 +130,7 @@ impl Gateway {
             listening: listeners.iter().map(|(_, address)| *address).collect(),
             http: pages.as_ref().map(|(_, address)| *address),
             health: Arc::new(ClusterHealth::new()),
-            metrics: Metrics::new(),
+            metrics,
             producers: Vec::new(),
             consumer: None,
             shutdown_max: config.shutdown,
@@ -132,11 +139,14 @@ impl Gateway {
             abort: CancellationToken::new(),
             ended: CancellationToken::new(),
         };
-        gateway.report_health(cluster, pages.map(|(listener, _)| listener));
+        gateway.report_health(cluster, pages.map(|(listener, _)| listener), &tls);
+        let (files, ended) = (Arc::clone(&tls.files), gateway.ended.clone());
+        tokio::spawn(async move { ended.run_until_cancelled(files.watch()).await });
         let reply_ids = Arc::new(ReplyIds::new());
-        for (listen, (listener, address)) in config.listen.iter().zip(listeners) {
+        let ports = listeners.into_iter().zip(&tls.listen);
+        for (listen, ((listener, address), port)) in config.listen.iter().zip(ports) {
             let interface = listen.interface.clone();
-            tracing::info!(interface, %address, "MLLP listener");
+            tracing::info!(interface, %address, tls = %listen.tls.mode, "MLLP listener");
             let mut messages = listen.messages.clone();
             let mut numbers: Option<Box<dyn Numbers>> = None;
             if messages.sequence_numbers {
@@ -147,7 +157,13 @@ impl Gateway {
                     number: 13,
                 });
             }
+            let denials = match Template::is_meant(&interface) {
+                true => gateway.health.routed_denials.clone(),
+                false => gateway.health.denials.clone(),
+            };
             let inbound = Arc::new(Inbound {
+                tls: port.clone(),
+                denials,
                 interface,
                 limits: config.inbound.clone(),
                 messages,
@@ -164,7 +180,7 @@ impl Gateway {
             });
             gateway.tasks.spawn(inbound.listen(listener));
         }
-        gateway.start_senders(&config, cluster)?;
+        gateway.start_senders(&config, cluster, &tls)?;
         Ok(gateway)
     }
 
@@ -206,10 +222,12 @@ impl Gateway {
         Ok(InterfaceRouter::many(route, directory, open))
     }
 
-    fn report_health(&self, cluster: &Cluster, pages: Option<TcpListener>) {
+    fn report_health(&self, cluster: &Cluster, pages: Option<TcpListener>, tls: &Tls) {
         if let Some(listener) = pages {
             tokio::spawn(crate::http::serve(
                 listener,
+                tls.http.clone(),
+                Arc::clone(&tls.files),
                 self.metrics.clone(),
                 Arc::clone(&self.health),
                 self.ended.clone(),
@@ -224,6 +242,7 @@ impl Gateway {
         &mut self,
         config: &GatewayConfig,
         cluster: &Cluster,
+        tls: &Tls,
     ) -> Result<(), StartError> {
         if config.send.is_empty() {
             return Ok(());
@@ -234,16 +253,19 @@ impl Gateway {
             .close_max(config.shutdown)
             .start()?;
         let consumer = Arc::new(consumer);
-        for to in &config.send {
+        for (to, tls) in config.send.iter().zip(&tls.send) {
             tracing::info!(
                 interface = to.interface,
                 destination = to.destination,
                 address = to.address,
+                tls = tls.is_some(),
                 "MLLP sender"
             );
             if to.prefix().is_some() {
                 let sender = PrefixSender {
                     to: to.clone(),
+                    tls: tls.clone(),
+                    denials: self.health.denials.clone(),
                     limits: config.outbound.clone(),
                     metrics: self.metrics.clone(),
                     admin: cluster.admin(),
@@ -256,6 +278,8 @@ impl Gateway {
             }
             let outbound = Outbound::new(
                 to.clone(),
+                tls.clone(),
+                self.health.denials.clone(),
                 config.outbound.clone(),
                 self.metrics.clone(),
                 self.stop.clone(),

@@ -9,11 +9,13 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use ordo_server::http::{OPENMETRICS, Shutdown, accept};
+use ordo_server::tls::TlsPort;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::cluster_health::ClusterHealth;
 use crate::metrics::Metrics;
+use crate::tls::TlsFiles;
 
 /// Most connections at once; others wait for their turn.
 const CONNECTIONS_MAX: usize = 64;
@@ -23,11 +25,14 @@ const CONNECTIONS_MAX: usize = 64;
 struct AppState {
     metrics: Metrics,
     health: Arc<ClusterHealth>,
+    files: Arc<TlsFiles>,
 }
 
 /// Serves the pages until `end` is cancelled.
 pub(crate) async fn serve(
     listener: TcpListener,
+    tls: Option<Arc<TlsPort>>,
+    files: Arc<TlsFiles>,
     metrics: Metrics,
     health: Arc<ClusterHealth>,
     end: CancellationToken,
@@ -36,18 +41,26 @@ pub(crate) async fn serve(
         .route("/metrics", get(show_metrics))
         .route("/healthz", get(|| async { "ok\n" }))
         .route("/readyz", get(show_ready))
-        .with_state(AppState { metrics, health });
-    let incoming = accept(listener, CONNECTIONS_MAX, None);
+        .with_state(AppState {
+            metrics,
+            health,
+            files,
+        });
+    let incoming = accept(listener, CONNECTIONS_MAX, tls);
     ordo_server::http::serve(incoming, router, end.cancelled(), Shutdown::Immediate).await;
 }
 
 async fn show_metrics(State(app): State<AppState>) -> impl IntoResponse {
+    app.files.report(&app.metrics);
     ([(CONTENT_TYPE, OPENMETRICS)], app.metrics.text())
 }
 
 async fn show_ready(State(app): State<AppState>) -> impl IntoResponse {
     match app.health.ready() {
-        Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
+        Ok(()) => match app.health.routed_denials.current() {
+            None => (StatusCode::OK, "ok\n".to_owned()),
+            Some(denial) => (StatusCode::OK, format!("ok\n{denial}\n")),
+        },
         Err(missing) => (StatusCode::SERVICE_UNAVAILABLE, format!("{missing}\n")),
     }
 }

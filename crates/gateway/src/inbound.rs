@@ -9,7 +9,7 @@
 //! An accept (AA, CA) is written only when the message is on disk on a quorum. A duplicate (same MSH-3, MSH-4, MSH-10
 //! and same bytes) is accepted again. While ingest is refused for the moment (window or backlog full, interface paused,
 //! no leader, a node near its limits) the reply is *delayed*, not an error: the producer tries again by itself, in
-//! order.
+//! order. The reply is delayed as well while the cluster refuses the gateway's credentials (see [`crate::denials`]).
 //!
 //! If the sender goes away meanwhile, a message already handed to the producer goes on and may well be accepted, while
 //! one that was still waiting for room in the producer's queue is dropped, and so is one that finds no leader for a
@@ -39,12 +39,15 @@ mod numbers;
 mod replies;
 mod route;
 
+use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use ordo_server::tls::TlsPort;
+use ordo_tls::{Io, Session};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -61,6 +64,7 @@ use self::answer::Peer;
 use crate::ack::Outcome;
 use crate::config::{InboundConfig, MessageConfig};
 use crate::connection::{self, Connection, ReadError, WriteError};
+use crate::denials::Denials;
 use crate::metrics::{Direction, Metrics};
 use crate::refusals::Refusals;
 
@@ -76,6 +80,8 @@ const WARNINGS_PERIOD: Duration = Duration::from_secs(10);
 pub(crate) struct Inbound<K> {
     /// Label for people: the interface, or the template that finds it.
     pub(crate) interface: String,
+    pub(crate) tls: Option<Arc<TlsPort>>,
+    pub(crate) denials: Denials,
     pub(crate) limits: InboundConfig,
     pub(crate) messages: MessageConfig,
     /// The senders' sequence numbers, where the listener looks at them.
@@ -159,18 +165,38 @@ impl<K: Sink> Inbound<K> {
             }
             let inbound = Arc::clone(&self);
             self.tasks.spawn(async move {
-                let _open = inbound
-                    .metrics
-                    .connection(Direction::In, &inbound.interface);
-                let stream = slot.watch(stream);
-                let connection = Connection::new(stream, inbound.limits.payload_bytes)
-                    .with_frame_end(inbound.limits.frame_end);
                 tokio::select! {
                     () = inbound.abort.cancelled() => {}
-                    () = inbound.serve(connection, &peer, &slot) => {}
+                    () = inbound.open(stream, peer, &slot) => {}
                 }
             });
         }
+    }
+
+    /// Performs the handshake, if the listener has TLS, and serves the connection.
+    async fn open(&self, stream: TcpStream, peer: SocketAddr, slot: &ConnectionSlot) {
+        let _open = self.metrics.connection(Direction::In, &self.interface);
+        let accepted = match &self.tls {
+            None => Some((Box::new(stream) as Box<dyn Io>, Session::default())),
+            // It counts as idle meanwhile, so that stalled handshakes cannot keep other senders out.
+            Some(port) => tokio::select! {
+                biased;
+                () = self.stop.cancelled() => None,
+                accepted = port.accept(stream, Some(peer)) => accepted,
+                () = slot.idle(self.limits.idle) => None,
+            },
+        };
+        let Some((stream, session)) = accepted else {
+            return;
+        };
+        // The idle time begins again.
+        slot.busy();
+        let _transport = self
+            .metrics
+            .transport(Direction::In, &self.interface, session.is_tls);
+        let connection = Connection::new(slot.watch(stream), self.limits.payload_bytes)
+            .with_frame_end(self.limits.frame_end);
+        self.serve(connection, &peer, slot).await;
     }
 
     /// Serves one connection until it ends.

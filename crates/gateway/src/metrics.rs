@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ordo_client::SendError;
+use ordo_tls::{Cause, FileStatus};
 use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -24,6 +25,10 @@ const OTHERS: &str = "(others)";
 
 type OfInterface = [(&'static str, Arc<str>); 1];
 type OfTwo = [(&'static str, Arc<str>); 2];
+type OfThree = [(&'static str, Arc<str>); 3];
+/// The configuration's table, such as `listen[0].tls`.
+type OfTable = [(&'static str, String); 1];
+type Days = Gauge<f64, AtomicU64>;
 type Histograms = Family<OfInterface, Histogram, fn() -> Histogram>;
 type Seconds = Gauge<f64, AtomicU64>;
 
@@ -69,6 +74,12 @@ struct Registered {
     repeat_alarms: Family<OfInterface, Counter>,
     waiting_seconds: Family<OfTwo, Seconds>,
     cluster_reached: Gauge,
+    credentials_refused: Gauge,
+    transports: Family<OfThree, Gauge>,
+    handshake_failures: Family<OfTwo, Counter>,
+    certificate_expiry_days: Family<OfTable, Days>,
+    ca_expiry_days: Family<OfTable, Days>,
+    reload_failed: Family<OfTable, Gauge>,
 }
 
 #[derive(Debug, Default)]
@@ -106,6 +117,12 @@ impl Metrics {
             repeat_alarms: Family::default(),
             waiting_seconds: Family::default(),
             cluster_reached: Gauge::default(),
+            credentials_refused: Gauge::default(),
+            transports: Family::default(),
+            handshake_failures: Family::default(),
+            certificate_expiry_days: Family::default(),
+            ca_expiry_days: Family::default(),
+            reload_failed: Family::default(),
         };
         shared.register();
         Self(Arc::new(shared))
@@ -117,6 +134,56 @@ impl Metrics {
         let gauge = self.0.connections.get_or_create_owned(&labels);
         gauge.inc();
         ConnectionGauge(gauge)
+    }
+
+    /// Counts a connection as using TLS or plaintext until the returned value is dropped.
+    pub(crate) fn transport(
+        &self,
+        direction: Direction,
+        interface: &str,
+        is_tls: bool,
+    ) -> ConnectionGauge {
+        let transport = ("transport", if is_tls { "tls" } else { "plaintext" }.into());
+        let labels = [direction.label(), self.interface(interface), transport];
+        let gauge = self.0.transports.get_or_create_owned(&labels);
+        gauge.inc();
+        ConnectionGauge(gauge)
+    }
+
+    /// Counts a failed handshake. Tables share the limit on label values with interfaces.
+    pub(crate) fn handshake_failed(&self, table: &str, cause: Cause) {
+        let labels = [
+            ("table", self.interface(table).1),
+            ("cause", cause.label().into()),
+        ];
+        self.0.handshake_failures.get_or_create(&labels).inc();
+    }
+
+    /// Records the state of the files that `table` names.
+    pub(crate) fn tls_files(&self, table: &str, files: &FileStatus) {
+        let labels = [("table", table.to_owned())];
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
+        let days =
+            |at_ms| (Duration::from_millis(at_ms).as_secs_f64() - now.as_secs_f64()) / 86_400.0;
+        let failed = i64::from(files.error.is_some());
+        self.0.reload_failed.get_or_create(&labels).set(failed);
+        if let Some(certificate) = &files.certificate {
+            let gauge = self.0.certificate_expiry_days.get_or_create(&labels);
+            gauge.set(days(certificate.not_after_ms));
+        }
+        if let Some(at_ms) = files.ca_expires_at_ms {
+            self.0
+                .ca_expiry_days
+                .get_or_create(&labels)
+                .set(days(at_ms));
+        }
+    }
+
+    /// Records whether the cluster refuses the gateway's credentials or one of its roles.
+    pub(crate) fn credentials_refused(&self, refused: bool) {
+        self.0.credentials_refused.set(i64::from(refused));
     }
 
     /// Counts a received frame, whatever it contains.
@@ -345,7 +412,41 @@ impl Registered {
             "Whether a leader confirmed by a quorum has responded recently (1) or not (0)",
             self.cluster_reached.clone(),
         );
+        self.register_security(r);
         self.registry = registry;
+    }
+
+    fn register_security(&self, r: &mut Registry) {
+        r.register(
+            "credentials_refused",
+            "1 while the cluster refuses the gateway's credentials or denies it a request, otherwise 0",
+            self.credentials_refused.clone(),
+        );
+        r.register(
+            "transport_connections",
+            "Number of established MLLP connections, by direction and transport (tls or plaintext)",
+            self.transports.clone(),
+        );
+        r.register(
+            "tls_handshake_failures",
+            "Number of failed TLS handshakes, by configuration table (such as listen[0].tls) and cause",
+            self.handshake_failures.clone(),
+        );
+        r.register(
+            "tls_certificate_expiry_days",
+            "Days until the certificate in use expires, by configuration table; negative once it has expired",
+            self.certificate_expiry_days.clone(),
+        );
+        r.register(
+            "tls_ca_expiry_days",
+            "Days until the first of the trusted CA certificates expires, by configuration table",
+            self.ca_expiry_days.clone(),
+        );
+        r.register(
+            "tls_reload_failed",
+            "1 while a table's certificate, key or CA file cannot be used and the previous files stay in use, otherwise 0",
+            self.reload_failed.clone(),
+        );
     }
 }
 

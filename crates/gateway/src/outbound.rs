@@ -11,7 +11,7 @@
 //! | AR, CR | `reject` | a dead letter for this destination, then the next sequence |
 //! | AR, CR with error code 206 or 207 | `unavailable` | no attempt is counted; again after a pause that doubles with each failure |
 //! | CA where AA is awaited, and nothing more in time | `unavailable` with a hold, *committed, unanswered* | it is sent again only when a person says so; a reply that comes late settles it |
-//! | no connection, no reply in time, none that can be taken | `unavailable` | no attempt is counted; again after a pause that doubles with each failure |
+//! | no connection, a failed TLS handshake, no reply in time, none that can be taken | `unavailable` | no attempt is counted; again after a pause that doubles with each failure |
 //!
 //! `on_ae` and `on_ar` choose other answers for AE and CE, and for AR and CR.
 //!
@@ -26,6 +26,7 @@
 //! within) is rejected without asking the receiver. A skip marker is acknowledged at once: the receiver never hears of
 //! it. A message is given up, and the connection closed, before the grant can be another's ([`Delivery::revoked`]).
 
+mod dial;
 mod expect;
 mod inbox;
 mod prefix_sender;
@@ -35,6 +36,7 @@ mod shared_pause;
 
 use std::collections::HashMap;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ordo_client::{
@@ -52,13 +54,17 @@ use self::sent_messages::{Acknowledgement, Message, Note};
 use crate::ack::{AckCode, Verdict};
 use crate::backoff::Backoff;
 use crate::config::{OnReply, OutboundConfig, SendConfig};
+use crate::denials::Denials;
 use crate::metrics::{ConnectionGauge, Direction, Metrics, Waiting};
+use crate::tls::TlsClient;
 
 /// Deliveries requested at once: enough that the next is at hand, few enough that their payloads take little memory.
 const CREDITS: u32 = 16;
 /// Shortest and longest pause before a subscription that the cluster ended is tried again.
 const RESUBSCRIBE_MIN: Duration = Duration::from_secs(1);
 const RESUBSCRIBE_MAX: Duration = Duration::from_secs(30);
+/// Pause before a subscription is tried again after a refusal of the gateway's credentials or role.
+const RESUBSCRIBE_DENIED: Duration = Duration::from_secs(5);
 /// Time after its pause for which an unsettled message is still counted as waiting here.
 const COMES_AGAIN_WITHIN: Duration = Duration::from_secs(10);
 /// Most late replies waiting to be stored, and the tries and pauses for each.
@@ -115,11 +121,12 @@ pub(crate) struct Outbound {
     /// Queue of late replies to be stored.
     notes: Option<mpsc::Sender<Late>>,
     metrics: Metrics,
+    denials: Denials,
     /// The message of each interface that was sent and is not settled.
     unsettled: HashMap<Uuid, Unsettled>,
     /// Label for its connections, and the one that is open.
     name: String,
-    open: Option<ConnectionGauge>,
+    open: Option<[ConnectionGauge; 2]>,
     /// Result of the last try, until a shared connection takes it.
     contact: Option<Contact>,
     stop: CancellationToken,
@@ -130,6 +137,8 @@ pub(crate) struct Outbound {
 impl Outbound {
     pub(crate) fn new(
         to: SendConfig,
+        tls: Option<Arc<TlsClient>>,
+        denials: Denials,
         limits: OutboundConfig,
         metrics: Metrics,
         stop: CancellationToken,
@@ -137,6 +146,7 @@ impl Outbound {
     ) -> Self {
         Self {
             metrics,
+            denials,
             unsettled: HashMap::new(),
             name: to.interface.clone(),
             open: None,
@@ -147,7 +157,7 @@ impl Outbound {
             repeated: None,
             unanswered: None,
             notes: None,
-            client: ReceiverClient::to(&to, limits).until(stop.clone()),
+            client: ReceiverClient::to(&to, tls, limits).until(stop.clone()),
             to,
             contact: None,
             stop,
@@ -196,9 +206,17 @@ impl Outbound {
                 tracing::warn!(interface, destination, %error, "cannot receive deliveries from the cluster; retrying");
                 told = Some(text);
             }
+            let pause = match &error {
+                ConsumeError::Ended(refusal)
+                    if self.denials.record(refusal, RESUBSCRIBE_DENIED) =>
+                {
+                    RESUBSCRIBE_DENIED
+                }
+                _ => pauses.next(),
+            };
             tokio::select! {
                 () = self.stop.cancelled() => return,
-                () = sleep(pauses.next()) => {}
+                () = sleep(pause) => {}
             }
         }
     }
@@ -386,7 +404,11 @@ impl Outbound {
         match self.client.is_open() {
             false => self.open = None,
             true if self.open.is_none() => {
-                self.open = Some(self.metrics.connection(Direction::Out, &self.name));
+                let is_tls = self.to.tls.is_some();
+                self.open = Some([
+                    self.metrics.connection(Direction::Out, &self.name),
+                    self.metrics.transport(Direction::Out, &self.name, is_tls),
+                ]);
             }
             true => {}
         }
@@ -660,7 +682,7 @@ async fn keep_notes(consumer: &Consumer, destination: &str, mut notes: mpsc::Rec
 async fn resume(consumer: &Consumer, held: &Held) {
     let mut pauses = Backoff::new(NOTE_PAUSE_MIN, NOTE_PAUSE_MAX);
     while let Err(error) = consumer.resume(held).await {
-        if matches!(error, CallError::Refused(_)) {
+        if matches!(&error, CallError::Refused(refusal) if !refusal.is_about_credentials()) {
             tracing::info!(?held, %error, "could not resume a held message after its receiver responded");
             return;
         }

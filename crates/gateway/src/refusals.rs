@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -59,12 +60,16 @@ impl Refusals {
         }))
     }
 
-    /// Opens the list of the gateway whose state is in `folder`, and creates the folder if it is missing.
+    /// Opens the list of the gateway whose state is in `folder`, and creates the folder with mode 0700 if it is
+    /// missing.
     ///
     /// # Errors
     /// The folder or the file can't be read or written.
     pub fn open(folder: &Path) -> io::Result<Self> {
-        fs::create_dir_all(folder)?;
+        fs::DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(folder)?;
         let rows: VecDeque<_> = read(folder)?.into();
         let mut store = Store {
             path: folder.join(FILE_NAME),

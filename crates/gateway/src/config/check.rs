@@ -3,13 +3,14 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use super::{GatewayConfig, ListenConfig, Problem, SendConfig, Unknown};
+use ordo_tls::{Mode, is_host};
+
+use super::{GatewayConfig, ListenConfig, Problem, SendConfig, Unknown, security};
 use crate::template::{NAME_BYTES_MAX, Template, is_name_byte};
 
 /// The cluster's own rule for names.
 const NAME_ALLOWED: &str = "1 to 255 bytes of A-Z a-z 0-9 . _ / -";
-const PLAINTEXT_ALLOWED: &str =
-    "a loopback address, or allow_plaintext = true on a trusted network: MLLP is not encrypted";
+const PLAINTEXT_ALLOWED: &str = "a loopback address, any address that requires TLS, or allow_plaintext = true on a trusted network";
 /// Range for the payload limit: no interface may allow a larger payload.
 const PAYLOAD_BYTES: std::ops::RangeInclusive<usize> =
     1_024..=ordo_wire::limits::PAYLOAD_BYTES_MAX as usize;
@@ -50,7 +51,8 @@ impl GatewayConfig {
             let key = |name: &str| format!("listen[{i}].{name}");
             let address = listen.address;
             check_interfaces(&key, listen, problems);
-            if !self.allow_plaintext && !address.ip().is_loopback() {
+            let is_plaintext = listen.tls.mode != Mode::Required;
+            if is_plaintext && !self.allow_plaintext && !address.ip().is_loopback() {
                 problems.push(Problem::new(
                     key("address"),
                     address.to_string(),
@@ -63,6 +65,10 @@ impl GatewayConfig {
                 problems.push(Problem::new(key("address"), found, allowed));
             }
             taken.push(address);
+        }
+        if self.http.is_none() && self.http_tls.mode != Mode::Off {
+            let allowed = "an IP address and port, because [http_tls] is set";
+            problems.push(Problem::new("http", "missing", allowed));
         }
         if let Some(http) = self.http
             && taken.iter().any(|other| collide(*other, http))
@@ -94,7 +100,14 @@ impl GatewayConfig {
                     found,
                     "host:port, such as \"127.0.0.1:2576\"",
                 ));
-            } else if !self.allow_plaintext && !is_loopback(&send.address) {
+            } else if send.tls.is_some() && !is_host(send.server_name()) {
+                let found = format!("{:?}", send.address);
+                let allowed = format!(
+                    "a host or a tls.server_name that is {}",
+                    security::NAME_ALLOWED
+                );
+                problems.push(Problem::new(key("address"), found, allowed));
+            } else if send.tls.is_none() && !self.allow_plaintext && !is_loopback(&send.address) {
                 let found = format!("{:?}", send.address);
                 problems.push(Problem::new(key("address"), found, PLAINTEXT_ALLOWED));
             }
@@ -238,7 +251,7 @@ fn is_address(address: &str) -> bool {
     host_and_port(address).is_some()
 }
 
-fn is_loopback(address: &str) -> bool {
+pub(super) fn is_loopback(address: &str) -> bool {
     host_and_port(address).is_some_and(|(host, _)| {
         host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
     })

@@ -3,12 +3,12 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ordo_server::config::{Layer, Reader, Table};
+use ordo_server::config::{Layer, Reader, Table, TlsKey};
 use serde::Deserialize;
 
 use super::{
     FieldName, GatewayConfig, InboundConfig, KeyField, ListenConfig, MessageConfig, OutboundConfig,
-    Problem, SendConfig, Unknown,
+    Problem, SendConfig, Unknown, security,
 };
 use crate::charset::Charset;
 
@@ -48,7 +48,11 @@ pub(super) fn read(layer: Layer) -> (GatewayConfig, Vec<Problem>) {
     let send = root.tables("send").into_iter().enumerate();
     let inbound = root.table("inbound");
     let outbound = root.table("outbound");
+    let credentials = optional_table(&mut root, "credentials");
+    let http_tls = root.table("http_tls");
     root.finish();
+    config.credentials = credentials.map(security::read_credentials);
+    config.http_tls = security::read_listener(http_tls, &[TlsKey::Mode, TlsKey::ClientCertificate]);
     config.listen = listen.map(|(i, table)| read_listen(i, table)).collect();
     config.send = send.map(|(i, table)| read_send(i, table)).collect();
     read_inbound(inbound, &mut config.inbound);
@@ -72,6 +76,13 @@ fn read_listen(i: usize, mut table: Table<'_>) -> ListenConfig {
         Some(UnknownValue::Create { template, cap }) => Unknown::Create { template, cap },
     };
     listen.messages = read_messages(&mut table);
+    let keys = [
+        TlsKey::Mode,
+        TlsKey::Fingerprints,
+        TlsKey::DeniedSerials,
+        TlsKey::ClientCertificate,
+    ];
+    listen.tls = security::read_listener(table.table("tls"), &keys);
     table.finish();
     listen
 }
@@ -91,6 +102,7 @@ fn read_send(i: usize, mut table: Table<'_>) -> SendConfig {
     table.set("connection", &mut send.connection, CONNECTION_ALLOWED);
     let connections_allowed = "\"each\" or \"shared\"";
     table.set("connections", &mut send.connections, connections_allowed);
+    send.tls = optional_table(&mut table, "tls").map(security::read_send);
     table.finish();
     SendConfig {
         interface: interface.unwrap_or_else(|| format!("-{i}")),
@@ -122,6 +134,12 @@ fn read_outbound(mut table: Table<'_>, outbound: &mut OutboundConfig) {
     table.set("hold_after_repeats", hold, "true or false");
     set_time(&mut table, "frame_end_ms", &mut outbound.frame_end);
     table.finish();
+}
+
+/// Opens a subtable that has a meaning even if it is empty.
+fn optional_table<'a>(parent: &mut Table<'a>, name: &'static str) -> Option<Table<'a>> {
+    let table = parent.table(name);
+    parent.has(name).then_some(table)
 }
 
 fn set_time(table: &mut Table<'_>, name: &'static str, target: &mut Duration) {

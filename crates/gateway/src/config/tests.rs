@@ -111,6 +111,7 @@ fn every_key_is_read() {
         awaits: Some(Await::Application),
         connection: ConnectionUse::PerMessage,
         connections: Connections::Each,
+        tls: None,
     };
     assert_eq!(config.send[1], archive);
     assert_eq!(config.shutdown, Duration::from_millis(500));
@@ -285,11 +286,10 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
     let fields = "a list of fields, such as [\"MSH-7\"], except MSH-1 and MSH-2";
     let key =
         "a field or a component of one, such as \"PID-3\" or \"PID-3.1\", except MSH-1 and MSH-2";
-    let plaintext =
-        "a loopback address, or allow_plaintext = true on a trusted network: MLLP is not encrypted";
+    let plaintext = "a loopback address, any address that requires TLS, or allow_plaintext = true on a trusted network";
     let expected = [
         format!("shutdown_ms is \"soon\"; allowed: a number of milliseconds, or a string with a unit ({})", milliseconds("soon").unwrap_err()),
-        "cluste is not a key of the configuration; allowed: cluster, allow_plaintext, shutdown_ms, state, http, listen, send, inbound, outbound".to_owned(),
+        "cluste is not a key of the configuration; allowed: cluster, allow_plaintext, shutdown_ms, state, http, listen, send, inbound, outbound, credentials, http_tls".to_owned(),
         "listen[0].address is \"127.0.0.1\"; allowed: an IP address and port, such as \"127.0.0.1:2575\"".to_owned(),
         format!("listen[1].charset is \"UTF-16\"; allowed: {charset}"),
         "listen[1].batch is \"join\"; allowed: \"refuse\" or \"split\"".to_owned(),
@@ -298,7 +298,7 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
         format!("listen[1].ignored is \"MSH-2\"; allowed: {fields}"),
         format!("listen[1].ignored is \"PID\"; allowed: {fields}"),
         "send[0].address is missing; allowed: \"host:port\"".to_owned(),
-        "send[0].adress is not a key of the configuration; allowed: interface, destination, address, charset, match, await, on_ae, on_ar, connection, connections".to_owned(),
+        "send[0].adress is not a key of the configuration; allowed: interface, destination, address, charset, match, await, on_ae, on_ar, connection, connections, tls".to_owned(),
         "send[2].match is \"loose\"; allowed: \"strict\", \"lenient\" or \"any\"".to_owned(),
         "send[2].await is \"CA\"; allowed: \"commit\" or \"application\"".to_owned(),
         "send[2].connection is 1; allowed: \"keep\" or \"per_message\"".to_owned(),

@@ -1,6 +1,7 @@
 //! From a frame to its replies.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use uuid::Uuid;
 
 use super::identity::{canonical, message_id};
 use super::key::{headers_of, key_of};
-use super::{Inbound, Sink, replies};
+use super::{Inbound, Sink, Target, replies};
 use crate::ack::{
     ErrorCondition, Outcome, Refusal, Verdict, acknowledge_with, is_final, reject_unreadable_with,
 };
@@ -28,7 +29,7 @@ use crate::time::Hl7Time;
 /// A sender's address, as shown in logs.
 pub(super) type Peer<'a> = &'a (dyn fmt::Display + Sync);
 
-/// Longest control id in lists and logs, in characters: no version of HL7 allows more than 199.
+/// Longest control id in the list of refusals, in characters: no version of HL7 allows more than 199.
 const CONTROL_ID_SHOWN: usize = 199;
 
 impl<K: Sink> Inbound<K> {
@@ -110,7 +111,7 @@ impl<K: Sink> Inbound<K> {
         };
         let mut again = true;
         loop {
-            let target = match self.router.of(&read.msh).await {
+            let target = match self.router.of(&read.msh, &self.denials).await {
                 Ok(target) => target,
                 Err(refused) => {
                     self.metrics.frame(&self.interface);
@@ -123,12 +124,8 @@ impl<K: Sink> Inbound<K> {
                 self.metrics.frame(interface);
             }
             let _waiting = self.metrics.waiting(Direction::In, interface);
-            let answer = match self.link(&read.msh, &target) {
-                None => target.intake.take(read.id, read.message.clone()).await,
-                Some(link) => match link.take(read.id, &read.message).await {
-                    Some(answer) => answer,
-                    None => return (Outcome::Accepted, Some(target.interface.clone())),
-                },
+            let Some(answer) = self.submit(&read, &target).await else {
+                return (Outcome::Accepted, Some(target.interface.clone()));
             };
             if is_gone(&answer) && std::mem::take(&mut again) && self.router.forget(interface) {
                 continue;
@@ -147,6 +144,31 @@ impl<K: Sink> Inbound<K> {
                 }
             };
             return (outcome, Some(target.interface.clone()));
+        }
+    }
+
+    /// Submits a message, again and again while the cluster refuses the gateway's credentials. `None` if there is
+    /// nothing to store.
+    async fn submit(
+        &self,
+        read: &Read<'_>,
+        target: &Arc<Target<K>>,
+    ) -> Option<Result<Accepted, SendError>> {
+        loop {
+            let answer = match self.link(&read.msh, target) {
+                None => target.intake.take(read.id, read.message.clone()).await,
+                Some(link) => link.take(read.id, &read.message).await?,
+            };
+            if let Err(
+                SendError::Refused(refusal)
+                | SendError::Unsent(refusal)
+                | SendError::OutcomeUnknown(refusal),
+            ) = &answer
+                && self.denials.wait_to_retry(refusal).await
+            {
+                continue;
+            }
+            return Some(answer);
         }
     }
 
@@ -254,7 +276,7 @@ impl<K: Sink> Inbound<K> {
         (is_whole && msh.control_id().is_ok()).then_some(msh)
     }
 
-    /// Logs a refusal and adds it to the list of refusals.
+    /// Logs a refusal and adds it to the list of refusals. Only the list gets the control id, which is content.
     fn note(&self, interface: &str, payload: &[u8], outcome: &Outcome, peer: Peer<'_>) {
         let Some(refusal) = outcome.refusal() else {
             return;
@@ -265,9 +287,9 @@ impl<K: Sink> Inbound<K> {
             .map(|message| printable(message.msh().field(10), CONTROL_ID_SHOWN))
             .unwrap_or_default();
         if self.warnings.may_warn(interface) {
-            tracing::warn!(interface, %peer, control_id, reason, "a message was refused");
+            tracing::warn!(interface, %peer, reason, "a message was refused");
         } else {
-            tracing::debug!(interface, %peer, control_id, reason, "a message was refused");
+            tracing::debug!(interface, %peer, reason, "a message was refused");
         }
         let since = SystemTime::now()
             .duration_since(UNIX_EPOCH)

@@ -23,6 +23,7 @@ use uuid::Uuid;
 use super::route::{ASKED_EVERY, Target};
 use super::{Inbound, Sink};
 use crate::ack::{ErrorCondition, Refusal, Verdict};
+use crate::denials::Denials;
 use crate::msh::{Msh, is_blank, printable};
 
 /// MSA-4 where any number may come next.
@@ -108,6 +109,7 @@ impl Number {
 /// A numbered message, and the one whose numbers it goes by.
 pub(super) struct Link<'a, K> {
     numbers: &'a dyn Numbers,
+    denials: &'a Denials,
     target: Arc<Target<K>>,
     sender: String,
     number: Number,
@@ -127,6 +129,7 @@ impl<K: Sink> Inbound<K> {
         let numbers = self.numbers.as_deref()?;
         Some(Link {
             numbers,
+            denials: &self.denials,
             number: Number::read(msh).ok()??,
             target: Arc::clone(target),
             sender: msh.sender_id().to_string(),
@@ -137,7 +140,7 @@ impl<K: Sink> Inbound<K> {
     pub(super) async fn expected(&self, payload: &[u8], verdict: Verdict) -> Option<i64> {
         self.numbers.as_ref()?;
         let msh = self.addressed(payload).ok()?.msh();
-        let target = self.router.of(&msh).await.ok()?;
+        let target = self.router.of(&msh, &self.denials).await.ok()?;
         let link = self.link(&msh, &target)?;
         link.expected(verdict).await.ok()
     }
@@ -206,13 +209,17 @@ impl<K: Sink> Link<'_, K> {
 
     async fn last(&self) -> Result<u64, SendError> {
         let interface = self.target.interface.as_str();
-        answered(|| self.numbers.last(interface, &self.sender)).await
+        answered(self.denials, || self.numbers.last(interface, &self.sender)).await
     }
 
     /// Changes the last number, unless it has changed meanwhile.
     async fn change(&self, from: u64, to: u64) -> Result<(), SendError> {
         let interface = self.target.interface.as_str();
-        match answered(|| self.numbers.change(interface, &self.sender, from, to)).await {
+        match answered(self.denials, || {
+            self.numbers.change(interface, &self.sender, from, to)
+        })
+        .await
+        {
             Err(SendError::Refused(refusal)) if refusal.reason == Reason::Stale => Ok(()),
             changed => changed,
         }
@@ -221,11 +228,13 @@ impl<K: Sink> Link<'_, K> {
 
 /// Asks until a leader answers: the reply is delayed meanwhile, as every reply is without one.
 async fn answered<'a, T>(
+    denials: &Denials,
     ask: impl Fn() -> BoxFuture<'a, Result<T, CallError>>,
 ) -> Result<T, SendError> {
     loop {
         match ask().await {
             Ok(answer) => return Ok(answer),
+            Err(error) if denials.record(error.refusal(), ASKED_EVERY) => sleep(ASKED_EVERY).await,
             Err(CallError::Refused(refusal)) if !refusal.is_transient() => {
                 return Err(SendError::Refused(refusal));
             }

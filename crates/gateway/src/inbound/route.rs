@@ -22,6 +22,7 @@ use tokio::time::{Instant, sleep};
 use super::intake::{Intake, Sink};
 use crate::ack::{ErrorCondition, Outcome, Refusal};
 use crate::config::Unknown;
+use crate::denials::Denials;
 use crate::msh::Msh;
 use crate::template::Template;
 
@@ -149,7 +150,11 @@ impl<K: Sink> InterfaceRouter<K> {
 
     /// Finds the interface of a message by its header. If the interface is not known here yet, waits for a leader as
     /// long as it takes.
-    pub(super) async fn of(&self, msh: &Msh<'_>) -> Result<Arc<Target<K>>, Outcome> {
+    pub(super) async fn of(
+        &self,
+        msh: &Msh<'_>,
+        denials: &Denials,
+    ) -> Result<Arc<Target<K>>, Outcome> {
         match self {
             Self::One(target) => Ok(Arc::clone(target)),
             Self::ByHeader(many) => {
@@ -157,7 +162,7 @@ impl<K: Sink> InterfaceRouter<K> {
                 if let Some(target) = many.known().get(&name) {
                     return Ok(Arc::clone(target));
                 }
-                many.find(name).await
+                many.find(name, denials).await
             }
         }
     }
@@ -172,7 +177,7 @@ impl<K: Sink> InterfaceRouter<K> {
 }
 
 impl<K: Sink> RoutedInterfaces<K> {
-    async fn find(&self, name: String) -> Result<Arc<Target<K>>, Outcome> {
+    async fn find(&self, name: String, denials: &Denials) -> Result<Arc<Target<K>>, Outcome> {
         let found = loop {
             let asked = {
                 let _turn = self.asked.acquire().await;
@@ -180,6 +185,9 @@ impl<K: Sink> RoutedInterfaces<K> {
             };
             match asked {
                 Ok(found) => break found,
+                Err(error) if denials.record(error.refusal(), ASKED_EVERY) => {
+                    sleep(ASKED_EVERY).await
+                }
                 Err(CallError::Refused(refusal)) if !refusal.is_transient() => {
                     let text = refusal.text.clone();
                     return Err(Outcome::Failed(

@@ -17,7 +17,6 @@ use bytes::Bytes;
 use futures_util::{SinkExt, StreamExt};
 use ordo_client::{Accepted, Reason, SendError};
 use tokio::io::{AsyncWriteExt, DuplexStream};
-use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::codec::Framed;
@@ -113,6 +112,8 @@ impl Bench {
         };
         let (tasks, abort) = (TaskTracker::new(), CancellationToken::new());
         let inbound = Inbound {
+            tls: None,
+            denials: Denials::default(),
             interface: "RAD".to_owned(),
             router: InterfaceRouter::One(Arc::new(Target {
                 interface: "RAD".to_owned(),

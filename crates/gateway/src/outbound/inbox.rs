@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ordo_client::{Position, Uuid};
+use ordo_tls::{Cause, HandshakeError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
@@ -33,6 +34,8 @@ pub(super) struct MllpSession<S> {
     pub(super) replied: Option<Instant>,
     /// Replies that settled nothing.
     pub(super) surplus: u64,
+    /// The receiver's refusal of the gateway's certificate, which TLS 1.3 reports only at the first read.
+    pub(super) refusal: Option<HandshakeError>,
 }
 
 /// Result of reading from a connection.
@@ -92,6 +95,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpSession<S> {
             close_at: None,
             replied: None,
             surplus: 0,
+            refusal: None,
         }
     }
 
@@ -104,7 +108,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpSession<S> {
             Err(error @ ReadError::Frame(_)) if self.connection.is_understood() => {
                 Read::Broken(failed(&error))
             }
-            Err(error) => Read::End(Some(failed(&error))),
+            Err(error) => {
+                if let (ReadError::Io(error), None) = (&error, self.replied) {
+                    // These two causes can also occur after the receiver has read a message.
+                    let is_refusal =
+                        |it: &HandshakeError| !matches!(it.cause, Cause::Other | Cause::Plaintext);
+                    self.refusal = HandshakeError::within(error).filter(is_refusal);
+                }
+                Read::End(Some(failed(&error)))
+            }
         }
     }
 }

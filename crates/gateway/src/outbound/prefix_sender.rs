@@ -23,7 +23,9 @@ use tokio_util::task::TaskTracker;
 use super::shared_pause::SharedPause;
 use super::{Contact, Outbound, keeping_notes};
 use crate::config::{Connections, OutboundConfig, SendConfig};
+use crate::denials::Denials;
 use crate::metrics::Metrics;
+use crate::tls::TlsClient;
 
 /// Pause between looking for new interfaces.
 const ASKED_EVERY: Duration = Duration::from_secs(10);
@@ -37,6 +39,8 @@ type Names = BTreeSet<String>;
 /// Delivers messages of several interfaces to one receiver.
 pub(crate) struct PrefixSender {
     pub(crate) to: SendConfig,
+    pub(crate) tls: Option<Arc<TlsClient>>,
+    pub(crate) denials: Denials,
     pub(crate) limits: OutboundConfig,
     pub(crate) metrics: Metrics,
     pub(crate) admin: Admin,
@@ -64,15 +68,26 @@ impl PrefixSender {
 
     /// Keeps `names` up to date.
     async fn follow(&self, names: &watch::Sender<Names>) {
+        let mut was_empty = false;
         loop {
             match self.look().await {
                 Ok(found) => {
+                    // The cluster filters the list by the gateway's roles, so a missing role causes no refusal.
+                    if found.is_empty() && !was_empty {
+                        tracing::info!(
+                            interfaces = self.to.interface,
+                            destination = self.to.destination,
+                            "no interface with this prefix and destination exists, or the gateway has no role for one"
+                        );
+                    }
+                    was_empty = found.is_empty();
                     names.send_if_modified(|names| {
                         let changed = *names != found;
                         *names = found;
                         changed
                     });
                 }
+                Err(error) if self.denials.record(error.refusal(), ASKED_EVERY) => {}
                 // The next look is near, and a missing leader is reported elsewhere.
                 Err(error) => {
                     tracing::debug!(interfaces = self.to.interface, %error, "could not list the interfaces");
@@ -104,6 +119,8 @@ impl PrefixSender {
         };
         Outbound::new(
             to,
+            self.tls.clone(),
+            self.denials.clone(),
             self.limits.clone(),
             self.metrics.clone(),
             stop,
@@ -203,6 +220,9 @@ impl PrefixSender {
                 // The consumer is closed.
                 None => return,
                 Some(Err(error)) => {
+                    if let ConsumeError::Ended(refusal) = &error {
+                        self.denials.record(refusal, ASKED_EVERY);
+                    }
                     // Deleted, most of the time. If not, it is found again.
                     tracing::info!(interface = name, destination = self.to.destination, %error, "delivery stopped for this interface; it restarts if the interface still exists");
                     ended.insert(name);

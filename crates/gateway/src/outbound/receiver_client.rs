@@ -16,23 +16,25 @@
 //! since many receivers acknowledge everything; an end of the connection means unavailable.
 
 use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
 use ordo_client::Position;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
+use super::dial::{Dial, Tcp};
 use super::expect::{Commit, Expect};
 use super::inbox::{HeadState, Inbox, MllpSession, Read, UNBOUNDED};
 use super::sent_messages::{Acknowledgement, Message, Note, Reply};
 use crate::config::{ConnectionUse, Match, OutboundConfig, SendConfig};
-use crate::connection::{self, WriteError};
+use crate::connection::WriteError;
 use crate::msh::{Msh, MshError};
+use crate::tls::TlsClient;
 
 /// Most replies read before a message is sent; a receiver that has sent more is talking to itself.
 const AHEAD_MAX: usize = 256;
@@ -48,37 +50,6 @@ pub(super) enum SendOutcome {
     Nothing { reason: String, sent: bool },
     /// The receiver took the message (CA) and owes the application's reply. It is not sent again.
     Unanswered { reason: String },
-}
-
-/// Opens connections to the receiver.
-pub(super) trait Dial {
-    /// A connection.
-    type Stream: AsyncRead + AsyncWrite + Unpin + Send;
-    /// Connects; fails with a reason for people.
-    fn dial(&self) -> impl Future<Output = Result<Self::Stream, String>> + Send;
-}
-
-/// A receiver's address.
-pub(super) struct Tcp {
-    address: String,
-    limit: Duration,
-}
-
-impl Dial for Tcp {
-    type Stream = TcpStream;
-
-    async fn dial(&self) -> Result<TcpStream, String> {
-        let (address, limit) = (&self.address, self.limit);
-        let stream = match timeout(limit, TcpStream::connect(address)).await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(error)) => return Err(format!("no connection to {address}: {error}")),
-            Err(_) => return Err(format!("no connection to {address} within {limit:?}")),
-        };
-        if let Err(error) = connection::prepare(&stream) {
-            tracing::debug!(address, %error, "the options of an MLLP connection could not be set");
-        }
-        Ok(stream)
-    }
 }
 
 /// The connection to one receiver.
@@ -103,10 +74,11 @@ struct AckTimer {
 }
 
 impl ReceiverClient<Tcp> {
-    pub(super) fn to(to: &SendConfig, limits: OutboundConfig) -> Self {
+    pub(super) fn to(to: &SendConfig, tls: Option<Arc<TlsClient>>, limits: OutboundConfig) -> Self {
         let dial = Tcp {
             address: to.address.clone(),
             limit: limits.connect,
+            tls,
         };
         Self::new(dial, to, limits)
     }
@@ -175,8 +147,7 @@ impl<D: Dial> ReceiverClient<D> {
         };
         begin.await;
         if let Err(reason) = self.listen_first(&mut session).await {
-            let sent = false;
-            return SendOutcome::Nothing { reason, sent };
+            return self.lost(&session, reason, false);
         }
         // Last chance before it is sent again.
         if let Some(acknowledgement) = self.inbox.take_settled(position) {
@@ -193,9 +164,12 @@ impl<D: Dial> ReceiverClient<D> {
                 return SendOutcome::Unsendable { reason };
             }
             Err(error) => {
+                if self.to.tls.is_some() && matches!(error, WriteError::Io(_)) {
+                    // The receiver may have refused the handshake before it closed the connection.
+                    let _ = timeout(self.limits.silence, session.read()).await;
+                }
                 // No receiver takes a frame without its end as a message.
-                let (reason, sent) = (error.to_string(), false);
-                return SendOutcome::Nothing { reason, sent };
+                return self.lost(&session, error.to_string(), false);
             }
         }
         self.inbox.sent(&message, digest, expect);
@@ -459,9 +433,20 @@ impl<D: Dial> ReceiverClient<D> {
         reason: String,
     ) -> SendOutcome {
         match self.inbox.is_out(position) {
-            true => SendOutcome::Nothing { reason, sent: true },
+            true => self.lost(session, reason, true),
             false if expect.commit == Commit::Waits => unanswered("and has closed the connection"),
             false => self.taken(session, position),
+        }
+    }
+
+    /// Result for a connection that ended without a reply. A receiver that refused the handshake has read nothing.
+    fn lost(&self, session: &MllpSession<D::Stream>, reason: String, sent: bool) -> SendOutcome {
+        match &session.refusal {
+            Some(error) => SendOutcome::Nothing {
+                reason: self.dial.handshake_failed(error),
+                sent: false,
+            },
+            None => SendOutcome::Nothing { reason, sent },
         }
     }
 

@@ -16,6 +16,8 @@ fn outbound() -> Outbound {
     };
     Outbound::new(
         to,
+        None,
+        Denials::default(),
         limits,
         Metrics::new(),
         CancellationToken::new(),

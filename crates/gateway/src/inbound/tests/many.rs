@@ -81,6 +81,8 @@ pub(super) fn many_into<K: Sink>(
         }
     };
     let inbound = Inbound {
+        tls: None,
+        denials: Denials::default(),
         interface: "in/{MSH-4}.{MSH-6}".to_owned(),
         limits: InboundConfig::default(),
         messages: MessageConfig::default(),

@@ -44,7 +44,7 @@ async fn lab(limits: OutboundConfig) -> (Lab, ReceiverClient) {
         address: lab.address().to_string(),
         ..SendConfig::default()
     };
-    (lab, ReceiverClient::to(&to, limits))
+    (lab, ReceiverClient::to(&to, None, limits))
 }
 
 fn at(sequence: u64) -> Position {

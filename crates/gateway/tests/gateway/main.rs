@@ -1,6 +1,8 @@
 //! A whole gateway between MLLP and a node whose streams are played by the test.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
+mod security;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -79,7 +81,7 @@ async fn connect(gateway: &Gateway) -> Framed<TcpStream, MllpCodec> {
     Framed::new(stream, MllpCodec::default())
 }
 
-async fn code(sender: &mut Framed<TcpStream, MllpCodec>) -> String {
+async fn code(sender: &mut Framed<impl ordo_tls::Io, MllpCodec>) -> String {
     let reply = within(sender.next()).await.unwrap().unwrap();
     ReceivedAck::read(&reply).unwrap().code.to_string()
 }

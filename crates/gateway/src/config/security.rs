@@ -1,0 +1,326 @@
+//! TLS settings and credentials, and which connections they protect.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use ordo_client::Credentials;
+use ordo_server::config::{Table, TlsKey, TlsTable};
+use ordo_tls::{Connector, Mode, Settings, is_host};
+
+use super::check::is_loopback;
+use super::{GatewayConfig, SendConfig};
+
+pub(super) const NAME_ALLOWED: &str = "a DNS name or an IP address, without a port";
+
+/// TLS on the connections to a receiver.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SendTls {
+    /// The CAs or fingerprints that are trusted, and the gateway's client certificate.
+    pub settings: Settings,
+    /// Name expected in the receiver's certificate; `None` for the host of its address.
+    pub server_name: Option<String>,
+}
+
+/// The gateway's credentials for the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CredentialsConfig {
+    /// PEM file with the CAs of the nodes' certificates; turns TLS on.
+    pub ca: Option<PathBuf>,
+    /// PEM file with the client certificate.
+    pub certificate: Option<PathBuf>,
+    /// PEM file with its key.
+    pub key: Option<PathBuf>,
+    /// Name expected in the nodes' certificates, instead of the host of each address.
+    pub server_name: Option<String>,
+    /// File with a token.
+    pub token_file: Option<PathBuf>,
+}
+
+/// How the connections of one address are protected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Endpoint {
+    /// Its key in the configuration: `cluster[0]`, `listen[0]`, `send[0]` or `http`.
+    pub key: String,
+    /// The address.
+    pub address: String,
+    /// Whether TLS is used.
+    pub tls: Mode,
+    /// Whether the other end must present a certificate.
+    pub peer_certificate: Mode,
+    /// True if that certificate is checked by its fingerprint instead of a CA.
+    pub is_pinned: bool,
+}
+
+impl CredentialsConfig {
+    /// The credentials for the client library. No file is read.
+    #[must_use]
+    pub fn credentials(&self) -> Credentials {
+        let mut credentials = Credentials::new();
+        if let Some(ca) = &self.ca {
+            credentials = credentials.ca(ca);
+        }
+        if let (Some(certificate), Some(key)) = (&self.certificate, &self.key) {
+            credentials = credentials.certificate(certificate, key);
+        }
+        if let Some(name) = &self.server_name {
+            credentials = credentials.server_name(name);
+        }
+        if let Some(path) = &self.token_file {
+            credentials = credentials.token_file(path);
+        }
+        credentials
+    }
+}
+
+impl SendConfig {
+    /// The name that the receiver's certificate must have, unless it is pinned.
+    pub(crate) fn server_name(&self) -> &str {
+        let given = self.tls.as_ref().and_then(|tls| tls.server_name.as_deref());
+        given.unwrap_or_else(|| Connector::host_of(&self.address))
+    }
+}
+
+impl GatewayConfig {
+    /// Lists all addresses with their protection.
+    #[must_use]
+    pub fn endpoints(&self) -> Vec<Endpoint> {
+        let nodes = self.cluster.iter().enumerate().map(|(i, address)| {
+            let tls = self.cluster_tls();
+            Endpoint::outgoing(format!("cluster[{i}]"), address, tls.as_ref())
+        });
+        let listen = self.listen.iter().enumerate().map(|(i, listen)| {
+            Endpoint::incoming(format!("listen[{i}]"), listen.address, &listen.tls)
+        });
+        let send = self.send.iter().enumerate().map(|(i, send)| {
+            let tls = send.tls.as_ref().map(|tls| &tls.settings);
+            Endpoint::outgoing(format!("send[{i}]"), &send.address, tls)
+        });
+        let http = |address| Endpoint::incoming("http".to_owned(), address, &self.http_tls);
+        let all = nodes.chain(listen).chain(send).chain(self.http.map(http));
+        all.collect()
+    }
+
+    /// Describes every address beyond loopback on which messages may travel in plaintext.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        // The HTTP pages contain no messages.
+        let is_exposed = |it: &Endpoint| {
+            it.key != "http" && it.tls != Mode::Required && !is_loopback(&it.address)
+        };
+        let warning = |Endpoint { key, address, .. }| {
+            format!(
+                "{key}: messages may cross the network in plaintext at {address:?}; configure and require TLS"
+            )
+        };
+        let exposed = self.endpoints().into_iter().filter(is_exposed);
+        exposed.map(warning).collect()
+    }
+
+    /// The TLS files of the connections to the cluster, if those use TLS.
+    pub(crate) fn cluster_tls(&self) -> Option<Settings> {
+        let credentials = self.credentials.as_ref().filter(|it| it.ca.is_some())?;
+        Some(Settings {
+            ca: credentials.ca.clone(),
+            certificate: credentials.certificate.clone(),
+            key: credentials.key.clone(),
+            ..Settings::default()
+        })
+    }
+}
+
+impl Endpoint {
+    fn incoming(key: String, address: SocketAddr, tls: &Settings) -> Self {
+        let is_on = tls.mode != Mode::Off;
+        Self {
+            key,
+            address: address.to_string(),
+            tls: tls.mode,
+            peer_certificate: if is_on {
+                tls.client_certificate
+            } else {
+                Mode::Off
+            },
+            is_pinned: is_on && !tls.fingerprints.is_empty(),
+        }
+    }
+
+    fn outgoing(key: String, address: &str, tls: Option<&Settings>) -> Self {
+        let mode = tls.map_or(Mode::Off, |_| Mode::Required);
+        Self {
+            key,
+            address: address.to_owned(),
+            tls: mode,
+            peer_certificate: mode,
+            is_pinned: tls.is_some_and(|tls| !tls.fingerprints.is_empty()),
+        }
+    }
+}
+
+impl fmt::Display for Endpoint {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}: ", self.key, self.address.escape_debug())?;
+        match self.tls {
+            Mode::Off => return f.write_str("plaintext"),
+            Mode::Optional => f.write_str("TLS or plaintext")?,
+            Mode::Required => f.write_str("TLS")?,
+        }
+        let by = if self.is_pinned { "fingerprint" } else { "CA" };
+        match self.peer_certificate {
+            Mode::Off => f.write_str(", no client certificate"),
+            Mode::Optional => write!(f, ", optional client certificate verified by {by}"),
+            Mode::Required => write!(f, ", peer verified by {by}"),
+        }
+    }
+}
+
+/// Reads `[http_tls]` or `[listen.tls]`, which has `keys`.
+pub(super) fn read_listener(mut table: Table<'_>, keys: &[TlsKey]) -> Settings {
+    let read = TlsTable::read(&mut table, keys);
+    let settings = read.listener(&table, &TlsTable::default(), Mode::Required);
+    table.finish();
+    settings
+}
+
+pub(super) fn read_send(mut table: Table<'_>) -> SendTls {
+    let read = TlsTable::read(&mut table, &[TlsKey::Fingerprints, TlsKey::DeniedSerials]);
+    let server_name = read_server_name(&mut table);
+    let settings = read.outgoing(&table);
+    table.finish();
+    SendTls {
+        settings,
+        server_name,
+    }
+}
+
+pub(super) fn read_credentials(mut table: Table<'_>) -> CredentialsConfig {
+    const TOKEN_FILE: &str = "a file that contains a token";
+    let read = TlsTable::read(&mut table, &[]);
+    let server_name = read_server_name(&mut table);
+    let mut token_file = table.path("token_file", TOKEN_FILE);
+    // The error about a missing file would quote it.
+    let is_token = |path: &mut PathBuf| {
+        let text = path.to_string_lossy();
+        !text.contains(['/', '.']) && text.parse::<ordo_client::Secret>().is_ok()
+    };
+    if token_file.take_if(is_token).is_some() {
+        table.invalid("token_file", "a token instead of its path", TOKEN_FILE);
+    }
+    let tls_keys = ["ca", "certificate", "key", "server_name"];
+    let tls = match tls_keys.iter().any(|key| table.has(key)) {
+        true => read.outgoing(&table),
+        false => Settings::default(),
+    };
+    table.finish();
+    CredentialsConfig {
+        ca: tls.ca,
+        certificate: tls.certificate,
+        key: tls.key,
+        server_name,
+        token_file,
+    }
+}
+
+fn read_server_name(table: &mut Table<'_>) -> Option<String> {
+    table.get_if("server_name", NAME_ALLOWED, |name: &String| is_host(name))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    const CLUSTER: &str = "cluster = ['127.0.0.1:7400']\n";
+    const LISTEN: &str = "[[listen]]\naddress = '0.0.0.0:2575'\ninterface = 'RAD'\n";
+    const SEND: &str = "[[send]]\naddress = 'lab.example:2576'\ninterface = 'RAD'\n";
+    const FILES: &str = "certificate = 'a.crt'\nkey = 'a.key'\n";
+
+    #[test]
+    fn required_tls_needs_no_allow_plaintext_and_is_shown() {
+        let pin = "ab".repeat(32);
+        let text = format!(
+            "{CLUSTER}http = '0.0.0.0:9120'\n[http_tls]\n{FILES}[credentials]\nca = 'ca.crt'\ntoken_file = 't'\n\
+             {LISTEN}[listen.tls]\n{FILES}ca = 'ca.crt'\n{SEND}[send.tls]\nfingerprints = ['{pin}']"
+        );
+        let config = GatewayConfig::parse(&text).unwrap();
+        let shown: Vec<_> = config.endpoints().iter().map(Endpoint::to_string).collect();
+        let expected = [
+            "cluster[0] 127.0.0.1:7400: TLS, peer verified by CA",
+            "listen[0] 0.0.0.0:2575: TLS, peer verified by CA",
+            "send[0] lab.example:2576: TLS, peer verified by fingerprint",
+            "http 0.0.0.0:9120: TLS, no client certificate",
+        ];
+        assert_eq!(shown, expected);
+        assert!(config.warnings().is_empty());
+        let unusable = config.check_files().unwrap_err().0;
+        let keys: Vec<_> = unusable.iter().map(|problem| &problem.key[..]).collect();
+        let expected = [
+            "listen[0].tls.certificate",
+            "http_tls.certificate",
+            "credentials.ca",
+        ];
+        assert_eq!(keys, expected);
+        let expected = Credentials::new().ca("ca.crt").token_file("t");
+        assert_eq!(config.credentials.unwrap().credentials(), expected);
+    }
+
+    #[test]
+    fn allowed_plaintext_is_a_warning_only_beyond_loopback() {
+        let text = format!(
+            "{CLUSTER}allow_plaintext = true\n{LISTEN}[listen.tls]\n{FILES}mode = 'optional'\n{SEND}"
+        );
+        let warnings = GatewayConfig::parse(&text).unwrap().warnings();
+        let keys: Vec<_> = warnings
+            .iter()
+            .filter_map(|it| it.split(':').next())
+            .collect();
+        assert_eq!(keys, ["listen[0]", "send[0]"]);
+    }
+
+    #[test]
+    fn invalid_settings_are_reported_under_their_keys() {
+        let listen = format!("{LISTEN}[listen.tls]\n{FILES}");
+        let token = ordo_client::Secret::from_random([7; 32]);
+        let token = token.expose();
+        for (text, key) in [
+            (format!("{listen}mode = 'optional'"), "listen[0].address"),
+            (
+                format!("{listen}client_certificate = 'required'"),
+                "listen[0].tls.ca",
+            ),
+            (
+                format!("{listen}fingerprints = ['ab']"),
+                "listen[0].tls.fingerprints[0]",
+            ),
+            (format!("{SEND}[send.tls]"), "send[0].tls.ca"),
+            (
+                format!("{SEND}[send.tls]\nca = 'c'\nmode = 'off'"),
+                "send[0].tls.mode",
+            ),
+            (
+                format!("{SEND}[send.tls]\nca = 'c'\nserver_name = 'a:1'"),
+                "send[0].tls.server_name",
+            ),
+            (
+                format!("{}[send.tls]\nca = 'c'", SEND.replace("lab", "l*b")),
+                "send[0].address",
+            ),
+            (format!("{listen}[http_tls]\n{FILES}"), "http"),
+            (format!("{listen}[credentials]\n{FILES}"), "credentials.ca"),
+            (
+                format!("{listen}[credentials]\ntoken = '{token}'"),
+                "credentials.token",
+            ),
+            (
+                format!("{listen}[credentials]\ntoken_file = '{token}'"),
+                "credentials.token_file",
+            ),
+        ] {
+            let errors = GatewayConfig::parse(&format!("{CLUSTER}{text}")).unwrap_err();
+            let keys: Vec<_> = errors.0.iter().map(|problem| &problem.key[..]).collect();
+            assert_eq!(keys, [key], "{text}");
+            assert!(!errors.to_string().contains(token));
+        }
+    }
+}

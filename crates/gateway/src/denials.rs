@@ -1,0 +1,100 @@
+//! Refusals of the gateway's credentials or roles by the cluster.
+//!
+//! They are no fault of a message, so whatever was refused is retried, as it is without a leader. This module keeps the
+//! latest refusal for `/readyz` and logs it.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use ordo_client::Refusal;
+use tokio::time::{Instant, sleep};
+
+/// Pause before a refused request of a sender is repeated.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// Time after the retry was due for which a refusal is still reported. By then a failed retry has renewed it.
+const REPORTED_FOR: Duration = Duration::from_secs(5);
+/// Pause between log lines.
+const LOG_EVERY: Duration = Duration::from_secs(60);
+
+/// The latest refusal of one kind of request. Cheap to clone; clones share it.
+#[derive(Clone, Default)]
+pub(crate) struct Denials(Arc<Mutex<Option<Denial>>>);
+
+struct Denial {
+    text: String,
+    until: Instant,
+    logged_at: Instant,
+}
+
+impl Denials {
+    /// Returns true, and records it, if `refusal` is about the credentials. The caller retries within `pause`.
+    pub(crate) fn record(&self, refusal: &Refusal, pause: Duration) -> bool {
+        if !refusal.is_about_credentials() {
+            return false;
+        }
+        let now = Instant::now();
+        let text = format!("the cluster refuses the gateway's credentials or role: {refusal}");
+        let mut latest = self.latest();
+        let ongoing = latest.take().filter(|denial| now < denial.until);
+        let logged_at = ongoing.as_ref().map(|denial| denial.logged_at);
+        let logged_at = logged_at.filter(|at| now - *at < LOG_EVERY);
+        if logged_at.is_none() {
+            tracing::error!(
+                "{text}; messages wait until the credentials are replaced or the role is granted"
+            );
+        }
+        let until = now + pause + REPORTED_FOR;
+        *latest = Some(Denial {
+            text,
+            until: ongoing.map_or(until, |denial| denial.until.max(until)),
+            logged_at: logged_at.unwrap_or(now),
+        });
+        true
+    }
+
+    /// Returns true after a pause if `refusal` is about the credentials, and false at once otherwise.
+    pub(crate) async fn wait_to_retry(&self, refusal: &Refusal) -> bool {
+        let is_denied = self.record(refusal, RETRY_AFTER);
+        if is_denied {
+            sleep(RETRY_AFTER).await;
+        }
+        is_denied
+    }
+
+    /// Describes the refusal, while there is one.
+    pub(crate) fn current(&self) -> Option<String> {
+        let latest = self.latest();
+        let ongoing = latest
+            .as_ref()
+            .filter(|denial| Instant::now() < denial.until);
+        ongoing.map(|denial| denial.text.clone())
+    }
+
+    fn latest(&self) -> MutexGuard<'_, Option<Denial>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ordo_client::Reason;
+    use ordo_wire::status::Failure;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_denial_is_reported_until_its_retry_has_not_failed() {
+        let refusal = |reason| Refusal::from(Failure::new(reason, "no role").to_status());
+        let denials = Denials::default();
+        assert!(!denials.wait_to_retry(&refusal(Reason::TooLarge)).await);
+        assert_eq!(denials.current(), None);
+        assert!(
+            denials
+                .wait_to_retry(&refusal(Reason::PermissionDenied))
+                .await
+        );
+        assert!(denials.current().is_some_and(|it| it.contains("no role")));
+        sleep(REPORTED_FOR).await;
+        assert_eq!(denials.current(), None);
+    }
+}
