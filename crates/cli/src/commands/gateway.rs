@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use ordo_client::Cluster;
-use ordo_gateway::config::{GatewayConfig, ListenConfig, SendConfig};
+use ordo_client::{Cluster, ConnectError, Credentials};
+use ordo_gateway::config::{CredentialsConfig, Endpoint, GatewayConfig, ListenConfig, SendConfig};
 use ordo_gateway::gateway::Gateway;
 use ordo_gateway::refusals;
 use serde_json::json;
@@ -18,7 +18,8 @@ use crate::views::RefusalRow;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "With --config, the cluster addresses come from the file and --cluster is ignored.",
+    after_help = "With --config, the cluster addresses come from the file and --cluster is ignored. If the file \
+                  has a [credentials] table, it replaces the credentials from flags, environment and context.",
     args_conflicts_with_subcommands = true,
     subcommand_negates_reqs = true
 )]
@@ -39,7 +40,7 @@ pub struct Args {
     /// Serve /healthz, /readyz and /metrics at this address. Overrides the file.
     #[arg(long, value_name = "ADDR")]
     http: Option<SocketAddr>,
-    /// Allow MLLP, which is never encrypted, on addresses other than loopback.
+    /// Allow MLLP without required TLS on addresses other than loopback.
     #[arg(long)]
     allow_plaintext: bool,
 }
@@ -52,7 +53,8 @@ enum Command {
     Refusals(RefusalsArgs),
     /// Validate a gateway configuration without starting the gateway.
     ///
-    /// Exits with status 2 if the configuration is invalid.
+    /// Reads the certificates, keys and token that it names, and shows which connections are encrypted. Exits with
+    /// status 2 if the configuration is invalid.
     Check(CheckArgs),
 }
 
@@ -106,19 +108,84 @@ fn refusals(global: &Global, args: RefusalsArgs) -> Result<()> {
 }
 
 fn check(global: &Global, args: &CheckArgs) -> Result<()> {
-    let config = load(&args.config, |_| {})?;
-    connect(&config)?;
+    let mut config = load(&args.config, |_| {})?;
+    let (_, mut warnings) = connect(global, &mut config)?;
+    warnings.extend(config.warnings());
     let (listen, send) = (config.listen.len(), config.send.len());
-    let sentence = format!(
+    let mut text = format!(
         "{} has no errors: {listen} [[listen]], {send} [[send]]",
         args.config.display()
     );
-    Output::new(global.output).done(&sentence, &json!({ "listen": listen, "send": send }))
+    let endpoints = config.endpoints();
+    text.extend(endpoints.iter().map(|endpoint| format!("\n  {endpoint}")));
+    text.extend(
+        warnings
+            .iter()
+            .map(|warning| format!("\nwarning: {warning}")),
+    );
+    let row = |it: &Endpoint| {
+        json!({
+            "key": it.key,
+            "address": it.address,
+            "tls": it.tls.as_str(),
+            "peer_certificate": it.peer_certificate.as_str(),
+            "pinned": it.is_pinned,
+        })
+    };
+    let endpoints: Vec<_> = endpoints.iter().map(row).collect();
+    let object =
+        json!({ "listen": listen, "send": send, "endpoints": endpoints, "warnings": warnings });
+    Output::new(global.output).done(&text, &object)
 }
 
-/// Creates the client of the configured cluster. It connects on first use.
-fn connect(config: &GatewayConfig) -> Result<Cluster, UsageError> {
-    Cluster::connect(&config.cluster).map_err(|error| UsageError(format!("cluster: {error}")))
+/// Checks the files, and creates the client of the configured cluster, which connects on first use. Returns it with
+/// warnings about credentials that are not used. Global credentials that apply are entered into `config`.
+fn connect(global: &Global, config: &mut GatewayConfig) -> Result<(Cluster, Vec<String>)> {
+    config
+        .check_files()
+        .map_err(|errors| UsageError(errors.to_string()))?;
+    // With these addresses, a context applies only if it is for this cluster.
+    let global = Global {
+        cluster: config.cluster.clone(),
+        ..global.clone()
+    };
+    let mut warnings = Vec::new();
+    let credentials = if let Some(own) = &config.credentials {
+        if global.credentials().ok() != Some(Credentials::new()) {
+            let text = "the credentials from flags, environment or context are ignored, because the configuration has [credentials]";
+            warnings.push(text.to_owned());
+        }
+        own.credentials()
+    } else {
+        let connection = global.connection()?;
+        if let Some(name) = &connection.skipped_context {
+            warnings.push(format!("the context {name:?} is not used, because it has other addresses; give --context to use it"));
+        }
+        if connection.settings.credentials() != Credentials::new() {
+            let cluster = connection.connect()?;
+            let given = connection.settings;
+            config.credentials = Some(CredentialsConfig {
+                ca: given.ca,
+                certificate: given.certificate,
+                key: given.key,
+                server_name: given.server_name,
+                token_file: given.token_file,
+            });
+            return Ok((cluster, warnings));
+        }
+        Credentials::new()
+    };
+    let builder = Cluster::builder().addresses(&config.cluster);
+    let cluster = builder
+        .credentials(credentials)
+        .build()
+        .map_err(|error| match error {
+            ConnectError::Credentials { setting, text } => {
+                UsageError(format!("credentials.{setting} is unusable: {text}"))
+            }
+            error => UsageError(format!("cluster: {error}")),
+        })?;
+    Ok((cluster, warnings))
 }
 
 /// Reads a configuration, and checks what `change` makes of it.
@@ -162,7 +229,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         config.http = args.http.or(config.http);
         config.allow_plaintext |= args.allow_plaintext;
     };
-    let config = match &args.config {
+    let mut config = match &args.config {
         Some(path) => load(path, change)?,
         None => {
             let mut config = GatewayConfig {
@@ -176,7 +243,10 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
             config
         }
     };
-    let cluster = connect(&config)?;
+    let (cluster, warnings) = connect(global, &mut config)?;
+    for warning in warnings {
+        tracing::warn!("{warning}");
+    }
     let gateway = Gateway::start(config, &cluster)
         .await
         .context("starting the gateway")?;
