@@ -1,5 +1,6 @@
 //! State shared by the services of a node.
 
+use crate::access::Gate;
 use crate::config::Config;
 use crate::identity::Identity;
 use crate::ids::draw_uuid;
@@ -7,7 +8,7 @@ use crate::leader::{self, LeaderView};
 use crate::membership::Membership;
 use crate::metrics::Metrics;
 use crate::proposer::{Proposer, WallClock};
-use crate::raft::{Peers, Raft};
+use crate::raft::{Forwarder, Peers, Raft};
 use crate::resources::admission::Admission;
 use crate::resources::cluster::ClusterResources;
 use crate::transport::security::Security;
@@ -57,6 +58,8 @@ pub struct Context {
     pub rng: Arc<Mutex<StdRng>>,
     /// Channels to the other nodes.
     pub(crate) peers: Peers,
+    /// Authenticates callers.
+    pub(crate) gate: Arc<Gate>,
     /// TLS on the ports.
     pub(crate) security: Arc<Security>,
     /// Cancelled when the node begins to stop: streams end then.
@@ -119,6 +122,15 @@ impl Context {
         let since = Instant::now().checked_sub(BEGIN_WITHIN);
         self.proposer.has_quorum()
             && since.is_none_or(|since| self.peers.confirmations.reach(&self.raft, since))
+    }
+
+    /// The way to the leader, whichever node that is.
+    pub(crate) fn forwarder(&self) -> Forwarder {
+        Forwarder {
+            raft: self.raft.clone(),
+            peers: self.peers.clone(),
+            proposer: self.proposer.clone(),
+        }
     }
 
     /// A random id.

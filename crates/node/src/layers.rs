@@ -4,18 +4,20 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules, lowest first. Outside its tests, a module may only use those before it.
-const LAYERS: [&str; 19] = [
+const LAYERS: [&str; 21] = [
     "limits",
     "fixed_map",
     "log_throttle",
     "ids",
     "config",
     "identity",
+    "recovery",
     "level",
     "metrics",
     "transport",
     "resources",
     "proposer",
+    "access",
     "leader",
     "raft",
     "membership",

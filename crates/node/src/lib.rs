@@ -7,6 +7,7 @@
 //!
 //! Imports between the top-level modules run one way; `layers.rs` has the order.
 
+mod access;
 pub mod components;
 pub mod config;
 pub mod context;
@@ -24,6 +25,7 @@ pub mod membership;
 pub mod metrics;
 pub mod proposer;
 pub mod raft;
+pub mod recovery;
 pub mod resources;
 pub mod serve;
 pub mod services;

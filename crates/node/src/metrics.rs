@@ -1,9 +1,11 @@
 //! Metrics for Prometheus. No label has more values than the protocol has names, but for `interface`, which has a bound of
 //! its own.
 
+mod access;
 mod connections;
 mod interfaces;
 
+pub(crate) use access::AccessMetrics;
 pub(crate) use connections::ConnectionMetrics;
 pub use interfaces::InterfaceMetrics;
 pub(crate) use interfaces::Survey;
@@ -74,6 +76,7 @@ pub struct Metrics {
     /// Disk and memory used by storage.
     pub storage: StorageMetrics,
     pub(crate) connections: ConnectionMetrics,
+    pub(crate) access: AccessMetrics,
 }
 
 /// State of consensus; updated when the metrics are read.
@@ -163,6 +166,7 @@ impl Default for Metrics {
             raft: RaftMetrics::default(),
             storage: StorageMetrics::default(),
             connections: ConnectionMetrics::default(),
+            access: AccessMetrics::default(),
         };
         metrics.register();
         metrics
@@ -179,6 +183,7 @@ impl Metrics {
         self.raft.register(&mut registry);
         self.storage.register(&mut registry);
         self.connections.register(&mut registry);
+        self.access.register(&mut registry);
         self.registry = registry;
     }
 
@@ -296,11 +301,7 @@ impl Metrics {
 
     /// Counts one refusal.
     pub fn refused(&self, reason: Reason) {
-        let reason = reason
-            .as_str_name()
-            .strip_prefix("REASON_")
-            .unwrap_or("UNSPECIFIED");
-        self.refusals.get_or_create(&[("reason", reason)]).inc();
+        self.refusals.get_or_create(&label_of(reason)).inc();
     }
 
     /// Observer that records the machine thread's steps.
@@ -488,6 +489,12 @@ impl StorageMetrics {
             self.flushed_index.clone(),
         );
     }
+}
+
+/// The label `reason`.
+fn label_of(reason: Reason) -> Label {
+    let name = reason.as_str_name().strip_prefix("REASON_");
+    [("reason", name.unwrap_or("UNSPECIFIED"))]
 }
 
 /// Counts a stream or a connection as open until dropped.

@@ -6,6 +6,7 @@ mod confirmations;
 mod consensus;
 mod convert;
 mod fence;
+mod forward;
 mod handshake;
 mod levels;
 mod network;
@@ -19,6 +20,7 @@ pub(crate) use calls::{Identified, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, Peers, WINDOW
 pub use consensus::RaftConsensus;
 pub(crate) use convert::bytes_of;
 pub use fence::LogPosition;
+pub(crate) use forward::Forwarder;
 pub(crate) use handshake::NodeName;
 pub(crate) use levels::{Unsupported, check_level};
 pub(crate) use network::PeerNetwork;

@@ -1,5 +1,6 @@
 //! Runs a whole node: opens, serves, watches and stops it.
 
+mod access;
 mod compact;
 mod consensus;
 mod descriptors;
@@ -227,6 +228,7 @@ impl Basis {
             store,
             readers: Arc::new(Semaphore::new(READERS_MAX)),
             proposer: intake.proposer,
+            gate: intake.gate,
             admission: intake.admission,
             resources: intake.resources,
             cluster: Arc::new(cluster),

@@ -1,6 +1,7 @@
 //! The public gRPC services: they check, propose and wait. The answers come from the state machine.
 
 mod admin;
+mod authorize;
 mod delivery;
 mod ingest;
 mod outstanding;
@@ -10,6 +11,8 @@ mod stream;
 mod tests;
 mod watch;
 mod work;
+
+pub(crate) use authorize::{Authorize, first_admins};
 
 use crate::context::Context;
 use crate::leader::{Event, LeaderView};

@@ -89,7 +89,8 @@ fn host_of(name: &GeneralName<'_>) -> Option<String> {
 }
 
 /// Formats milliseconds since 1970 as in RFC 3339.
-pub(crate) fn date(ms: u64) -> impl fmt::Display {
+#[must_use]
+pub fn date(ms: u64) -> impl fmt::Display {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms.min(TIME_MS_MAX)))
 }
 

@@ -16,7 +16,7 @@ mod settings;
 mod verifier;
 
 pub use acceptor::{Acceptor, NEEDS_TLS, Session};
-pub use certificate::{Certificate, Fingerprint, Serial};
+pub use certificate::{Certificate, Fingerprint, Serial, date};
 pub use connector::Connector;
 pub use error::{Cause, HandshakeError, LoadError};
 pub use reload::{FileStatus, Reload, watch};

@@ -97,17 +97,23 @@ impl AccessConfig {
         }
     }
 
-    /// Checks that the first admin can authenticate.
-    pub(super) fn check_admin(&self, tls: &TlsConfig, problems: &mut Vec<Problem>) {
-        if let Some(path) = &self.admin_token_file
-            && let Err(error) = Secret::read(path)
-        {
+    /// Reads the first admin's token, if there is one.
+    pub(crate) fn admin_token(&self) -> Result<Option<Secret>, Problem> {
+        let Some(path) = &self.admin_token_file else {
+            return Ok(None);
+        };
+        Secret::read(path).map(Some).map_err(|error| {
             let found = match is_token(path) {
                 true => "a token instead of its file's path".to_owned(),
                 false => format!("unusable: {error}"),
             };
-            problems.push(Problem::new("access.admin_token_file", found, TOKEN_FILE));
-        }
+            Problem::new("access.admin_token_file", found, TOKEN_FILE)
+        })
+    }
+
+    /// Checks that the first admin can authenticate.
+    pub(super) fn check_admin(&self, tls: &TlsConfig, problems: &mut Vec<Problem>) {
+        problems.extend(self.admin_token().err());
         let asks = tls.public.mode != Mode::Off && tls.public.client_certificate != Mode::Off;
         if let (Some(name), false) = (&self.admin_certificate_name, asks) {
             problems.push(Problem::new(

@@ -6,6 +6,7 @@ use super::events::Event;
 use super::leader_view::LeaderView;
 use super::quarantine_log::QuarantineLog;
 use super::releaser::Releaser;
+use crate::access::Gate;
 use crate::ids::{DestinationKey, MessageRef};
 use crate::metrics::Metrics;
 use crate::proposer::{LoopsLink, Proposed, Proposer, Tag};
@@ -31,6 +32,7 @@ const LOSSES_AT_ONCE: usize = 512;
 /// Dispatcher, releaser and timers. Idle on every node but the leader.
 pub struct Loops {
     proposer: Proposer,
+    gate: Arc<Gate>,
     admission: Arc<Admission>,
     metrics: Arc<Metrics>,
     wake: watch::Sender<Option<Instant>>,
@@ -53,8 +55,9 @@ pub struct Timers(watch::Receiver<Option<Instant>>);
 impl Loops {
     /// Loops that propose through `proposer`, with the timers that wake them.
     #[must_use]
-    pub fn new(
+    pub(crate) fn new(
         proposer: Proposer,
+        gate: Arc<Gate>,
         admission: Arc<Admission>,
         metrics: Arc<Metrics>,
     ) -> (Self, Timers) {
@@ -62,6 +65,7 @@ impl Loops {
         (
             Self {
                 proposer,
+                gate,
                 admission,
                 metrics,
                 wake,
@@ -326,6 +330,7 @@ impl Observer for Loops {
 
     fn applied(&mut self, view: View<'_>, batch: &ApplyBatch) {
         self.proposer.level_applied(view.state.level());
+        self.gate.follow(view.state.access());
         self.quarantined
             .follow(view.state, &batch.effects, &self.metrics);
         if self.leading.is_none() {
@@ -393,6 +398,7 @@ impl Observer for Loops {
 
     fn installed(&mut self, view: View<'_>) {
         self.proposer.level_applied(view.state.level());
+        self.gate.follow(view.state.access());
         self.quarantined.look(view.state, &self.metrics);
         // A leader installs no snapshots: whoever sent this one leads, and the end of this one's lead is on its way.
         self.follow(view.store);
@@ -400,6 +406,7 @@ impl Observer for Loops {
 
     fn loaded(&mut self, view: View<'_>) {
         self.proposer.level_applied(view.state.level());
+        self.gate.follow(view.state.access());
         self.follow(view.store);
         self.quarantined.look(view.state, &self.metrics);
     }

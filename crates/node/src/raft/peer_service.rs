@@ -1,12 +1,13 @@
 //! Answers calls from the other nodes.
 
 use super::fence::Fences;
+use super::forward::Forwarder;
 use super::handshake::{
     self, NodeName, check, check_caller_level, check_candidate, check_certificate, check_vote,
 };
 use super::levels::Levels;
 use super::succession::Succession;
-use super::{Peers, Raft, convert, snapshot};
+use super::{Raft, convert, snapshot};
 use crate::config::TlsConfig;
 use crate::identity::{Identity, IdentityError};
 use crate::level::SUPPORTED;
@@ -35,6 +36,7 @@ const FULL_PAUSE: Duration = Duration::from_millis(500);
 pub(crate) struct PeerService {
     raft: Raft,
     succession: Succession,
+    forwarder: Forwarder,
     identity: Arc<Identity>,
     tls: TlsConfig,
     fences: Fences,
@@ -51,14 +53,15 @@ pub(crate) struct PeerService {
 impl PeerService {
     /// Creates the service; `public` is the address at which clients reach this node.
     pub(crate) fn server(
-        raft: Raft,
+        forwarder: Forwarder,
         identity: Arc<Identity>,
-        peers: &Peers,
         store: StateStore,
         public: String,
         resources: Arc<ClusterResources>,
     ) -> PeerServiceServer<Self> {
+        let (raft, peers) = (forwarder.raft.clone(), forwarder.peers.clone());
         PeerServiceServer::new(Self {
+            forwarder,
             succession: Succession::new(raft.clone()),
             raft,
             identity,
@@ -357,6 +360,15 @@ impl proto::peer_service_server::PeerService for PeerService {
             node_id: shown.vote.node_id,
             index: shown.index,
         }))
+    }
+
+    async fn forward(
+        &self,
+        request: Request<proto::ForwardRequest>,
+    ) -> Result<Response<proto::ForwardResponse>, Status> {
+        let from = self.check(&request)?;
+        let applied_index = self.forwarder.serve(from, request.into_inner()).await?;
+        Ok(Response::new(proto::ForwardResponse { applied_index }))
     }
 
     async fn get_room(

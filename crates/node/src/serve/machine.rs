@@ -3,6 +3,7 @@
 use super::storage::{OpenedStorage, Threads, drive};
 use super::tasks::LoopTasks;
 use super::{Seams, storage_failed};
+use crate::access::Gate;
 use crate::components::Components;
 use crate::config::Config;
 use crate::error::ServeError;
@@ -32,6 +33,7 @@ pub(super) struct Intake {
     pub(super) rules: &'static dyn Rules,
     pub(super) machine: MachineHandle<Event>,
     pub(super) proposer: Proposer,
+    pub(super) gate: Arc<Gate>,
     pub(super) admission: Arc<Admission>,
     pub(super) resources: Arc<ClusterResources>,
 }
@@ -56,8 +58,15 @@ pub(super) fn start_machine<P: Components>(
     let admission = Admission::new(waiting_max);
     admission.dead_letter_cap.set(config.limits.dead_letters);
     let resources = ClusterResources::new(config.node_id, &config.limits, Arc::clone(&admission));
+    let gate = Gate::new(
+        &config.access,
+        Arc::clone(&seams.wall),
+        Arc::clone(&metrics),
+    );
+    let gate = gate.map_err(ServeError::Config)?;
     let (loops, timers) = Loops::new(
         proposer.clone(),
+        Arc::clone(&gate),
         Arc::clone(&admission),
         Arc::clone(&metrics),
     );
@@ -83,6 +92,7 @@ pub(super) fn start_machine<P: Components>(
             rules: components.rules(),
             machine: machine.handle(),
             proposer,
+            gate,
             admission,
             resources,
         },

@@ -162,6 +162,7 @@ fn serve_clients(
         .http2_keepalive_interval(Some(CLIENT_KEEP_ALIVE))
         .http2_keepalive_timeout(Some(CLIENT_KEEP_ALIVE))
         .layer(limiter)
+        .layer(services::Authorize(Arc::clone(&context)))
         .add_routes(services::router(Arc::clone(&context)))
         .add_service(HealthServer::new(readiness))
         .add_service(reflection().build_v1().expect(OWN_DESCRIPTORS))
@@ -198,9 +199,8 @@ fn serve_peers(
     tasks: &mut JoinSet<Result<(), ServeError>>,
 ) -> ConnectionTracker {
     let service = PeerService::server(
-        context.raft.clone(),
+        context.forwarder(),
         Arc::clone(&context.identity),
-        &context.peers,
         context.store.clone(),
         context.config.public_address(),
         Arc::clone(&context.resources),

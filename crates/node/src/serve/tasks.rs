@@ -2,7 +2,7 @@
 
 use super::servers::Servers;
 use super::watch_raft::watch_raft;
-use super::{Measure, compact, reclaim, resource_exchange};
+use super::{Measure, access, compact, reclaim, resource_exchange};
 use crate::context::Context;
 use crate::error::ServeError;
 use crate::leader::{Timers, forget_old_records};
@@ -52,6 +52,9 @@ pub(super) fn spawn(
     tasks.spawn(reclaim::run(Arc::clone(context), log.clone(), closing.clone()).map(Ok));
     let cluster = Arc::clone(&context.cluster);
     tasks.spawn(cluster.end_changes(closing.clone()).map(Ok));
+    if access::is_needed(context) {
+        tasks.spawn(access::run(Arc::clone(context), closing.clone()).map(Ok));
+    }
     tasks.spawn(watch_raft(context.raft.clone(), closing.clone()));
     let reloaded = context.security.reloaded();
     if !reloaded.is_empty() {

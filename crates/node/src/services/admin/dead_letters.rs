@@ -46,6 +46,7 @@ impl Reader {
             letters.found.truncate(end);
         }
         Ok(v1::ListDeadLettersResponse {
+            withheld: false,
             dead_letters: letters.found,
             more: letters.more,
         })
@@ -76,6 +77,7 @@ impl Reader {
         let (letter, body, rows) = read.map_err(|error| store_failed(&error))?;
         let body = body.ok_or_else(|| Failure::from(&Refusal::UnknownDeadLetter(key)))?;
         let mut response = v1::GetDeadLetterResponse {
+            withheld: false,
             dead_letter: Some(dead_letter),
             headers: headers_to_proto(&body.headers),
             payload: body.payload,

@@ -113,6 +113,7 @@ impl Reader {
             (more, through) = (true, Sequence(last.sequence));
         }
         Ok(v1::FindMessagesResponse {
+            withheld: false,
             messages,
             more,
             through_sequence: through.0,

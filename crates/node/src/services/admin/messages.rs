@@ -67,6 +67,7 @@ impl Reader {
         shorten_history(&mut events, message.encoded_len());
         message.events = events;
         Ok(v1::GetMessageResponse {
+            withheld: false,
             message: Some(message),
             applied_index,
         })

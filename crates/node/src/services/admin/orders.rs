@@ -390,7 +390,11 @@ impl Producer {
             let mut more = orders.len() > limit;
             orders.truncate(limit);
             more |= ResponseSize::page().truncate(&mut orders);
-            v1::ListOrdersResponse { orders, more }
+            v1::ListOrdersResponse {
+                orders,
+                more,
+                withheld: false,
+            }
         };
         self.reader
             .read_interface(&request.interface, false, list)

@@ -1,0 +1,223 @@
+//! A node's copy of the tokens and grants, and how recent it is known to be.
+
+use super::caller::{Caller, Credential};
+use super::denials::{Denials, FAILURES_WINDOW, Failures};
+use super::usage::{CallPermit, Usage};
+use crate::config::{AccessConfig, AccessMode, ConfigErrors};
+use crate::metrics::Metrics;
+use crate::proposer::WallClock;
+use ordo_core::WallTime;
+use ordo_core::access::{Access, CERTIFICATE_PREFIX, Role, RoleGrant, TOKEN_PREFIX, TokenHash};
+use ordo_wire::access::identity_of;
+use ordo_wire::status::Failure;
+use ordo_wire::v1::Reason;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// Time for which a copy counts as current after the leader has confirmed it. Streams are checked twice a second, so
+/// they end within 5 s.
+const CURRENT_FOR: Duration = Duration::from_millis(4_500);
+
+/// Decides who a caller is, and keeps account of refusals.
+pub(crate) struct Gate {
+    pub(crate) mode: AccessMode,
+    /// The admins from the configuration, which count only until the state has one.
+    pub(crate) first_admins: Vec<(String, Option<TokenHash>)>,
+    wall: WallClock,
+    metrics: Arc<Metrics>,
+    pub(super) view: watch::Sender<View>,
+    usage: Arc<Usage>,
+    failures: Mutex<Failures>,
+    denials: Mutex<Denials>,
+}
+
+/// What open streams follow.
+#[derive(Default)]
+pub(super) struct View {
+    access: Arc<Access>,
+    /// It has every change that was acknowledged before this time.
+    confirmed_at: Option<Instant>,
+}
+
+/// An authenticated identity and its grants.
+pub(super) type Identified = (Arc<str>, Arc<[RoleGrant]>);
+
+impl Gate {
+    pub(crate) fn new(
+        config: &AccessConfig,
+        wall: WallClock,
+        metrics: Arc<Metrics>,
+    ) -> Result<Arc<Self>, ConfigErrors> {
+        let token = config
+            .admin_token()
+            .map_err(|problem| ConfigErrors(vec![problem]))?;
+        let token = token.map(|secret| (format!("{TOKEN_PREFIX}admin"), Some(secret.hash())));
+        let certificate = config.admin_certificate_name.iter();
+        let certificate = certificate.map(|name| (format!("{CERTIFICATE_PREFIX}{name}"), None));
+        Ok(Arc::new(Self {
+            mode: config.mode,
+            first_admins: token.into_iter().chain(certificate).collect(),
+            wall,
+            metrics,
+            view: watch::Sender::default(),
+            usage: Usage::new(config),
+            failures: Mutex::default(),
+            denials: Mutex::default(),
+        }))
+    }
+
+    /// Takes over the state's tokens and grants if they have changed. Runs on the machine thread.
+    pub(crate) fn follow(&self, access: &Arc<Access>) {
+        if !Arc::ptr_eq(&self.view.borrow().access, access) {
+            self.view
+                .send_modify(|view| view.access = Arc::clone(access));
+        }
+    }
+
+    /// The tokens and grants as this node has applied them.
+    pub(crate) fn access(&self) -> Arc<Access> {
+        Arc::clone(&self.view.borrow().access)
+    }
+
+    /// Records that this node has applied all that was acknowledged before `at`.
+    pub(crate) fn confirm(&self, at: Instant) {
+        self.view.send_modify(|view| view.confirmed_at = Some(at));
+    }
+
+    /// Makes open streams check their credentials, which expire without any change of the state.
+    pub(crate) fn recheck(&self) {
+        self.view.send_modify(|_| ());
+    }
+
+    /// Returns true if no revocation older than a few seconds can have been missed.
+    pub(crate) fn is_current(&self) -> bool {
+        let confirmed_at = self.view.borrow().confirmed_at;
+        confirmed_at.is_some_and(|at| at.elapsed() < CURRENT_FOR)
+    }
+
+    /// Waits until this node has applied all that was acknowledged before `at`.
+    pub(crate) async fn confirmed_since(&self, at: Instant) {
+        let mut view = self.view.subscribe();
+        // The sender is part of `self`.
+        let _ = view.wait_for(|view| view.confirmed_at >= Some(at)).await;
+    }
+
+    /// The time by which credentials expire.
+    pub(crate) fn now(&self) -> WallTime {
+        WallTime((self.wall)())
+    }
+
+    /// Finds the identity of a credential that is valid now.
+    pub(super) fn authenticate(&self, credential: &Credential) -> Result<Identified, Failure> {
+        let (access, now) = (self.access(), self.now());
+        let first_admins = match access.has_admin() {
+            true => &[],
+            false => &self.first_admins[..],
+        };
+        let unknown = |text| Err(Failure::new(Reason::Unauthenticated, text));
+        let identity: Arc<str> = match credential {
+            Credential::None => {
+                return unknown(
+                    "the call has no credentials; pass a token or a client certificate",
+                );
+            }
+            Credential::Malformed => {
+                return unknown("the metadata `authorization` must be `Bearer ` and a token");
+            }
+            Credential::Token(hash) => match access.token_with(hash) {
+                Some((identity, token)) if token.revoked => {
+                    let text = format!("{identity} has been revoked");
+                    return Err(Failure::new(Reason::CredentialsRevoked, text));
+                }
+                Some((identity, token)) if token.has_expired(now) => {
+                    let at = token.expires.unwrap_or(now);
+                    return Err(expired(identity, at.0));
+                }
+                Some((identity, _)) => Arc::clone(identity),
+                None => match first_admins.iter().find(|(_, it)| *it == Some(*hash)) {
+                    Some((identity, _)) => identity.as_str().into(),
+                    None => return unknown("this cluster does not know the token"),
+                },
+            },
+            Credential::Certificate(certificate) => {
+                let identity = format!("{CERTIFICATE_PREFIX}{}", certificate.common_name);
+                if identity_of("certificate", &identity).is_err() {
+                    return unknown(
+                        "the client certificate needs exactly one printable common name",
+                    );
+                }
+                let serial = &certificate.serial;
+                if access.is_denied(serial.as_str()) {
+                    let text = format!("the certificate {serial} of {identity} has been denied");
+                    return Err(Failure::new(Reason::CredentialsRevoked, text));
+                }
+                if now.0 > certificate.not_after_ms {
+                    return Err(expired(&identity, certificate.not_after_ms));
+                }
+                identity.into()
+            }
+        };
+        let grants = match first_admins.iter().any(|(it, _)| **it == *identity) {
+            true => Arc::from([RoleGrant::everywhere(Role::Admin)]),
+            false => access.grants_of(&identity).cloned().unwrap_or_default(),
+        };
+        Ok((identity, grants))
+    }
+
+    /// Counts a call for its identity.
+    pub(super) fn begin(
+        &self,
+        identity: &Arc<str>,
+        connection: u64,
+    ) -> Result<CallPermit, Failure> {
+        self.usage.begin(identity, connection)
+    }
+
+    /// Returns true if this address has failed to authenticate too often.
+    pub(crate) fn is_limited(&self, address: Option<IpAddr>) -> bool {
+        lock(&self.failures).is_limited(address)
+    }
+
+    /// Counts a refusal, or one that is only logged, and returns what the caller is told.
+    pub(super) fn refuse(&self, caller: &Caller, failure: Failure, is_enforced: bool) -> Failure {
+        let (name, rpc) = (caller.name(), caller.rpc.name());
+        self.metrics.access.refused(failure.reason, is_enforced);
+        if lock(&self.denials).add(&name, &format!("{rpc}: {}", failure.text)) {
+            let outcome = if is_enforced { "was" } else { "would be" };
+            tracing::warn!(caller = %name, rpc, "a request {outcome} denied: {}", failure.text);
+        }
+        let is_authentication = matches!(
+            failure.reason,
+            Reason::Unauthenticated | Reason::CredentialsExpired | Reason::CredentialsRevoked
+        );
+        if is_enforced && is_authentication && lock(&self.failures).add(caller.address) {
+            self.metrics.access.rate_limited.inc();
+            let text = format!(
+                "too many failed authentications from this address: {}",
+                failure.text
+            );
+            return Failure::new(Reason::RateLimited, text).retry_after(FAILURES_WINDOW);
+        }
+        failure
+    }
+
+    /// Takes each refused caller with the detail for its audit row, if a summary is due.
+    pub(crate) fn take_denials(&self, node_id: u64) -> Vec<(String, String)> {
+        lock(&self.denials).take(node_id)
+    }
+}
+
+fn expired(identity: &str, at_ms: u64) -> Failure {
+    let text = format!(
+        "the credentials of {identity} expired at {}",
+        ordo_tls::date(at_ms)
+    );
+    Failure::new(Reason::CredentialsExpired, text)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

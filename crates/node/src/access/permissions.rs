@@ -1,0 +1,126 @@
+//! The permission that each RPC needs. An RPC without a row is not served.
+
+use ordo_core::access::Role;
+use ordo_core::access::Role::{Admin, Consumer, Operator, Producer, Reader, Viewer, Worker};
+
+/// What a caller needs for an RPC.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Permission {
+    /// Nothing, not even credentials.
+    Open,
+    /// One of these roles, on the interfaces that the request names. Lists are filtered instead.
+    Interfaces(&'static [Role]),
+    /// This role on all interfaces.
+    Cluster(Role),
+    /// An admin on all interfaces, also where roles are not required.
+    AccessControl,
+}
+
+/// A row of the table.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Rpc {
+    /// Its HTTP/2 path.
+    pub(crate) path: &'static str,
+    pub(crate) permission: Permission,
+}
+
+const ANY_ROLE: Permission = Permission::Interfaces(&Role::ALL);
+const VIEWER: Permission = Permission::Interfaces(&[Viewer]);
+const OPERATOR: Permission = Permission::Interfaces(&[Operator]);
+const PRODUCER: Permission = Permission::Interfaces(&[Producer]);
+const PRODUCER_OR_VIEWER: Permission = Permission::Interfaces(&[Producer, Viewer]);
+const PRODUCER_OR_OPERATOR: Permission = Permission::Interfaces(&[Producer, Operator]);
+
+/// Contents in a response need the role `reader` in addition, and so do edits and searches by contents.
+#[rustfmt::skip]
+pub(crate) const TABLE: &[(&str, Permission)] = &[
+    ("/grpc.health.v1.Health/Check", Permission::Open),
+    ("/grpc.health.v1.Health/Watch", Permission::Open),
+    ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", ANY_ROLE),
+    ("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", ANY_ROLE),
+
+    ("/ordo.v1.IngestService/Ingest", PRODUCER),
+    ("/ordo.v1.WorkService/Work", Permission::Interfaces(&[Worker])),
+    ("/ordo.v1.DeliveryService/Deliver", Permission::Interfaces(&[Consumer])),
+    ("/ordo.v1.WatchService/Watch", PRODUCER_OR_VIEWER),
+
+    ("/ordo.v1.OrderService/BeginOrder", PRODUCER),
+    ("/ordo.v1.OrderService/AddItems", PRODUCER),
+    ("/ordo.v1.OrderService/FinishOrder", PRODUCER_OR_OPERATOR),
+    ("/ordo.v1.OrderService/AbandonOrder", PRODUCER_OR_OPERATOR),
+    ("/ordo.v1.OrderService/ListOrders", PRODUCER_OR_VIEWER),
+    ("/ordo.v1.OrderService/ListItems", Permission::Interfaces(&[Producer, Reader])),
+
+    ("/ordo.v1.AdminService/GetInterface", ANY_ROLE),
+    ("/ordo.v1.AdminService/ListInterfaces", ANY_ROLE),
+    ("/ordo.v1.AdminService/CreateInterface", OPERATOR),
+    ("/ordo.v1.AdminService/UpdateInterface", OPERATOR),
+    ("/ordo.v1.AdminService/RepairInterface", OPERATOR),
+    ("/ordo.v1.AdminService/DeleteInterface", Permission::Interfaces(&[Admin])),
+    ("/ordo.v1.AdminService/GetProducerSequence", PRODUCER_OR_VIEWER),
+    ("/ordo.v1.AdminService/SetProducerSequence", PRODUCER_OR_OPERATOR),
+
+    ("/ordo.v1.AdminService/GetMessage", VIEWER),
+    ("/ordo.v1.AdminService/FindMessages", VIEWER),
+    ("/ordo.v1.AdminService/AccountForMessages", VIEWER),
+    ("/ordo.v1.AdminService/ExplainInterface", VIEWER),
+    ("/ordo.v1.AdminService/ListDeadLetters", VIEWER),
+    ("/ordo.v1.AdminService/GetDeadLetter", VIEWER),
+    ("/ordo.v1.AdminService/ListHeld", VIEWER),
+    ("/ordo.v1.AdminService/ListAuditRows", VIEWER),
+
+    ("/ordo.v1.AdminService/DiscardDeadLetter", OPERATOR),
+    ("/ordo.v1.AdminService/DiscardDeadLetters", OPERATOR),
+    ("/ordo.v1.AdminService/RedriveDeadLetter", OPERATOR),
+    ("/ordo.v1.AdminService/RedriveDeadLetters", OPERATOR),
+    ("/ordo.v1.AdminService/ResolveMessage", OPERATOR),
+    ("/ordo.v1.AdminService/ResolveKey", OPERATOR),
+    ("/ordo.v1.AdminService/CancelMessage", OPERATOR),
+    ("/ordo.v1.AdminService/ResendMessages", OPERATOR),
+    ("/ordo.v1.AdminService/SkipDelivery", OPERATOR),
+    ("/ordo.v1.AdminService/ResumeDelivery", Permission::Interfaces(&[Operator, Consumer])),
+    ("/ordo.v1.AdminService/NoteDelivery", Permission::Interfaces(&[Consumer])),
+
+    (STATUS, ANY_ROLE),
+    ("/ordo.v1.AdminService/TransferLeadership", Permission::Cluster(Operator)),
+    ("/ordo.v1.AdminService/ReclaimDisk", Permission::Cluster(Operator)),
+    (INIT, Permission::Cluster(Admin)),
+    ("/ordo.v1.AdminService/AddNode", Permission::Cluster(Admin)),
+    ("/ordo.v1.AdminService/PromoteNode", Permission::Cluster(Admin)),
+    ("/ordo.v1.AdminService/RemoveNode", Permission::Cluster(Admin)),
+    ("/ordo.v1.AdminService/MoveNode", Permission::Cluster(Admin)),
+    ("/ordo.v1.AdminService/RaiseFeatureLevel", Permission::Cluster(Admin)),
+
+    ("/ordo.v1.AccessService/CreateToken", Permission::AccessControl),
+    ("/ordo.v1.AccessService/ListTokens", Permission::AccessControl),
+    ("/ordo.v1.AccessService/RevokeToken", Permission::AccessControl),
+    ("/ordo.v1.AccessService/GrantRole", Permission::AccessControl),
+    ("/ordo.v1.AccessService/RevokeRole", Permission::AccessControl),
+    ("/ordo.v1.AccessService/ListGrants", Permission::AccessControl),
+    ("/ordo.v1.AccessService/CheckAccess", Permission::AccessControl),
+    ("/ordo.v1.AccessService/SetCertificateDenied", Permission::AccessControl),
+    ("/ordo.v1.AccessService/ListDeniedCertificates", Permission::AccessControl),
+    ("/ordo.v1.AccessService/SetAuditRetention", Permission::AccessControl),
+];
+
+const STATUS: &str = "/ordo.v1.AdminService/GetClusterStatus";
+const INIT: &str = "/ordo.v1.AdminService/InitCluster";
+
+impl Rpc {
+    /// The row for a path.
+    pub(crate) fn of(path: &str) -> Option<Self> {
+        let &(path, permission) = TABLE.iter().find(|(there, _)| *there == path)?;
+        Some(Self { path, permission })
+    }
+
+    /// The method's name.
+    pub(crate) fn name(self) -> &'static str {
+        self.path.rsplit('/').next().unwrap_or(self.path)
+    }
+
+    /// Returns true if a node serves it although it may have missed revocations. `InitCluster` does something only
+    /// before there is a leader.
+    pub(crate) fn is_served_without_leader(self) -> bool {
+        matches!(self.path, STATUS | INIT)
+    }
+}

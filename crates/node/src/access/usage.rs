@@ -1,0 +1,113 @@
+//! Limits the streams and connections of one identity, so that it cannot take all of the node's.
+
+use crate::config::AccessConfig;
+use ordo_wire::status::Failure;
+use ordo_wire::v1::Reason;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The open calls of each identity. A connection counts while it has one; idle connections are closed when the port is
+/// full.
+pub(super) struct Usage {
+    connections_max: usize,
+    calls_max: usize,
+    open: Mutex<BTreeMap<Arc<str>, Open>>,
+}
+
+#[derive(Default)]
+struct Open {
+    calls: usize,
+    by_connection: BTreeMap<u64, usize>,
+}
+
+/// A call that counts for its identity until this is dropped.
+pub(crate) struct CallPermit {
+    usage: Arc<Usage>,
+    identity: Arc<str>,
+    connection: u64,
+}
+
+impl Usage {
+    pub(super) fn new(config: &AccessConfig) -> Arc<Self> {
+        Arc::new(Self {
+            connections_max: config.connections_per_identity as usize,
+            calls_max: config.streams_per_identity as usize,
+            open: Mutex::default(),
+        })
+    }
+
+    pub(super) fn begin(
+        self: &Arc<Self>,
+        identity: &Arc<str>,
+        connection: u64,
+    ) -> Result<CallPermit, Failure> {
+        let mut all = self.open();
+        let open = all.entry(Arc::clone(identity)).or_default();
+        let is_new = !open.by_connection.contains_key(&connection);
+        let (limit, what) = if open.calls >= self.calls_max {
+            (self.calls_max, "streams")
+        } else if is_new && open.by_connection.len() >= self.connections_max {
+            (self.connections_max, "connections")
+        } else {
+            open.calls += 1;
+            *open.by_connection.entry(connection).or_default() += 1;
+            return Ok(CallPermit {
+                usage: Arc::clone(self),
+                identity: Arc::clone(identity),
+                connection,
+            });
+        };
+        let text = format!(
+            "{identity} already has {limit} {what} on this node, the limit of access.{what}_per_identity"
+        );
+        Err(Failure::new(Reason::RateLimited, text).retry_after(RETRY_AFTER))
+    }
+
+    fn open(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Open>> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for CallPermit {
+    fn drop(&mut self) {
+        let mut all = self.usage.open();
+        let open = all.get_mut(&self.identity).expect("this call is counted");
+        let calls = open.by_connection.get_mut(&self.connection);
+        match calls.expect("this call is counted") {
+            1 => drop(open.by_connection.remove(&self.connection)),
+            calls => *calls -= 1,
+        }
+        open.calls -= 1;
+        if open.calls == 0 {
+            all.remove(&self.identity);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_identity_has_its_own_limits_and_gets_them_back() {
+        let usage = Usage::new(&AccessConfig {
+            connections_per_identity: 2,
+            streams_per_identity: 3,
+            ..AccessConfig::default()
+        });
+        let (a, b) = ("token:a".into(), "token:b".into());
+        let refusal = |connection| usage.begin(&a, connection).err().map(|it| it.text);
+        let mut open = vec![usage.begin(&a, 1), usage.begin(&a, 2)];
+        assert!(refusal(3).is_some_and(|text| text.contains("2 connections")));
+        open.extend([usage.begin(&a, 2), usage.begin(&b, 3)]);
+        assert!(refusal(1).is_some_and(|text| text.contains("3 streams")));
+        assert!(open.iter().all(Result::is_ok));
+        drop(open.remove(0));
+        assert_eq!(refusal(3), None);
+        open.clear();
+        assert!(usage.open().is_empty());
+    }
+}

@@ -1,0 +1,45 @@
+//! Metrics of access control.
+
+use super::{Label, label_of};
+use ordo_wire::v1::Reason;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::registry::Registry;
+
+/// Refused callers. No label names one: that is what the audit trail is for.
+#[derive(Debug, Default)]
+pub(crate) struct AccessMetrics {
+    denied: Family<Label, Counter>,
+    would_deny: Family<Label, Counter>,
+    pub(crate) rate_limited: Counter,
+}
+
+impl AccessMetrics {
+    /// Counts a refusal, or one that is only logged.
+    pub(crate) fn refused(&self, reason: Reason, is_enforced: bool) {
+        let counters = match is_enforced {
+            true => &self.denied,
+            false => &self.would_deny,
+        };
+        counters.get_or_create(&label_of(reason)).inc();
+    }
+
+    pub(super) fn register(&self, r: &mut Registry) {
+        r.register(
+            "access_denied",
+            "Number of requests refused for their credentials, their role or their identity's limits, by reason code",
+            self.denied.clone(),
+        );
+        r.register(
+            "access_would_deny",
+            "Number of requests that were served only because access.mode is log, by reason code; at most 8 \
+             for each stream",
+            self.would_deny.clone(),
+        );
+        r.register(
+            "access_rate_limited",
+            "Number of failed authentications beyond the limit for their address",
+            self.rate_limited.clone(),
+        );
+    }
+}

@@ -1,0 +1,104 @@
+//! Lets any node commit audit rows and recovery tokens through the leader, and learn how far the leader has applied.
+
+use super::Raft;
+use super::calls::{Peers, Purpose, within};
+use super::handshake::{NodeName, addressed, membership};
+use crate::proposer::Proposer;
+use openraft::ReadPolicy;
+use openraft::async_runtime::WatchReceiver;
+use ordo_core::{AccessChange, ClusterTime, Command, Entry, Reply, RunPosition, WallTime};
+use ordo_wire::internal::v1 as proto;
+use std::time::Duration;
+use tokio::time::Instant;
+use tonic::Status;
+
+const FORWARD_WITHIN: Duration = Duration::from_secs(2);
+
+/// Reaches the leader, which may be this node.
+#[derive(Clone)]
+pub(crate) struct Forwarder {
+    pub(crate) raft: Raft,
+    pub(crate) peers: Peers,
+    pub(crate) proposer: Proposer,
+}
+
+impl Forwarder {
+    /// Commits `commands`, which may be none. Returns an index that covers every change acknowledged before this call.
+    /// After an error they may have been committed.
+    pub(crate) async fn forward(&self, commands: Vec<Command>) -> Result<u64, Status> {
+        let leader = self.raft.metrics().borrow_watched().current_leader;
+        if leader == Some(self.peers.identity.node_id()) {
+            return within(FORWARD_WITHIN, self.commit(commands)).await;
+        }
+        let members = membership(&self.raft);
+        let leader = leader.and_then(|node_id| Some((node_id, members.get_node(&node_id)?)));
+        let (node_id, member) = leader.ok_or_else(|| Status::unavailable("no leader is known"))?;
+        let entry = ordo_wire::entry::encode(&Entry {
+            cluster_time: ClusterTime::default(),
+            wall_time: WallTime::default(),
+            position: RunPosition::default(),
+            level: self.peers.levels.cluster.get(),
+            commands,
+        });
+        let to = NodeName {
+            node_id,
+            storage_id: member.storage_id,
+        };
+        let request = addressed(proto::ForwardRequest { entry }, &self.peers.identity, to)?;
+        let mut client = self
+            .peers
+            .client(node_id, &member.peer, Purpose::Heartbeat)?;
+        let response = within(FORWARD_WITHIN, client.forward(request)).await?;
+        Ok(response.into_inner().applied_index)
+    }
+
+    /// The leader's side. A node that has been removed gets nothing.
+    pub(super) async fn serve(
+        &self,
+        from: NodeName,
+        request: proto::ForwardRequest,
+    ) -> Result<u64, Status> {
+        let member = membership(&self.raft).get_node(&from.node_id).cloned();
+        if member.is_none_or(|member| member.storage_id != from.storage_id) {
+            return Err(Status::failed_precondition(format!(
+                "node {from} is not a member"
+            )));
+        }
+        match ordo_wire::entry::decode(request.entry) {
+            Ok(entry) if entry.commands.iter().all(may_be_forwarded) => {
+                within(FORWARD_WITHIN, self.commit(entry.commands)).await
+            }
+            _ => Err(Status::invalid_argument(
+                "only audit rows and recovery tokens can be forwarded",
+            )),
+        }
+    }
+
+    async fn commit(&self, commands: Vec<Command>) -> Result<u64, Status> {
+        let unavailable = |error: &dyn std::fmt::Display| Status::unavailable(error.to_string());
+        if !commands.is_empty() {
+            let replies = self.proposer.propose(commands).await;
+            for reply in replies.map_err(|error| unavailable(&error))? {
+                if let Reply::Refused(refusal) = reply {
+                    return Err(Status::failed_precondition(refusal.to_string()));
+                }
+            }
+        }
+        let asked = Instant::now();
+        let read = self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await;
+        let index = read.map_err(|error| unavailable(&error))?.index();
+        self.peers.confirmations.wait(&self.raft, asked).await;
+        Ok(index)
+    }
+}
+
+fn may_be_forwarded(command: &Command) -> bool {
+    match command {
+        Command::RecordAction(_) => true,
+        Command::Operate(operate) => matches!(
+            &*operate.command,
+            Command::ChangeAccess(it) if matches!(it.change, AccessChange::Recover { .. })
+        ),
+        _ => false,
+    }
+}

@@ -1,0 +1,164 @@
+//! The background work of access control.
+
+use crate::config::AccessMode;
+use crate::context::Context;
+use crate::log_throttle::LogThrottle;
+use crate::recovery::Request;
+use crate::services::first_admins;
+use futures_util::future::{join, join3};
+use ordo_core::{
+    AccessChange, ChangeAccess, Command, FeatureLevel, Operate, RecordAction, WallTime,
+};
+use ordo_storage::Driver;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+const TICK: Duration = Duration::from_millis(400);
+/// Time that a follower has to apply what the leader has. After that the confirmation would be of no use.
+const APPLIED_WITHIN: Duration = Duration::from_secs(4);
+/// Least time between two flushes for changed tokens and grants.
+const FLUSH_EVERY: Duration = Duration::from_secs(5);
+/// Audit rows about denials that are kept while there is no leader.
+const UNSENT_ROWS_MAX: usize = 100;
+
+/// Returns false for a simulated node without access control, which has no data directory to look into either.
+pub(super) fn is_needed(context: &Context) -> bool {
+    context.gate.mode != AccessMode::Off || context.store.driver() == Driver::Threads
+}
+
+/// Runs until `stop` is cancelled. The loops are independent, so that none waits for another's timeout.
+pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
+    let context = &context;
+    let enforcing = async {
+        if context.gate.mode == AccessMode::Required {
+            join3(recheck(context), confirm(context), flush(context)).await;
+        }
+    };
+    stop.run_until_cancelled(join(enforcing, submit(context)))
+        .await;
+}
+
+async fn recheck(context: &Context) {
+    loop {
+        sleep(TICK).await;
+        context.gate.recheck();
+    }
+}
+
+/// Keeps confirming that this node has missed no revocation. Heartbeats would not show that: they may come from a leader
+/// without a quorum, and a node may be far behind.
+async fn confirm(context: &Context) {
+    loop {
+        let asked = Instant::now();
+        if let Ok(index) = context.forwarder().forward(Vec::new()).await {
+            let wait = context.raft.wait(Some(APPLIED_WITHIN));
+            if wait
+                .applied_index_at_least(Some(index), "access")
+                .await
+                .is_ok()
+            {
+                context.gate.confirm(asked);
+            }
+        }
+        sleep(TICK).await;
+    }
+}
+
+/// Flushes the state when tokens or grants have changed. A node that restarts without a quorum applies nothing beyond
+/// its last flush, and must still know who may ask for its status.
+async fn flush(context: &Context) {
+    let mut flushed = context.gate.access();
+    loop {
+        sleep(TICK).await;
+        let access = context.gate.access();
+        // A failure of storage stops the node by itself.
+        if !Arc::ptr_eq(&access, &flushed) && context.machine.save().await.is_ok() {
+            flushed = access;
+            sleep(FLUSH_EVERY).await;
+        }
+    }
+}
+
+/// Commits what this node has for the log: the first admins, summaries of denials, and a request for recovery.
+async fn submit(context: &Context) {
+    let (mut rows, mut throttle) = (Vec::new(), LogThrottle::default());
+    loop {
+        sleep(TICK).await;
+        if let (Some(_), Some(command)) = (context.proposer.run(), first_admins(context)) {
+            // It is proposed again for as long as it is due.
+            let _ = timeout(APPLIED_WITHIN, context.proposer.propose_one(command)).await;
+        }
+        if rows.len() < UNSENT_ROWS_MAX {
+            let denials = context.gate.take_denials(context.config.node_id);
+            rows.extend(
+                denials
+                    .into_iter()
+                    .map(|denial| denial_row(context, denial)),
+            );
+        }
+        if !rows.is_empty() && context.forwarder().forward(rows.clone()).await.is_ok() {
+            rows.clear();
+        }
+        if context.store.driver() == Driver::Threads
+            && let Err(error) = recover(context).await
+            && throttle.may_log()
+        {
+            tracing::error!(error, "cannot carry out `ordo access recover`");
+        }
+    }
+}
+
+fn denial_row(context: &Context, (actor, detail): (String, String)) -> Command {
+    let action = match context.gate.mode {
+        AccessMode::Log => "would-deny",
+        _ => "denied",
+    };
+    Command::RecordAction(RecordAction {
+        actor,
+        why: String::new(),
+        action: action.to_owned(),
+        interface: String::new(),
+        detail,
+    })
+}
+
+async fn recover(context: &Context) -> Result<(), String> {
+    let (data_dir, gate) = (&context.config.data_dir, &context.gate);
+    let Some(request) = Request::read(data_dir).await.map_err(|it| it.to_string())? else {
+        return Ok(());
+    };
+    if context.peers.levels.cluster.get() < FeatureLevel::V3 {
+        return Err(
+            "tokens need feature level 3; until then the configured admin is valid".to_owned(),
+        );
+    }
+    // The request is done once this node knows the token, so that it can be used here at once.
+    if gate.access().token_with(&request.hash).is_some() {
+        tracing::warn!(
+            identity = request.identity,
+            "an admin token was made for recovery"
+        );
+        return request.remove(data_dir).await.map_err(|it| it.to_string());
+    }
+    let command = Command::Operate(Operate {
+        actor: "system:recovery".to_owned(),
+        why: format!(
+            "requested in the data directory of node {}",
+            context.config.node_id
+        ),
+        command: Box::new(Command::ChangeAccess(ChangeAccess {
+            now: gate.now(),
+            change: AccessChange::Recover {
+                identity: request.identity,
+                hash: request.hash,
+                expires: WallTime(request.expires_at_ms),
+            },
+        })),
+    });
+    let committed = context.forwarder().forward(vec![command]).await;
+    committed
+        .map(drop)
+        .map_err(|status| status.message().to_owned())
+}

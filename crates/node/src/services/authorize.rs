@@ -1,0 +1,151 @@
+//! The layer in front of all public services: admits a call, and attaches its [`Caller`] and its tracing span.
+
+use super::{lead, not_leader};
+use crate::access::permissions::{Permission, Rpc};
+use crate::access::{Caller, Credential, not_current};
+use crate::config::AccessMode;
+use crate::context::Context;
+use crate::transport::net::Remote;
+use futures_util::future::BoxFuture;
+use http::{Request, Response};
+use http_body_util::BodyExt as _;
+use ordo_core::{AccessChange, ChangeAccess, Command, FeatureLevel, Operate};
+use ordo_wire::status::Failure;
+use ordo_wire::v1::Reason;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+use tonic::Status;
+use tonic::body::Body;
+use tower::{Layer, Service};
+use tracing::{Instrument as _, Span, field};
+
+/// Time that a follower waits, before it refuses a caller, to learn of a token or a grant that was just made.
+const CATCH_UP_WITHIN: Duration = Duration::from_secs(1);
+
+/// A layer of the public server.
+#[derive(Clone)]
+pub(crate) struct Authorize(pub(crate) Arc<Context>);
+
+impl<S> Layer<S> for Authorize {
+    type Service = Authorized<S>;
+
+    fn layer(&self, inner: S) -> Authorized<S> {
+        Authorized {
+            inner,
+            context: Arc::clone(&self.0),
+        }
+    }
+}
+
+/// A service behind [`Authorize`].
+#[derive(Clone)]
+pub(crate) struct Authorized<S> {
+    inner: S,
+    context: Arc<Context>,
+}
+
+impl<S> Service<Request<Body>> for Authorized<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>> + Clone + Send + 'static,
+    S::Future: Send + 'static,
+{
+    type Response = Response<Body>;
+    type Error = S::Error;
+    type Future = BoxFuture<'static, Result<Self::Response, S::Error>>;
+
+    fn poll_ready(&mut self, cx: &mut std::task::Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let Some(rpc) = Rpc::of(request.uri().path()) else {
+            return Box::pin(async { Ok(Status::unimplemented("").into_http()) });
+        };
+        if rpc.permission == Permission::Open {
+            return Box::pin(self.inner.call(request));
+        }
+        // The service that is ready goes with the call.
+        let next = self.inner.clone();
+        let mut inner = std::mem::replace(&mut self.inner, next);
+        let context = Arc::clone(&self.context);
+        let remote = request.extensions().get::<Remote>().cloned();
+        let remote = remote.expect("every connection has one");
+        let credential = Credential::of(request.headers(), remote.session.certificate.clone());
+        let has_credential = !matches!(credential, Credential::None);
+        let address = remote.address.map(|address| address.ip());
+        let mut caller = Caller::new(&context.gate, rpc, credential, address);
+        let span = tracing::info_span!("call", rpc = rpc.name(), caller = field::Empty);
+        let call = async move {
+            let admitted = admit(&context, &mut caller, rpc, has_credential).await;
+            Span::current().record("caller", field::display(caller.name()));
+            remote.saw_call(caller.identity());
+            let permit = match admitted.and_then(|()| caller.begin(remote.id)) {
+                Ok(permit) => permit,
+                Err(failure) => return Ok(failure.to_status().into_http()),
+            };
+            request.extensions_mut().insert(caller);
+            let response = inner.call(request).await?;
+            // The call is open until its response is dropped.
+            let keep_permit = move |status| {
+                let _kept = &permit;
+                status
+            };
+            Ok(response.map(|body| Body::new(body.map_err(keep_permit))))
+        };
+        Box::pin(call.instrument(span))
+    }
+}
+
+/// Decides by tokens and grants that are recent enough for the RPC.
+async fn admit(
+    context: &Context,
+    caller: &mut Caller,
+    rpc: Rpc,
+    has_credential: bool,
+) -> Result<(), Failure> {
+    let (gate, arrived) = (&context.gate, Instant::now());
+    if has_credential && rpc.permission == Permission::AccessControl {
+        lead(context).await?;
+    }
+    let leads = context.proposer.run().is_some() && context.proposer.has_quorum();
+    let follows = gate.mode == AccessMode::Required && has_credential && !leads;
+    if follows && !gate.is_current() && !rpc.is_served_without_leader() {
+        let hint = not_leader(context);
+        return Err(match hint.reason {
+            Reason::NotLeader => Failure {
+                leader: hint.leader,
+                ..not_current()
+            },
+            _ => hint,
+        });
+    }
+    let mut admitted = caller.admit();
+    if follows && admitted.is_err() && !gate.is_limited(caller.address()) {
+        // Without a leader the copy that this node has decides.
+        let _ = timeout(CATCH_UP_WITHIN, gate.confirmed_since(arrived)).await;
+        admitted = caller.admit();
+    }
+    admitted.or_else(|failure| caller.deny(|| failure))
+}
+
+/// The command that stores the admins of the configuration, if the state has none yet and can have them.
+pub(crate) fn first_admins(context: &Context) -> Option<Command> {
+    let gate = &context.gate;
+    let is_due = !gate.first_admins.is_empty()
+        && !gate.access().has_admin()
+        && context.peers.levels.cluster.get() >= FeatureLevel::V3;
+    is_due.then(|| {
+        Command::Operate(Operate {
+            actor: "system:configuration".to_owned(),
+            why: format!("configured on node {}", context.config.node_id),
+            command: Box::new(Command::ChangeAccess(ChangeAccess {
+                now: gate.now(),
+                change: AccessChange::FirstAdmins {
+                    admins: gate.first_admins.clone(),
+                },
+            })),
+        })
+    })
+}
