@@ -154,8 +154,8 @@ pub(crate) async fn monitor(
             answer => health.note(answer.map(drop).map_err(|error| error.to_string())),
         };
         metrics.cluster_reached(health.reached().is_ok());
-        let denial = health.denials.current().or(health.routed_denials.current());
-        metrics.credentials_refused(denial.is_some());
+        let denials = [&health.denials, &health.routed_denials];
+        metrics.credentials_refused(denials.iter().any(|it| it.current().is_some()));
         match told {
             HealthChange::Nothing => {}
             HealthChange::Recovery => tracing::info!("the cluster is reachable again"),
