@@ -6,8 +6,8 @@ use crate::bytes_of;
 use crate::error::CallError;
 use ordo_wire::v1::{
     AccountForMessagesRequest, AccountForMessagesResponse, CancelMessageRequest,
-    CancelMessageResponse, FindMessagesRequest, FindMessagesResponse, GetMessageRequest, Message,
-    ResendMessagesRequest, ResendMessagesResponse,
+    CancelMessageResponse, FindMessagesRequest, FindMessagesResponse, GetMessageRequest,
+    GetMessageResponse, Message, ResendMessagesRequest, ResendMessagesResponse,
 };
 use uuid::Uuid;
 
@@ -30,6 +30,18 @@ impl Admin {
         interface: &str,
         message: MessageSelector,
     ) -> Result<Message, CallError> {
+        present(self.get_message_response(interface, message).await?.message)
+    }
+
+    /// Like [`Admin::get_message`], with the whole response, which says whether the key and the headers are withheld.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn get_message_response(
+        &self,
+        interface: &str,
+        message: MessageSelector,
+    ) -> Result<GetMessageResponse, CallError> {
         let mut request = GetMessageRequest {
             interface: interface.to_owned(),
             ..Default::default()
@@ -38,10 +50,8 @@ impl Admin {
             MessageSelector::Sequence(sequence) => request.sequence = sequence,
             MessageSelector::Id(message_id) => request.message_id = bytes_of(message_id),
         }
-        let response = self
-            .call(Kind::Read, request, async |mut c, r| c.get_message(r).await)
-            .await?;
-        present(response.message)
+        self.call(Kind::Read, request, async |mut c, r| c.get_message(r).await)
+            .await
     }
 
     /// Finds messages by what they have, or by when they came, in order of their sequences.
