@@ -9,8 +9,9 @@ use ordo_demo as demo;
 
 use crate::args::Global;
 use crate::commands::{
-    audit, cancel, cluster, completions, config, consume, delivery, dlq, gateway, held, interface,
-    message, order, produce, resend, resolve, serve, watch, why, work,
+    access, audit, cancel, cert, cluster, completions, config, consume, context, delivery, dlq,
+    gateway, held, interface, message, order, produce, resend, resolve, serve, token, watch, why,
+    work,
 };
 
 /// Ordo: a clustered sequencer. Messages are processed in any order and delivered in order.
@@ -22,7 +23,8 @@ use crate::commands::{
                   2  Invalid usage or configuration\n  \
                   3  Not found\n  \
                   4  Conflict with the current state\n  \
-                  5  Temporarily unavailable; it is safe to run the same command again\n\n\
+                  5  Temporarily unavailable; it is safe to run the same command again\n  \
+                  6  Not authenticated, or denied\n\n\
                   Durations take a unit: 350ms, 30s, 15m, 1.5h, 1h30m, 7d. Sizes are in bytes or take a unit: k, \
                   M, G, KiB, MiB and GiB are powers of 1,024; kB, MB and GB are powers of 1,000.")]
 pub struct Cli {
@@ -58,7 +60,7 @@ pub enum Command {
     Message(message::Command),
     /// Stream message outcomes as they happen.
     Watch(watch::Args),
-    /// List operator actions, and verify that every message is accounted for.
+    /// List and export the audit trail, and verify that every message is accounted for.
     #[command(subcommand)]
     Audit(audit::Command),
     /// Explain what an interface is waiting for.
@@ -80,6 +82,18 @@ pub enum Command {
     /// Manage the cluster's members and its leader.
     #[command(subcommand)]
     Cluster(cluster::Command),
+    /// Create a CA and certificates for nodes, clients and gateways.
+    #[command(subcommand)]
+    Cert(cert::Command),
+    /// Create, list and revoke tokens.
+    #[command(subcommand)]
+    Token(token::Command),
+    /// Grant, revoke, list and check roles, deny certificates, and recover from a lock-out.
+    #[command(subcommand)]
+    Access(access::Command),
+    /// Store the addresses and credentials of clusters, and switch between them.
+    #[command(subcommand)]
+    Context(context::Command),
     /// Run a gateway that receives and sends HL7 messages over MLLP.
     Gateway(gateway::Args),
     /// Check a node's configuration.
@@ -96,6 +110,7 @@ impl Cli {
         match self.command {
             Command::Demo(args) => return demo::run(global, args).await,
             Command::Bench(args) => return bench::run(global, args).await,
+            Command::Access(command) => return access::run(global, command).await,
             Command::Serve(args) => serve::run(args).await?,
             Command::Interface(command) => interface::run(global, command).await?,
             Command::Produce(args) => produce::run(global, args).await?,
@@ -113,6 +128,9 @@ impl Cli {
             Command::Dlq(command) => dlq::run(global, command).await?,
             Command::Delivery(command) => delivery::run(global, command).await?,
             Command::Cluster(command) => cluster::run(global, command).await?,
+            Command::Cert(command) => cert::run(global, command)?,
+            Command::Token(command) => token::run(global, command).await?,
+            Command::Context(command) => context::run(global, command)?,
             Command::Gateway(args) => gateway::run(global, args).await?,
             Command::Config(command) => config::run(global, command)?,
             Command::Completions(args) => completions::run(&args, Self::command())?,

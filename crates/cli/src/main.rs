@@ -4,6 +4,7 @@ mod cli;
 mod commands;
 mod input;
 mod logs;
+mod staged_file;
 mod views;
 
 use std::io;
@@ -11,6 +12,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use clap::Parser;
+use ordo_cli_support::connection::Connection;
 use ordo_cli_support::{args, escape, exit, output, values};
 use ordo_client::Reason;
 use ordo_node::ServeError;
@@ -31,8 +33,8 @@ fn main() -> ExitCode {
             let status = exit_status(&error);
             match output {
                 OutputFormat::Table => {
-                    let cluster = global.addresses().unwrap_or_default().join(",");
-                    let text = format!("ordo: {error:#}{}", hint(&error, &cluster));
+                    let connection = global.connection().ok();
+                    let text = format!("ordo: {error:#}{}", hint(&error, connection.as_ref()));
                     eprintln!("{}", escape::lines(&text));
                 }
                 OutputFormat::Json => eprintln!("{}", escape::json(&views::error(&error, status))),
@@ -80,15 +82,34 @@ fn exit_status(error: &anyhow::Error) -> u8 {
     node.map_or_else(|| Exit::of(error) as u8, ServeError::exit_status)
 }
 
-/// If no node was reached, names the addresses that were tried; for a feature that is not enabled, the command.
-fn hint(error: &anyhow::Error, cluster: &str) -> String {
+/// If no node was reached, names the addresses that were tried; for a feature that is not enabled, the command; for
+/// refused credentials, the options that may be missing.
+fn hint(error: &anyhow::Error, connection: Option<&Connection>) -> String {
     const RAISE: &str = "ordo cluster level raise";
     let Some(refusal) = error.chain().find_map(views::refusal_of) else {
         return String::new();
     };
+    let skipped = connection.and_then(|it| it.skipped_context.as_ref());
+    if let Some(name) = skipped.filter(|_| refusal.is_about_credentials()) {
+        return format!(
+            "\n      the context {name} was not used, because --cluster has other addresses; add --context {name} to use \
+             its credentials there"
+        );
+    }
     match refusal.reason {
+        Reason::Unspecified if refusal.text.contains(ordo_tls::NEEDS_TLS) => {
+            "\n      use --ca (ORDO_CA), or a context that has a CA".to_owned()
+        }
         Reason::Unspecified => {
-            format!("\n      addresses tried: {cluster} (--cluster, ORDO_CLUSTER)")
+            let cluster = connection.map(|it| it.settings.addresses.join(","));
+            format!(
+                "\n      addresses tried: {} (--cluster, ORDO_CLUSTER)",
+                cluster.unwrap_or_default()
+            )
+        }
+        Reason::Unauthenticated => {
+            "\n      credentials come from --token-file, --cert with --key-file, or a context"
+                .to_owned()
         }
         Reason::FeatureLevel if !refusal.text.contains(RAISE) => {
             format!("\n      upgrade all nodes, then run `{RAISE}`")
@@ -114,6 +135,19 @@ mod tests {
     use ordo_client::proto::Held;
 
     use super::*;
+
+    #[test]
+    fn refused_credentials_name_the_context_that_was_not_used() {
+        let error = commands::needs_reader("exporting");
+        assert_eq!(exit_status(&error), 6);
+        assert_eq!(hint(&error, None), "");
+        let connection = Connection {
+            settings: Default::default(),
+            context: None,
+            skipped_context: Some("prod".to_owned()),
+        };
+        assert!(hint(&error, Some(&connection)).contains("--context prod"));
+    }
 
     #[test]
     fn the_commands_that_the_demo_shows_can_be_parsed() {

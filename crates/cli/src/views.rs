@@ -1,7 +1,10 @@
 //! The cluster's answers, as programs and people see them. The names of the fields are an interface: scripts read them.
 
+mod access;
 mod audit;
+mod certificate;
 mod cluster;
+mod context;
 mod dead_letter;
 mod destination;
 mod explanation;
@@ -12,11 +15,14 @@ mod order;
 mod refusal;
 mod watch;
 
-pub use audit::{Account, AuditRow};
+pub use access::{AccessList, GrantRow, TOKEN_PREFIX, TokenRow};
+pub use audit::{Account, AuditRow, ExportedAuditRow};
+pub use certificate::CertificateCard;
 pub use cluster::{Answers, Reclaimed, Status};
+pub use context::ContextRow;
 pub use dead_letter::{DeadLetter, DeadLetterRow, Payload, RedriveRow};
 pub use explanation::Explanation;
-pub use held::HeldRow;
+pub use held::{HeldRow, is_key_withheld, is_of_key};
 pub use interface::{Interface, InterfaceRow};
 pub use message::{Event, HistoryRow, Message, MessageRow};
 pub use order::{ItemRow, OrderRow};
@@ -27,6 +33,22 @@ use chrono::DateTime;
 use ordo_client::{CallError, ConsumeError, Refusal, SendError, WorkError, proto};
 use serde::Serialize;
 use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// Stands for contents that the caller may not see.
+const WITHHELD: &str = "withheld (needs the role reader)";
+
+/// Formats contents, such as a key, which a node may have withheld.
+fn contents(text: &str, withheld: bool) -> String {
+    if withheld { WITHHELD } else { text }.to_owned()
+}
+
+/// Formats a path; empty if there is none.
+pub fn path(path: &Option<PathBuf>) -> String {
+    path.as_ref()
+        .map(|path| path.display().to_string())
+        .unwrap_or_default()
+}
 
 /// Formats a UUID; empty if there is none.
 pub fn uuid(bytes: &[u8]) -> String {

@@ -1,22 +1,40 @@
 //! `ordo audit`: what operators did, and whether every message is accounted for.
 
+mod export;
+
 use anyhow::{Result, bail};
 use ordo_client::Admin;
-use ordo_client::proto::ListAuditRowsRequest;
+use ordo_client::proto::{ListAuditRowsRequest, ListAuditRowsResponse};
+use serde_json::json;
 
-use crate::args::Global;
+use crate::args::{self, Global};
 use crate::exit::NotFound;
 use crate::output::{self, Output};
 use crate::views::{Account, AuditRow};
 
+/// Nodes of version 0.1 do not report their retention.
+const RETENTION_DAYS_OF_0_1: u32 = 90;
+
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List operator actions: who did what, when and why.
+    /// List the audit trail: who did or read what, when and why.
     List(List),
     /// Verify the audit trail's hash chain, and that every retained sequence is accounted for.
     ///
-    /// Exits with status 1 if a check fails.
+    /// Exits with status 1 if a check fails. Where roles are required, this needs the role reader on all interfaces.
     Verify(Verify),
+    /// Print audit rows as JSON, one per line, for a SIEM or an archive.
+    Export(export::Args),
+    /// Show or set the time for which audit rows are kept.
+    Retention(Retention),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Retention {
+    /// The new retention, in whole days from 1d to 3660d. Setting it needs an admin. Rows older than this are removed
+    /// immediately and cannot be restored.
+    #[arg(value_name = "TIME", value_parser = days)]
+    days: Option<u32>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -43,6 +61,8 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             let rows = rows(&admin, list).await?;
             output.rows(&rows, "no operator actions recorded")
         }
+        Command::Export(args) => export::run(&admin, args).await,
+        Command::Retention(Retention { days }) => retention(&admin, output, days).await,
         Command::Verify(verify) => {
             let checked = admin.verify_audit_rows().await?;
             let interfaces = admin.all_interfaces(&verify.prefix).await?;
@@ -71,14 +91,9 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
 }
 
 async fn rows(admin: &Admin, list: List) -> Result<Vec<AuditRow>> {
-    let (mut rows, mut after_number) = (Vec::new(), list.after);
+    let (mut rows, mut pages) = (Vec::new(), Pages::after(list.after));
     loop {
-        let request = ListAuditRowsRequest {
-            after_number,
-            ..ListAuditRowsRequest::default()
-        };
-        let page = admin.audit_rows(request).await?;
-        after_number = page.rows.last().map_or(after_number, |last| last.number);
+        let page = pages.next(admin).await?;
         let wanted = page.rows.into_iter();
         let wanted = wanted.filter(|row| row.interface.starts_with(&list.prefix));
         rows.extend(wanted.map(AuditRow::from));
@@ -86,6 +101,78 @@ async fn rows(admin: &Admin, list: List) -> Result<Vec<AuditRow>> {
             return Ok(rows);
         }
     }
+}
+
+/// A position in the audit trail.
+struct Pages {
+    /// The last row that was examined, whether or not the caller may see it.
+    after_number: u64,
+    is_filtered: bool,
+}
+
+impl Pages {
+    fn after(after_number: u64) -> Self {
+        Self {
+            after_number,
+            is_filtered: false,
+        }
+    }
+
+    /// Fetches the next page, and says on standard error when the pages begin to be filtered.
+    async fn next(&mut self, admin: &Admin) -> Result<ListAuditRowsResponse> {
+        let request = ListAuditRowsRequest {
+            after_number: self.after_number,
+            ..ListAuditRowsRequest::default()
+        };
+        let page = admin.audit_rows(request).await?;
+        if page.filtered && !self.is_filtered {
+            output::note(
+                "the audit trail is filtered: without the role reader on all interfaces, some rows and details are left out",
+            );
+        }
+        self.pass(&page);
+        Ok(page)
+    }
+
+    fn pass(&mut self, page: &ListAuditRowsResponse) {
+        // Nodes of version 0.1 send no `through_number`.
+        let last = page.rows.last().map_or(0, |last| last.number);
+        let through = page.through_number.max(last).max(page.anchor_number);
+        self.after_number = self.after_number.max(through);
+        self.is_filtered = page.filtered;
+    }
+}
+
+async fn retention(admin: &Admin, output: Output, days: Option<u32>) -> Result<()> {
+    if let Some(days) = days {
+        let previous = admin.set_audit_retention(days).await?;
+        return output.done(
+            &format!("audit rows are kept for {days} days, previously {previous}"),
+            &json!({ "days": days, "previous_days": previous }),
+        );
+    }
+    let request = ListAuditRowsRequest {
+        limit: 1,
+        ..ListAuditRowsRequest::default()
+    };
+    let days = match admin.audit_rows(request).await?.retention_days {
+        0 => RETENTION_DAYS_OF_0_1,
+        days => days,
+    };
+    output.done(
+        &format!("audit rows are kept for {days} days"),
+        &json!({ "days": days }),
+    )
+}
+
+/// Parses whole days; the cluster checks their range.
+fn days(text: &str) -> Result<u32, String> {
+    let hours = args::hours(text)
+        .ok()
+        .filter(|hours| hours.is_multiple_of(24));
+    hours
+        .map(|hours| hours / 24)
+        .ok_or_else(|| "allowed: whole days from 1d to 3660d".to_owned())
 }
 
 /// Prints accounts, and fails where one is wrong.
@@ -96,5 +183,42 @@ pub fn tell(output: Output, accounts: &[Account]) -> Result<()> {
     match accounts.iter().find_map(Account::problem) {
         Some(problem) => bail!(problem),
         None => printed,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paging_advances_over_rows_that_are_left_out_and_with_old_nodes() {
+        let after = |rows: &[u64], through_number| {
+            let row = |&number| ordo_client::proto::AuditRow {
+                number,
+                ..Default::default()
+            };
+            let mut pages = Pages::after(5);
+            pages.pass(&ListAuditRowsResponse {
+                rows: rows.iter().map(row).collect(),
+                through_number,
+                ..Default::default()
+            });
+            pages.after_number
+        };
+        assert_eq!(
+            [
+                after(&[], 9),
+                after(&[6], 9),
+                after(&[6, 7], 0),
+                after(&[], 0)
+            ],
+            [9, 9, 7, 5]
+        );
+    }
+
+    #[test]
+    fn a_retention_is_a_number_of_whole_days() {
+        assert_eq!(["365d", "48h"].map(days), [Ok(365), Ok(2)]);
+        assert!(["36h", "30", ""].map(days).iter().all(Result::is_err));
     }
 }

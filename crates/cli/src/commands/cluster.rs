@@ -27,7 +27,7 @@ pub enum Command {
     /// The request goes to the first address in --cluster. The command waits up to --timeout for nodes that are still
     /// starting.
     Init,
-    /// Show the cluster and its nodes.
+    /// Show the cluster, its nodes, their TLS and access modes, and the clients without TLS or an identity.
     Status(StatusArgs),
     /// Add a node as a learner, which replicates the data but does not vote.
     Add(Add),
@@ -236,6 +236,7 @@ async fn reclaim(admin: &Admin, status: &Status, only: Option<u64>, output: Outp
         };
         match reclaimed {
             Ok(sizes) => done.push(Reclaimed::new(node_id, &sizes)),
+            Err(error) if Exit::of(&error) == Exit::Denied && done.is_empty() => return Err(error),
             Err(error) => failed.push(format!("node {node_id}: {error:#}")),
         }
     }
@@ -278,7 +279,10 @@ async fn init(admin: &Admin, address: &str, time_max: Duration) -> Result<Uuid> 
         };
         let text = &error.refusal().text;
         let reason = match &error {
-            CallError::Unsent(_) => format!("{address} can't be reached: {text}"),
+            CallError::Unsent(_) => {
+                let cause = text.strip_prefix(&format!("{address}: ")).unwrap_or(text);
+                format!("{address} can't be reached: {cause}")
+            }
             _ => text.clone(),
         };
         let error = Error::from(error);

@@ -1,11 +1,14 @@
 //! `ordo config`.
 
+mod security;
+
 use std::path::PathBuf;
 
 use anyhow::Result;
 use ordo_node::config::{Config, Overrides};
 use serde::Serialize;
 
+use self::security::{AccessSettings, TlsSettings};
 use crate::args::Global;
 use crate::exit::UsageError;
 use crate::output::{Card, Output};
@@ -15,6 +18,7 @@ use crate::views::bytes;
 pub enum Command {
     /// Validate a node's configuration as `ordo serve` would read it, and print the effective settings.
     ///
+    /// Certificates, keys and the first admin's token file are read and checked too; only their paths are printed.
     /// Exits with status 2 if the configuration is invalid.
     Check(Check),
 }
@@ -29,6 +33,7 @@ pub struct Check {
 pub fn run(global: &Global, command: Command) -> Result<()> {
     let Command::Check(check) = command;
     let config = Config::load(Some(&check.config), &Overrides::default())
+        .and_then(|config| config.check_files().map(|()| config))
         .map_err(|errors| UsageError(format!("{}:\n{errors}", check.config.display())))?;
     Output::new(global.output).card(&Checked::from(config))
 }
@@ -45,6 +50,9 @@ struct Checked {
     peers: Vec<Peer>,
     limits: Limits,
     raft: Raft,
+    tls: TlsSettings,
+    access: AccessSettings,
+    warnings: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -77,9 +85,13 @@ struct Raft {
 
 impl From<Config> for Checked {
     fn from(config: Config) -> Self {
+        let warnings = config.warnings();
         let (limits, raft) = (config.limits, config.raft);
         let peers = config.peers.into_iter();
         Self {
+            warnings,
+            tls: TlsSettings::new(config.tls, config.node_id),
+            access: config.access.into(),
             node_id: config.node_id,
             data_dir: config.data_dir,
             public: config.public.to_string(),
@@ -123,7 +135,7 @@ impl Card for Checked {
             )
         };
         let (limits, raft) = (&self.limits, &self.raft);
-        vec![
+        let mut properties = vec![
             ("node_id", self.node_id.to_string()),
             ("data_dir", self.data_dir.display().to_string()),
             ("public", self.public.clone()),
@@ -167,6 +179,10 @@ impl Card for Checked {
                     raft.keep_entries
                 ),
             ),
-        ]
+        ];
+        properties.extend(self.tls.properties());
+        properties.push(("access", self.access.text()));
+        properties.push(("warnings", self.warnings.join("\n")));
+        properties
     }
 }

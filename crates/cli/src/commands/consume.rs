@@ -5,6 +5,7 @@ mod wait;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -105,6 +106,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         idle: args.idle,
         grant_timeout: global.call_timeout(),
         told: None,
+        may_list_held: true,
     };
     let count = args.count.unwrap_or(u64::MAX);
     let consumed = consume(
@@ -131,11 +133,13 @@ async fn consume(
     count: u64,
 ) -> Result<()> {
     let (mut done, mut is_stopping) = (0, false);
+    let mut refused = pin!(waiter.refused_handshake());
     while done < count && !is_stopping {
         let next = tokio::select! {
             biased;
             () = signals.arrived() => None,
             next = waiter.next(subscription) => next?,
+            error = &mut refused => return Err(error.into()),
         };
         let Some(delivery) = next else { break };
         let mut is_killed = false;

@@ -12,6 +12,7 @@ use ordo_client::{Admin, CallError, Reason, proto};
 use serde_json::json;
 
 use self::filter::{Filter, Name, OF_MANY, Selection, all};
+use super::needs_reader;
 use super::resolve::{Edit, edited_dead_letter};
 use crate::args::Global;
 use crate::output::{self, Output};
@@ -118,7 +119,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             let limit = list.limit.map_or(usize::MAX, |limit| limit as usize);
             let filter = for_reading(&list.filter);
             let one_more = limit.saturating_add(1);
-            let mut dead_letters =
+            let (mut dead_letters, withheld) =
                 all(&admin, &list.interface, &filter, list.after, one_more).await?;
             if dead_letters.len() > limit {
                 dead_letters.truncate(limit);
@@ -126,7 +127,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                     "more dead letters match; the list was cut off at --limit {limit}"
                 ));
             }
-            rows(output, dead_letters)
+            rows(output, dead_letters, withheld)
         }
         Command::Show(show) => {
             let destination = show.name.destination(&admin).await?;
@@ -138,6 +139,9 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             let dead_letter = admin
                 .get_dead_letter(&interface, sequence, &destination)
                 .await?;
+            if show.payload && dead_letter.withheld {
+                return Err(needs_reader("reading a payload"));
+            }
             if show.payload && !output.is_json() {
                 return output::payload(&dead_letter.payload);
             }
@@ -180,8 +184,11 @@ fn for_reading(filter: &Filter) -> DeadLetterFilter {
     filter.to_proto()
 }
 
-fn rows(output: Output, dead_letters: Vec<proto::DeadLetter>) -> Result<()> {
-    let rows: Vec<_> = dead_letters.into_iter().map(DeadLetterRow::from).collect();
+fn rows(output: Output, dead_letters: Vec<proto::DeadLetter>, withheld: bool) -> Result<()> {
+    let rows: Vec<_> = dead_letters
+        .into_iter()
+        .map(|it| DeadLetterRow::new(it, withheld))
+        .collect();
     output.rows(&rows, "no dead letters")
 }
 
@@ -327,8 +334,14 @@ async fn discard(admin: &Admin, output: Output, discard: Discard) -> Result<()> 
     let destination = name.destination(admin).await?;
     let interface = name.interface;
     if discard.dry_run {
-        let there = admin.get_dead_letter(&interface, sequence, &destination);
-        return rows(output, there.await?.dead_letter.into_iter().collect());
+        let there = admin
+            .get_dead_letter(&interface, sequence, &destination)
+            .await?;
+        return rows(
+            output,
+            there.dead_letter.into_iter().collect(),
+            there.withheld,
+        );
     }
     let sentence = format!("discarded the dead letter of {interface} #{sequence}");
     let object = json!({ "interface": interface, "sequence": sequence, "discarded": true });
@@ -356,7 +369,9 @@ async fn discard_many(
     };
     let mut answer = admin.discard_dead_letters(request.clone()).await?;
     if dry_run {
-        rows(output, answer.dead_letters)?;
+        // The answer does not say whether its keys are withheld.
+        let listed = admin.list_dead_letters(&selection.interface, 0, 1).await?;
+        rows(output, answer.dead_letters, listed.withheld)?;
         note_left(answer.more, answer.being_redriven, answer.key_held);
         return Ok(());
     }
@@ -380,10 +395,15 @@ async fn discard_many(
 async fn export(admin: &Admin, output: Output, export: Export) -> Result<()> {
     let interface = export.interface.as_str();
     let filter = for_reading(&export.filter);
-    let found = all(admin, interface, &filter, 0, usize::MAX).await?;
+    let (found, withheld) = all(admin, interface, &filter, 0, usize::MAX).await?;
+    let denied = || needs_reader("exporting dead letters");
+    if withheld {
+        return Err(denied());
+    }
     let fetched = stream::iter(found).map(async |found| {
         let fetched = admin.get_dead_letter(interface, found.sequence, &found.destination);
         match fetched.await {
+            Ok(dead_letter) if dead_letter.withheld => Err(denied()),
             Ok(dead_letter) => Ok(Some(dead_letter)),
             Err(error) if is_gone(&error) => Ok(None),
             Err(error) => Err(anyhow::Error::from(error)),

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ordo_cli_support::connection::TOKEN_VARIABLE;
 use ordo_client::Header;
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
@@ -52,7 +53,8 @@ const QUOTED_MAX: usize = 40;
 pub const HELP: &str = "Each header is passed as ORDO_HEADER_<NAME>, with the name in upper case and every \
                         character other than a letter or digit replaced by _. ORDO_HEADERS contains all headers as \
                         a JSON object. To split an order into its items, pipe the payload to `ordo order \
-                        unpack`.\n\n\
+                        unpack`. The program does not inherit ORDO_TOKEN; if it calls the cluster, give it a \
+                        token file or a context.\n\n\
                         The exit status takes effect when the program exits, even if a background process keeps \
                         its output open. On SIGTERM or SIGINT a running program is allowed to finish; a second \
                         signal kills it. The program's process group is always killed when this command exits.";
@@ -186,6 +188,7 @@ impl Exec {
         for name in &self.inherited {
             command.env_remove(name);
         }
+        command.env_remove(TOKEN_VARIABLE);
         command.envs(header_variables(headers));
         command.envs(variables.iter().map(|(name, value)| (name, value)));
         command

@@ -7,7 +7,7 @@ use ordo_client::proto::{Held, Interface};
 
 use crate::args::Global;
 use crate::output::{self, Output};
-use crate::views::HeldRow;
+use crate::views::{HeldRow, is_of_key};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -43,11 +43,11 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
 fn dead_letter_rows(held: &[Held], interfaces: Vec<Interface>) -> Vec<HeldRow> {
     let mut listed: HashMap<&str, u64> = HashMap::new();
     for hold in held {
-        *listed.entry(&hold.interface).or_default() += match hold.key.is_empty() {
+        *listed.entry(&hold.interface).or_default() += match is_of_key(hold) {
             // The failed message and the parked ones.
-            false => 1 + hold.behind,
+            true => 1 + hold.behind,
             // The head of a held destination is no dead letter yet.
-            true => u64::from(hold.destination.is_empty() && hold.expired_orders == 0),
+            false => u64::from(hold.destination.is_empty() && hold.expired_orders == 0),
         };
     }
     let rows = interfaces.into_iter().filter_map(|interface| {

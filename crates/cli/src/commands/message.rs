@@ -6,6 +6,7 @@ use anyhow::Result;
 use ordo_client::proto::{self, FindMessagesRequest};
 use ordo_client::{Admin, Bytes, MessageSelector, Uuid};
 
+use super::needs_reader;
 use crate::args::{self, Global};
 use crate::output::Output;
 use crate::values;
@@ -74,8 +75,13 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
     let (admin, output) = (global.admin()?, Output::new(global.output));
     match command {
         Command::Show(show) => {
-            let message = admin.get_message(&show.interface, show.message).await?;
-            output.card(&Message::from(message))
+            let answer = admin
+                .get_message_response(&show.interface, show.message)
+                .await?;
+            output.card(&Message::new(
+                answer.message.unwrap_or_default(),
+                answer.withheld,
+            ))
         }
         Command::Find(find) => {
             let (messages, more) = found(&admin, find.request()).await?;
@@ -113,10 +119,18 @@ async fn found(
     let mut messages = Vec::new();
     loop {
         let found = admin.find_messages(request.clone()).await?;
+        if found.withheld && (!request.key.is_empty() || request.header.is_some()) {
+            return Err(needs_reader("searching by key or header"));
+        }
         request.limit = request
             .limit
             .saturating_sub(u32::try_from(found.messages.len())?);
-        messages.extend(found.messages.into_iter().map(Message::from));
+        messages.extend(
+            found
+                .messages
+                .into_iter()
+                .map(|message| Message::new(message, found.withheld)),
+        );
         if !found.more {
             return Ok((messages, None));
         }

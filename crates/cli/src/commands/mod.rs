@@ -1,19 +1,23 @@
 //! One file per command.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use ordo_cli_support::shutdown;
 use ordo_client::proto::ListInterfacesRequest;
-use ordo_client::{Admin, CallError, Cluster};
+use ordo_client::{Admin, CallError, Cluster, Reason, Refusal};
+use ordo_wire::status::Failure;
 
 use crate::output;
 
+pub mod access;
 pub mod audit;
 pub mod cancel;
+pub mod cert;
 pub mod cluster;
 pub mod completions;
 pub mod config;
 pub mod consume;
+pub mod context;
 pub mod delivery;
 pub mod dlq;
 pub mod exec;
@@ -26,6 +30,7 @@ pub mod produce;
 pub mod resend;
 pub mod resolve;
 pub mod serve;
+pub mod token;
 pub mod watch;
 pub mod why;
 pub mod work;
@@ -33,18 +38,38 @@ pub mod work;
 /// Time without an answer after which a person is told the reason.
 const PATIENCE: Duration = Duration::from_secs(3);
 
+/// Milliseconds since 1970, by this machine's clock.
+pub fn now_ms() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The error for an action that needs contents which a node has withheld.
+pub fn needs_reader(action: &str) -> anyhow::Error {
+    let text = format!(
+        "{action} needs the role `reader` on the interface; an admin can add it with `ordo access grant`"
+    );
+    let refusal = Refusal::from(Failure::new(Reason::PermissionDenied, text).to_status());
+    CallError::Refused(Box::new(refusal)).into()
+}
+
+/// Returns true if a node and this client do not accept each other's TLS settings. Streams would retry that silently.
+fn is_refused_handshake(error: &CallError) -> bool {
+    error.refusal().is_about_credentials() && error.refusal().reason == Reason::Unspecified
+}
+
 /// Says on standard error if no leader can be reached, if no interface has the prefix, or if none of those has one of
-/// the stages. A worker or a watch keeps waiting, since all of that may change.
-fn explain_futile_wait(cluster: &Cluster, prefix: &str, stages: &[String]) {
-    let admin = cluster.admin().timeout(PATIENCE);
-    let (prefix, stages) = (prefix.to_owned(), stages.to_vec());
-    tokio::spawn(async move {
-        match missing(&admin, &prefix, stages).await {
-            Ok(None) => {}
-            Ok(Some(missing)) => output::note(&format!("waiting: {missing}")),
-            Err(error) => output::note(&format!("waiting: {error}")),
-        }
-    });
+/// the stages. A worker or a watch keeps waiting, since all of that may change. Resolves only if a handshake is refused.
+async fn explain_futile_wait(cluster: &Cluster, prefix: String, stages: Vec<String>) -> CallError {
+    match missing(&cluster.admin().timeout(PATIENCE), &prefix, stages).await {
+        Ok(None) => {}
+        Ok(Some(missing)) => output::note(&format!("waiting: {missing}")),
+        Err(error) if is_refused_handshake(&error) => return error,
+        // The command's own stream finds out whether it is denied too.
+        Err(error) if error.refusal().is_about_credentials() => {}
+        Err(error) => output::note(&format!("waiting: {error}")),
+    }
+    std::future::pending().await
 }
 
 async fn missing(

@@ -237,7 +237,11 @@ async fn list(orders: &Orders, output: Output, args: List) -> Result<()> {
             .orders
             .last()
             .map_or_else(Bytes::new, |last| last.order_id.clone());
-        rows.extend(page.orders.into_iter().map(OrderRow::from));
+        rows.extend(
+            page.orders
+                .into_iter()
+                .map(|order| OrderRow::new(order, page.withheld)),
+        );
         if !page.more {
             return output.rows(&rows, "no matching orders");
         }

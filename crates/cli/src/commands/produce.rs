@@ -312,14 +312,15 @@ impl Run {
             .worst
             .as_ref()
             .is_none_or(|worst| Exit::of(&error) > Exit::of(worst));
-        // If no node can be reached, the rest of the input is not tried either.
-        let hopeless = Exit::of(&error) == Exit::Unavailable;
+        // If no node can be reached, or the caller is denied, the rest of the input is not tried either.
+        let is_denied = Exit::of(&error) == Exit::Denied;
+        let hopeless = is_denied || Exit::of(&error) == Exit::Unavailable;
         if hopeless {
             let text = format!(
                 "sending {label} to {} failed after {accepted} accepted messages",
                 self.interface
             );
-            return Err(match may_be_there && !self.is_numbered {
+            return Err(match may_be_there && !self.is_numbered && !is_denied {
                 true => anyhow::Error::from(DoneInPart {
                     text,
                     source: error,

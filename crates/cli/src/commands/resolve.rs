@@ -11,11 +11,13 @@ use ordo_client::proto::{
 use ordo_client::{Admin, MessageSelector, proto};
 use serde_json::json;
 
+use super::needs_reader;
 use crate::args::{self, Global};
 use crate::exit::{NotFound, UsageError};
 use crate::input;
 use crate::output::Output;
 use crate::values::{self, key_text};
+use crate::views::{is_key_withheld, is_of_key};
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -40,6 +42,7 @@ pub struct Args {
     #[arg(long, global = true, value_parser = values::key)]
     key: Option<Bytes>,
     /// Act only if the key's hold is still at this generation, as shown by `ordo held`. Default: the current one.
+    /// Without --key, this alone identifies the hold, and the role reader is not needed to retry or skip.
     #[arg(long, global = true)]
     generation: Option<u64>,
     #[command(subcommand)]
@@ -98,8 +101,13 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
                 held_key(&admin, &interface, &key, destination, generation.is_some()).await?;
             resolve_key(&admin, output, held, generation, decision).await
         }
+        (None, None) if turn.is_none() && generation.is_some() => {
+            let held = held_generation(&admin, &interface, generation, destination).await?;
+            resolve_key(&admin, output, held, generation, decision).await
+        }
         _ => Err(UsageError(
-            "specify either a sequence (optionally with --turn) or --key (optionally with --generation)".to_owned(),
+            "specify either a sequence (optionally with --turn), or --key, --generation or both"
+                .to_owned(),
         )
         .into()),
     }
@@ -148,7 +156,13 @@ impl Failed {
     /// The contents after an edit. Also notes the turn, so that nothing which another person changes meanwhile is lost.
     async fn edited(&mut self, admin: &Admin, edit: Edit) -> Result<MessageEdit> {
         let selector = MessageSelector::Sequence(self.sequence);
-        let message = admin.get_message(&self.interface, selector).await?;
+        let answer = admin
+            .get_message_response(&self.interface, selector)
+            .await?;
+        if answer.withheld {
+            return Err(needs_reader("editing a message"));
+        }
+        let message = answer.message.unwrap_or_default();
         self.turn = self.turn.or_else(|| self.turn_in(&message));
         if self.destination.is_empty() {
             return edited_dead_letter(admin, &self.interface, self.sequence, "", edit).await;
@@ -247,6 +261,7 @@ async fn resolve_key(
     let object = json!({
         "interface": interface,
         "key": key_text(key),
+        "withheld": is_key_withheld(&held),
         "destination": destination,
         "decision": word(kind),
         "first_sequence": answer.first_sequence,
@@ -265,7 +280,11 @@ async fn held_key(
     has_generation: bool,
 ) -> Result<Held> {
     let mut holds = admin.all_held(interface).await?;
-    holds.retain(|held| held.interface == interface && held.key == *key);
+    holds.retain(|held| held.interface == interface);
+    if holds.iter().any(is_key_withheld) {
+        return Err(needs_reader("resolving by --key instead of --generation"));
+    }
+    holds.retain(|held| held.key == *key);
     let named = holds
         .iter()
         .find(|held| held.destination == destination.unwrap_or_default());
@@ -285,6 +304,31 @@ async fn held_key(
             for_destination(destination.unwrap_or_default())
         ))),
     }
+}
+
+/// Finds the hold of a key by its generation, which is unique within the interface.
+async fn held_generation(
+    admin: &Admin,
+    interface: &str,
+    generation: Option<u64>,
+    destination: Option<String>,
+) -> Result<Held> {
+    let is_meant = |held: &Held| {
+        let is_at_destination = destination
+            .as_ref()
+            .is_none_or(|name| *name == held.destination);
+        held.interface == interface
+            && is_of_key(held)
+            && Some(held.generation) == generation
+            && is_at_destination
+    };
+    let found = admin.all_held(interface).await?.into_iter().find(is_meant);
+    let missing = || {
+        NotFound(format!(
+            "{interface}: no key is held at this generation; see `ordo held`"
+        ))
+    };
+    Ok(found.ok_or_else(missing)?)
 }
 
 fn for_destination(destination: &str) -> String {
@@ -315,7 +359,11 @@ pub fn key_sentence(
             first + count - 1
         ),
     };
-    let (key, destination) = (key_text(&held.key), for_destination(&held.destination));
+    let key = match is_key_withheld(held) {
+        true => format!("of #{failed}"),
+        false => key_text(&held.key),
+    };
+    let destination = for_destination(&held.destination);
     format!("{interface}: key {key} is no longer held{destination}: {about}; {entered}")
 }
 
@@ -330,6 +378,9 @@ pub async fn edited_dead_letter(
     let there = admin
         .get_dead_letter(interface, sequence, destination)
         .await?;
+    if there.withheld {
+        return Err(needs_reader("editing a message"));
+    }
     Ok(MessageEdit {
         payload: edit.payload.as_deref().map_or(Ok(there.payload), read)?,
         headers: merged(there.headers, edit.headers),

@@ -1,5 +1,7 @@
 //! `ordo watch`.
 
+use std::pin::pin;
+
 use anyhow::Result;
 
 use super::explain_futile_wait;
@@ -29,12 +31,17 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let mut signals = Signals::new()?;
     let output = Output::new(global.output);
     let cluster = global.connect()?;
-    explain_futile_wait(&cluster, &args.prefix, &[]);
+    let mut refused = pin!(explain_futile_wait(
+        &cluster,
+        args.prefix.clone(),
+        Vec::new()
+    ));
     let mut watch = cluster.watch(&args.prefix, &args.after);
     let mut left = args.count.unwrap_or(u64::MAX);
     while left > 0 {
         let event = tokio::select! {
             event = watch.next() => WatchEvent::from(event?),
+            error = &mut refused => return Err(error.into()),
             () = signals.arrived() => break,
         };
         match output.is_json() {

@@ -75,7 +75,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         .exec
         .map(|command| Exec::new(command, args.exec_timeout));
     let cluster = global.connect()?;
-    explain_futile_wait(&cluster, &args.interface_prefix, &args.stages);
+    let refused = explain_futile_wait(&cluster, args.interface_prefix.clone(), args.stages.clone());
     let mut worker = cluster
         .worker()
         .name(args.name)
@@ -89,6 +89,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     tracing::info!(stages = ?args.stages, "working");
     tokio::select! {
         ended = worker.ended() => return Ok(ended?),
+        error = refused => return Err(error.into()),
         () = signals.arrived() => {}
     }
     let stats = worker.stats();

@@ -1,6 +1,7 @@
 //! What operators did, and the account of an interface's messages.
 
 use anyhow::Result;
+use chrono::{DateTime, SecondsFormat};
 use ordo_client::proto::{AccountForMessagesRequest, DestinationAccount};
 use ordo_client::{Admin, proto};
 use serde::Serialize;
@@ -38,7 +39,7 @@ impl Row for AuditRow {
     const HEADINGS: &'static [&'static str] = &[
         ">row",
         "time",
-        "actor (unverified)",
+        "actor",
         "action",
         "interface",
         "detail",
@@ -46,15 +47,45 @@ impl Row for AuditRow {
     ];
 
     fn cells(&self) -> Vec<String> {
+        let is_verified = ["token:", "cert:", "system:"]
+            .iter()
+            .any(|prefix| self.actor.starts_with(prefix));
+        let remark = if is_verified || self.actor.is_empty() {
+            ""
+        } else {
+            " (unverified)"
+        };
         vec![
             self.number.to_string(),
             time(self.at_ms),
-            self.actor.clone(),
+            format!("{}{remark}", self.actor),
             self.action.clone(),
             self.interface.clone(),
             self.detail.clone(),
             self.why.clone(),
         ]
+    }
+}
+
+/// An audit row for other systems.
+#[derive(Debug, Serialize)]
+pub struct ExportedAuditRow {
+    cursor: u64,
+    time: String,
+    #[serde(flatten)]
+    row: AuditRow,
+    hash: String,
+}
+
+impl From<proto::AuditRow> for ExportedAuditRow {
+    fn from(wire: proto::AuditRow) -> Self {
+        let time = DateTime::from_timestamp_millis(wire.at_ms.cast_signed()).unwrap_or_default();
+        Self {
+            cursor: wire.number,
+            time: time.to_rfc3339_opts(SecondsFormat::Millis, true),
+            hash: wire.hash.iter().map(|byte| format!("{byte:02x}")).collect(),
+            row: wire.into(),
+        }
     }
 }
 
@@ -255,6 +286,18 @@ impl Row for AccountRow {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_exported_row_has_its_cursor_time_and_hash() {
+        let row = ExportedAuditRow::from(proto::AuditRow {
+            number: 7,
+            at_ms: 1_767_600_000_123,
+            hash: vec![0x0a, 0xff].into(),
+            ..Default::default()
+        });
+        assert_eq!((row.cursor, row.row.number), (7, 7));
+        assert_eq!([row.time, row.hash], ["2026-01-05T08:00:00.123Z", "0aff"]);
+    }
 
     fn account(delivered: u64, failed: u64, counted: (u64, u64)) -> Account {
         let destination = DestinationAccount {

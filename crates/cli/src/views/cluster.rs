@@ -2,6 +2,7 @@
 
 mod level;
 mod reclaimed;
+mod security;
 
 pub use reclaimed::Reclaimed;
 
@@ -9,9 +10,12 @@ use std::collections::BTreeMap;
 
 use level::{LEVEL_OF_0_1, Level};
 use ordo_client::proto::{self, NodeRole};
+use security::{ClusterSecurity, NodeSecurity};
 use serde::Serialize;
 
 use super::{bytes, uuid, word};
+use crate::commands::now_ms;
+use crate::escape::one_line;
 use crate::output::{Card, Row, table};
 
 /// Answers of all nodes that were asked, by address.
@@ -35,6 +39,10 @@ pub struct Status {
     nodes: Vec<Member>,
     /// Problems that a person should look at, with what to do.
     problems: Vec<String>,
+    /// The caller's identity; empty if it has none.
+    caller: String,
+    #[serde(flatten)]
+    security: ClusterSecurity,
 }
 
 /// One node.
@@ -58,6 +66,8 @@ pub struct Member {
     /// Reason why it did not answer.
     #[serde(skip_serializing_if = "Option::is_none")]
     unreachable: Option<String>,
+    /// `None` if it did not answer, runs version 0.1, or does not show this to the caller.
+    security: Option<NodeSecurity>,
 }
 
 #[derive(Debug, Serialize)]
@@ -130,6 +140,8 @@ impl Status {
             last_log_index: whole.last_log_index,
             committed_index: whole.committed_index,
             level: Level::new(level, &nodes),
+            caller: whole.caller,
+            security: ClusterSecurity::new(&nodes),
             nodes,
             problems,
         }
@@ -164,6 +176,13 @@ impl Status {
             level: Level::default(),
             nodes: Vec::new(),
             problems: silent.collect(),
+            caller: answers
+                .values()
+                .flatten()
+                .map(|answer| answer.caller.clone())
+                .max()
+                .unwrap_or_default(),
+            security: ClusterSecurity::default(),
         }
     }
 }
@@ -182,6 +201,7 @@ impl Member {
             role = "follower".to_owned();
         }
         let (mut room, mut level_max) = (node.room, node.feature_level_max);
+        let mut security = None;
         let (own, unreachable) = match own {
             Ok(own) if own.node_id != id => {
                 let other = own.node_id;
@@ -201,7 +221,11 @@ impl Member {
                 role = "replaced, not taking part".to_owned();
                 (None, None)
             }
-            Ok(own) => {
+            Ok(mut own) => {
+                security = own
+                    .security
+                    .take()
+                    .map(|wire| NodeSecurity::new(id, wire, now_ms()));
                 problems.extend(own.problems.iter().cloned());
                 // The node's own answer is newer than what others heard of it.
                 let itself = own.nodes.iter().find(|node| node.node_id == id);
@@ -227,6 +251,7 @@ impl Member {
             room: room.as_ref().map(Room::from),
             own,
             unreachable,
+            security,
         }
     }
 }
@@ -389,13 +414,18 @@ impl Card for Status {
                 ),
             ),
             ("feature level", self.level.sentence()),
+            ("caller", one_line(&self.caller).into_owned()),
         ]
     }
 
     fn below(&self) -> Option<String> {
         let nodes = (!self.nodes.is_empty()).then(|| table(&self.nodes));
         let problems = (!self.problems.is_empty()).then(|| self.problems.join("\n"));
-        let parts: Vec<String> = nodes.into_iter().chain(problems).collect();
+        let parts: Vec<String> = nodes
+            .into_iter()
+            .chain(self.security.paragraphs(&self.nodes))
+            .chain(problems)
+            .collect();
         (!parts.is_empty()).then(|| parts.join("\n\n"))
     }
 }
@@ -462,6 +492,41 @@ mod tests {
             "{text}"
         );
         assert_eq!(status.nodes[0].cells().len(), Member::HEADINGS.len());
+    }
+
+    #[test]
+    fn differing_modes_are_a_warning_and_insecure_clients_are_merged() {
+        let with = |node_id, mode: &str| {
+            let client = proto::InsecureClient {
+                address: "10.0.0.9".to_owned(),
+                plaintext: true,
+                identity: String::new(),
+                connections: 2,
+            };
+            let security = proto::NodeSecurity {
+                access_mode: mode.to_owned(),
+                insecure_clients: vec![client],
+                ..Default::default()
+            };
+            Ok(proto::GetClusterStatusResponse {
+                security: Some(security),
+                caller: "token:a".to_owned(),
+                ..answer(node_id, node_id == 1)
+            })
+        };
+        let (status, text) = status([("n1", with(1, "log")), ("n2", with(2, "off"))]);
+        let json = serde_json::to_value(&status).unwrap();
+        let warning = "access.mode differs between the nodes: log on node 1, off on node 2";
+        assert_eq!(json["warnings"], serde_json::json!([warning]));
+        assert_eq!(json["nodes"][1]["security"]["access_mode"], "off");
+        assert_eq!(json["insecure_clients"][0]["connections"], 4);
+        assert_eq!(
+            json["insecure_clients"][0]["nodes"],
+            serde_json::json!([1, 2])
+        );
+        for said in [warning, "token:a", "10.0.0.9"] {
+            assert!(text.contains(said), "{text}");
+        }
     }
 
     #[test]

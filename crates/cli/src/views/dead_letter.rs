@@ -8,7 +8,7 @@ use ordo_client::proto;
 use serde::Serialize;
 
 use super::message::{header_lines, history, origin, times};
-use super::{Event, bytes, headers, time, unless_zero, uuid, word};
+use super::{Event, bytes, contents, headers, time, unless_zero, uuid, word};
 use crate::escape::one_line;
 use crate::output::{Card, Row};
 use crate::values::key_text;
@@ -37,10 +37,12 @@ pub struct DeadLetterRow {
     edits: u32,
     parked: bool,
     turn: u32,
+    withheld: bool,
 }
 
-impl From<proto::DeadLetter> for DeadLetterRow {
-    fn from(wire: proto::DeadLetter) -> Self {
+impl DeadLetterRow {
+    /// Converts a dead letter whose contents the node may have withheld.
+    pub fn new(wire: proto::DeadLetter, withheld: bool) -> Self {
         Self {
             cause: word(wire.cause().as_str_name(), "DEAD_LETTER_CAUSE_"),
             message_id: uuid(&wire.message_id),
@@ -63,11 +65,10 @@ impl From<proto::DeadLetter> for DeadLetterRow {
             edits: wire.edits,
             parked: wire.parked,
             turn: wire.turn,
+            withheld,
         }
     }
-}
 
-impl DeadLetterRow {
     fn place(&self) -> String {
         if self.destination.is_empty() {
             self.stage.clone()
@@ -109,7 +110,7 @@ impl Row for DeadLetterRow {
             self.cause.replace('_', " "),
             self.attempts.to_string(),
             self.losses.to_string(),
-            self.key.clone(),
+            contents(&self.key, self.withheld),
             time(self.failed_at_ms),
             unless_zero(self.redriven_as),
             self.reason.clone(),
@@ -209,7 +210,7 @@ impl DeadLetter {
     /// Converts a node's answer.
     pub fn new(wire: proto::GetDeadLetterResponse, with_payload: bool) -> Self {
         Self {
-            row: wire.dead_letter.unwrap_or_default().into(),
+            row: DeadLetterRow::new(wire.dead_letter.unwrap_or_default(), wire.withheld),
             headers: headers(&wire.headers),
             events: wire.events.into_iter().map(Event::from).collect(),
             payload: with_payload.then(|| Payload::of(&wire.payload)),
@@ -224,7 +225,7 @@ impl Card for DeadLetter {
             ("interface", row.interface.clone()),
             ("sequence", row.sequence.to_string()),
             ("message id", row.message_id.clone()),
-            ("key", row.key.clone()),
+            ("key", contents(&row.key, row.withheld)),
             ("failed", row.failed()),
             ("reason", one_line(&row.reason).into_owned()),
             ("failed at", time(row.failed_at_ms)),
@@ -239,7 +240,10 @@ impl Card for DeadLetter {
             ("redrive of", unless_zero(row.redrive_of)),
             ("origin", origin(row.origin, row.sequence)),
             ("edited", times(row.edits)),
-            ("headers", header_lines(&self.headers)),
+            (
+                "headers",
+                contents(&header_lines(&self.headers), row.withheld),
+            ),
         ]
     }
 
@@ -297,7 +301,8 @@ mod tests {
 
     #[test]
     fn a_row_has_a_cell_per_heading() {
-        let row = DeadLetterRow::from(wire(b"").dead_letter.unwrap());
+        let row = DeadLetterRow::new(wire(b"").dead_letter.unwrap(), true);
+        assert_eq!(row.cells()[5], "withheld (needs the role reader)");
         assert_eq!(row.cells().len(), DeadLetterRow::HEADINGS.len());
         let redrive = RedriveRow::from(proto::Redrive::default());
         assert_eq!(redrive.cells().len(), RedriveRow::HEADINGS.len());

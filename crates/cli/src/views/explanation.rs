@@ -19,6 +19,7 @@ pub struct Explanation {
     behind: u64,
     behind_ready: u64,
     workers: u32,
+    withheld: bool,
 }
 
 impl From<proto::ExplainInterfaceResponse> for Explanation {
@@ -26,11 +27,12 @@ impl From<proto::ExplainInterfaceResponse> for Explanation {
         Self {
             interface: wire.interface.unwrap_or_default().into(),
             sentences: wire.sentences,
-            head: wire.head.map(Message::from),
+            head: wire.head.map(|head| Message::new(head, wire.withheld)),
             head_waiting_ms: wire.head_waiting_ms,
             behind: wire.behind,
             behind_ready: wire.behind_ready,
             workers: wire.workers,
+            withheld: wire.withheld,
         }
     }
 }

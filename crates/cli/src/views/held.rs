@@ -3,7 +3,7 @@
 use ordo_client::proto;
 use serde::Serialize;
 
-use super::{span, time};
+use super::{contents, span, time};
 use crate::output::Row;
 use crate::values::{key_argument, key_text, shell_word};
 
@@ -24,12 +24,31 @@ pub struct HeldRow {
     dead_letters: u64,
     /// The command that tries it again, or lists the orders or dead letters.
     command: String,
+    /// True if a key is held which the caller may not see.
+    withheld: bool,
+}
+
+/// Returns true if a key is held, rather than all later messages. Generations begin at 1.
+pub fn is_of_key(held: &proto::Held) -> bool {
+    held.generation > 0
+}
+
+/// Returns true if a key is held which the caller may not see. Unlike the page's flag, this is exact for a caller who
+/// may read only some of the listed interfaces.
+pub fn is_key_withheld(held: &proto::Held) -> bool {
+    is_of_key(held) && held.key.is_empty()
 }
 
 impl From<proto::Held> for HeldRow {
     fn from(wire: proto::Held) -> Self {
+        let withheld = is_key_withheld(&wire);
         let command = if wire.expired_orders > 0 {
             format!("ordo order list {} --expired", wire.interface)
+        } else if withheld {
+            format!(
+                "ordo resolve {} retry --generation {}",
+                wire.interface, wire.generation
+            )
         } else if wire.key.is_empty() {
             decide_message(
                 "retry",
@@ -49,6 +68,7 @@ impl From<proto::Held> for HeldRow {
         };
         Self {
             command,
+            withheld,
             key: key_text(&wire.key),
             interface: wire.interface,
             sequence: wire.sequence,
@@ -86,7 +106,10 @@ impl HeldRow {
             return format!("dead letters: {}", self.dead_letters);
         }
         let sequence = self.sequence;
-        match (self.key.as_str(), self.destination.as_str()) {
+        match (
+            contents(&self.key, self.withheld).as_str(),
+            self.destination.as_str(),
+        ) {
             ("", "") => format!("#{sequence}"),
             ("", destination) => format!("#{sequence} for {destination}"),
             (key, "") => format!("key {key}, by #{sequence}"),
@@ -145,6 +168,18 @@ fn destination_option(destination: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_withheld_key_is_not_taken_for_a_held_message() {
+        let row = HeldRow::from(proto::Held {
+            interface: "rad".into(),
+            sequence: 17,
+            generation: 2,
+            ..proto::Held::default()
+        });
+        assert_eq!(row.what(), "key withheld (needs the role reader), by #17");
+        assert_eq!(row.command, "ordo resolve rad retry --generation 2");
+    }
 
     #[test]
     fn everything_held_says_until_when_and_by_which_command_a_person_decides() {

@@ -6,7 +6,7 @@ use ordo_client::proto;
 use serde::Serialize;
 
 use super::destination::{Destination, with_tries};
-use super::{bytes, headers, span, time, unless_zero, uuid, word};
+use super::{bytes, contents, headers, span, time, unless_zero, uuid, word};
 use crate::escape::one_line;
 use crate::output::{Card, Row, table};
 use crate::values::key_text;
@@ -41,6 +41,8 @@ pub struct Message {
     waiting: Vec<Destination>,
     headers: BTreeMap<String, String>,
     events: Vec<Event>,
+    /// True if the key and the headers are empty because the caller may not see them.
+    withheld: bool,
 }
 
 /// An event of a message.
@@ -93,11 +95,20 @@ impl From<proto::Message> for Message {
             lease_extensions: wire.lease_extensions,
             waiting: wire.waiting.into_iter().map(Destination::from).collect(),
             events: wire.events.into_iter().map(Event::from).collect(),
+            withheld: false,
         }
     }
 }
 
 impl Message {
+    /// Converts a message whose contents the node may have withheld.
+    pub fn new(wire: proto::Message, withheld: bool) -> Self {
+        Self {
+            withheld,
+            ..wire.into()
+        }
+    }
+
     /// Describes the state of the message in a few words.
     pub fn standing(&self) -> String {
         let mut text = format!("#{} {}", self.sequence, self.status);
@@ -176,7 +187,7 @@ impl Row for MessageRow {
             message.sequence.to_string(),
             time(message.events.first().map_or(0, |event| event.at_ms)),
             message.standing(),
-            message.key.clone(),
+            contents(&message.key, message.withheld),
             message.message_id.clone(),
         ]
     }
@@ -267,7 +278,7 @@ impl Card for Message {
             ("interface", self.interface.clone()),
             ("sequence", self.sequence.to_string()),
             ("message id", self.message_id.clone()),
-            ("key", self.key.clone()),
+            ("key", contents(&self.key, self.withheld)),
             ("status", self.standing()),
             (
                 "released",
@@ -284,7 +295,10 @@ impl Card for Message {
             ("resend of", unless_zero(self.resend_of)),
             ("origin", origin(self.origin, self.sequence)),
             ("waiting at", self.waiting_at()),
-            ("headers", header_lines(&self.headers)),
+            (
+                "headers",
+                contents(&header_lines(&self.headers), self.withheld),
+            ),
         ]
     }
 
@@ -298,6 +312,17 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
+
+    #[test]
+    fn withheld_contents_are_not_shown_as_empty() {
+        let message = Message::new(proto::Message::default(), true);
+        assert_eq!(serde_json::to_value(&message).unwrap()["withheld"], true);
+        let withheld = "withheld (needs the role reader)";
+        for name in ["key", "headers"] {
+            assert!(message.properties().contains(&(name, withheld.to_owned())));
+        }
+        assert_eq!(MessageRow(message).cells()[3], withheld);
+    }
 
     #[test]
     fn a_message_has_the_fields_that_scripts_read() {

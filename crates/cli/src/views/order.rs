@@ -3,7 +3,7 @@
 use ordo_client::proto;
 use serde::Serialize;
 
-use super::{bytes, span, time, uuid};
+use super::{bytes, contents, span, time, uuid};
 use crate::output::Row;
 use crate::values::key_text;
 
@@ -41,10 +41,12 @@ pub struct OrderRow {
     ends_in_ms: u64,
     expired_at_ms: u64,
     key: String,
+    withheld: bool,
 }
 
-impl From<proto::OpenOrder> for OrderRow {
-    fn from(wire: proto::OpenOrder) -> Self {
+impl OrderRow {
+    /// Converts an order whose key the node may have withheld.
+    pub fn new(wire: proto::OpenOrder, withheld: bool) -> Self {
         Self {
             order: uuid(&wire.order_id),
             items: wire.items,
@@ -53,6 +55,7 @@ impl From<proto::OpenOrder> for OrderRow {
             ends_in_ms: wire.ends_in_ms,
             expired_at_ms: wire.expired_at_ms,
             key: key_text(&wire.key),
+            withheld,
         }
     }
 }
@@ -72,7 +75,7 @@ impl Row for OrderRow {
             bytes(self.bytes),
             time(self.begun_at_ms),
             until,
-            self.key.clone(),
+            contents(&self.key, self.withheld),
         ]
     }
 }

@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use ordo_client::proto::ListHeldRequest;
-use ordo_client::{Admin, Delivery, GrantState, Subscription};
+use ordo_client::{Admin, CallError, Delivery, GrantState, Subscription};
 use tokio::time::{Instant, timeout};
 
+use crate::commands::is_refused_handshake;
 use crate::exit::Unavailable;
 use crate::output;
+use crate::views::is_of_key;
 
 /// Silence after which its cause is looked for.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -28,6 +30,8 @@ pub struct Waiter {
     pub grant_timeout: Duration,
     /// The last cause that was printed.
     pub told: Option<String>,
+    /// False once that was denied, so that the audit trail does not fill with denials.
+    pub may_list_held: bool,
 }
 
 impl Waiter {
@@ -69,6 +73,17 @@ impl Waiter {
         }
     }
 
+    /// Resolves only if a first call fails because the handshake is refused.
+    pub fn refused_handshake(&self) -> impl Future<Output = CallError> + use<> {
+        let (admin, interface) = (self.admin.clone(), self.interface.clone());
+        async move {
+            match admin.get_interface(&interface).await {
+                Err(error) if is_refused_handshake(&error) => error,
+                _ => std::future::pending().await,
+            }
+        }
+    }
+
     fn tell(&mut self, cause: Option<String>) {
         if let Some(text) = cause.as_ref().filter(|_| cause != self.told) {
             output::note(text);
@@ -77,18 +92,24 @@ impl Waiter {
     }
 
     /// Describes a hold that keeps messages from this destination. A failed question is not the command's failure.
-    async fn hold(&self) -> Option<String> {
+    async fn hold(&mut self) -> Option<String> {
+        if !self.may_list_held {
+            return None;
+        }
         let request = ListHeldRequest {
             prefix: self.interface.clone(),
             limit: 20,
             ..ListHeldRequest::default()
         };
-        let page = self.admin.list_held(request).await.ok()?;
-        let held = page.held.into_iter().find(|held| {
+        let page = self.admin.list_held(request).await;
+        self.may_list_held = !page
+            .as_ref()
+            .is_err_and(|error| error.refusal().is_about_credentials());
+        let held = page.ok()?.held.into_iter().find(|held| {
             let is_for_this = held.destination.is_empty() || held.destination == self.destination;
             held.interface == self.interface && held.expired_orders == 0 && is_for_this
         })?;
-        let what = if held.key.is_empty() {
+        let what = if !is_of_key(&held) {
             "messages"
         } else {
             "messages with its key"

@@ -8,6 +8,7 @@ use clap::ValueEnum;
 use ordo_client::proto::{DeadLetter, DeadLetterCause, DeadLetterFilter, ListDeadLettersRequest};
 use ordo_client::{Admin, proto};
 
+use crate::commands::needs_reader;
 use crate::exit::UsageError;
 use crate::values;
 
@@ -212,15 +213,15 @@ fn only_destination(
     }
 }
 
-/// Fetches the dead letters that fit, page by page up to the limit.
+/// Fetches the dead letters that fit, page by page up to the limit. Also returns true if their contents are withheld.
 pub async fn all(
     admin: &Admin,
     interface: &str,
     filter: &DeadLetterFilter,
     mut after: u64,
     limit: usize,
-) -> Result<Vec<DeadLetter>> {
-    let mut dead_letters = Vec::new();
+) -> Result<(Vec<DeadLetter>, bool)> {
+    let (mut dead_letters, mut withheld) = (Vec::new(), false);
     while dead_letters.len() < limit {
         let request = ListDeadLettersRequest {
             interface: interface.to_owned(),
@@ -229,6 +230,10 @@ pub async fn all(
             filter: Some(filter.clone()),
         };
         let page = admin.list_dead_letters_with(request).await?;
+        withheld |= page.withheld;
+        if withheld && !filter.key.is_empty() {
+            return Err(needs_reader("filtering by key"));
+        }
         let Some(last) = page.dead_letters.last() else {
             break;
         };
@@ -239,7 +244,7 @@ pub async fn all(
         }
     }
     dead_letters.truncate(limit);
-    Ok(dead_letters)
+    Ok((dead_letters, withheld))
 }
 
 #[cfg(test)]

@@ -1,0 +1,205 @@
+//! `ordo audit export`.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::fd::AsFd as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, bail};
+use ordo_client::Admin;
+use ordo_client::proto::{self, ListAuditRowsResponse};
+use tokio::time::sleep;
+
+use super::Pages;
+use crate::commands::shutdown::Signals;
+use crate::exit::{Conflict, Exit, NotFound, UsageError};
+use crate::staged_file::StagedFile;
+use crate::views::ExportedAuditRow;
+use crate::{escape, input, output};
+
+/// Pause before the cluster is asked for new rows again.
+const POLL_EVERY: Duration = Duration::from_millis(500);
+const CURSOR_FILE_BYTES_MAX: usize = 64;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Each line has a cursor, which is the row's number. Without --after or a cursor file, the export \
+                  starts at the oldest retained row.\n\n\
+                  Exits with status 3 if rows after the cursor are no longer kept, and with status 4 if the cursor \
+                  is beyond the last row, as it may be for another cluster."
+)]
+pub struct Args {
+    /// Start after this cursor. With --cursor-file, this applies only while that file does not exist.
+    #[arg(long, value_name = "CURSOR")]
+    after: Option<u64>,
+    /// Start after the cursor in this file, if it exists, and update it after each page of rows is written. After a
+    /// crash some rows may be written again, but none is missed.
+    #[arg(long, value_name = "FILE")]
+    cursor_file: Option<PathBuf>,
+    /// Keep running and write new rows, also across leader changes and outages, until SIGTERM or SIGINT.
+    #[arg(long)]
+    follow: bool,
+}
+
+pub async fn run(admin: &Admin, args: Args) -> Result<()> {
+    let stored = args
+        .cursor_file
+        .as_deref()
+        .map(stored_cursor)
+        .transpose()?
+        .flatten();
+    if let (Some(stored), Some(_)) = (stored, args.after) {
+        output::note(&format!(
+            "continuing after row {stored} from --cursor-file instead of --after"
+        ));
+    }
+    let export = export(admin, &args, stored.or(args.after));
+    if !args.follow {
+        return export.await;
+    }
+    let mut signals = Signals::new()?;
+    // A page and its cursor are written without an await, so a signal never separates them.
+    tokio::select! {
+        failed = export => failed,
+        () = signals.arrived() => Ok(()),
+    }
+}
+
+async fn export(admin: &Admin, args: &Args, mut cursor: Option<u64>) -> Result<()> {
+    let mut pages = Pages::after(cursor.unwrap_or(0));
+    let (mut is_waiting, mut saved) = (false, None);
+    loop {
+        let page = match pages.next(admin).await {
+            Err(error) if args.follow && Exit::of(&error) == Exit::Unavailable => {
+                if !std::mem::replace(&mut is_waiting, true) {
+                    output::note(&format!("waiting: {error}"));
+                }
+                sleep(POLL_EVERY).await;
+                continue;
+            }
+            page => page?,
+        };
+        is_waiting = false;
+        if let Some(cursor) = cursor {
+            check_continuity(cursor, &page)?;
+        }
+        match write(page.rows) {
+            // As text, because a closed pipe would count as success, and a supervisor would not restart the export.
+            Err(error) if args.follow || args.cursor_file.is_some() => {
+                return Err(anyhow!("standard output: {error}"));
+            }
+            written => written?,
+        }
+        cursor = Some(pages.after_number);
+        if let Some(path) = args.cursor_file.as_deref().filter(|_| saved != cursor) {
+            StagedFile::create(path, true)?.commit(&pages.after_number.to_string())?;
+            saved = cursor;
+        }
+        match (page.more, args.follow) {
+            (true, _) => {}
+            (false, true) => sleep(POLL_EVERY).await,
+            (false, false) => return Ok(()),
+        }
+    }
+}
+
+/// Reads the cursor file, and makes sure that it can be replaced.
+fn stored_cursor(path: &Path) -> Result<Option<u64>> {
+    drop(StagedFile::create(path, true)?);
+    if !path.exists() {
+        return Ok(None);
+    }
+    let bytes = input::file(path, CURSOR_FILE_BYTES_MAX);
+    let bytes = bytes.map_err(|error| UsageError(format!("--cursor-file {error:#}")))?;
+    match String::from_utf8_lossy(&bytes).trim().parse() {
+        Ok(cursor) => Ok(Some(cursor)),
+        Err(_) => bail!(UsageError(format!(
+            "--cursor-file {path:?} does not contain a row number; correct it, or remove it to start at the oldest row"
+        ))),
+    }
+}
+
+/// Fails unless the page continues directly after the cursor.
+fn check_continuity(cursor: u64, page: &ListAuditRowsResponse) -> Result<()> {
+    if cursor > page.last_number {
+        bail!(Conflict(format!(
+            "the cursor {cursor} is beyond the last audit row, {}; check that it belongs to this cluster",
+            page.last_number
+        )));
+    }
+    // Rows may also expire while the node reads the page.
+    let first = page.rows.first().filter(|_| !page.filtered);
+    let gone = first
+        .map_or(0, |row| row.number.saturating_sub(1))
+        .max(page.anchor_number);
+    if cursor < gone {
+        bail!(NotFound(format!(
+            "audit rows {} to {gone} are no longer kept; to accept this gap, continue from the cursor {gone}",
+            cursor + 1
+        )));
+    }
+    Ok(())
+}
+
+/// Writes a page to standard output. If that is a file, the page is on disk afterwards.
+fn write(rows: Vec<proto::AuditRow>) -> io::Result<()> {
+    if rows.is_empty() {
+        return Ok(());
+    }
+    let mut text = String::new();
+    for row in rows {
+        let line = serde_json::to_string(&ExportedAuditRow::from(row))?;
+        text.extend([&*escape::json(&line), "\n"]);
+    }
+    let mut out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+    out.write_all(text.as_bytes())?;
+    match out.metadata()?.is_file() {
+        true => out.sync_data(),
+        false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    #[test]
+    fn a_gap_and_a_cursor_beyond_the_end_are_errors() {
+        let check = |cursor, first: Option<u64>, filtered| {
+            let row = |number| proto::AuditRow {
+                number,
+                ..Default::default()
+            };
+            let page = ListAuditRowsResponse {
+                rows: first.map(row).into_iter().collect(),
+                anchor_number: 10,
+                last_number: 20,
+                filtered,
+                ..Default::default()
+            };
+            check_continuity(cursor, &page).map_err(|error| Exit::of(&error))
+        };
+        assert_eq!(check(10, Some(11), false), Ok(()));
+        assert_eq!(check(20, None, false), Ok(()));
+        assert_eq!(check(10, Some(15), true), Ok(()));
+        assert_eq!(check(10, Some(15), false), Err(Exit::NotFound));
+        assert_eq!(check(9, None, true), Err(Exit::NotFound));
+        assert_eq!(check(21, None, false), Err(Exit::Conflict));
+    }
+
+    #[test]
+    fn a_damaged_cursor_file_is_not_taken_for_a_missing_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("cursor");
+        assert_eq!(stored_cursor(&path).unwrap(), None);
+        let with = |text| {
+            std::fs::write(&path, text).unwrap();
+            stored_cursor(&path).map_err(|error| Exit::of(&error))
+        };
+        assert_eq!(with("17\r\n"), Ok(Some(17)));
+        assert_eq!(["", "-1", "x"].map(with), [Err(Exit::Usage); 3]);
+    }
+}

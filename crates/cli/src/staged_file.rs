@@ -1,0 +1,132 @@
+//! Files that appear completely or not at all.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, anyhow, bail};
+use tempfile::NamedTempFile;
+
+use crate::exit::{Conflict, UsageError};
+
+/// Disk space that is taken in advance; more than a token or a cursor needs.
+const RESERVED_BYTES: usize = 512;
+
+/// A small file with mode 0600, under a temporary name until its contents are known. Dropping it removes it.
+#[derive(Debug)]
+pub struct StagedFile {
+    temporary: NamedTempFile,
+    directory: File,
+    path: PathBuf,
+    replace: bool,
+}
+
+impl StagedFile {
+    /// Creates the file next to `path`. An existing file is an error unless `replace` is set.
+    pub fn create(path: &Path, replace: bool) -> Result<Self> {
+        let is_other = path.exists() && !path.is_file();
+        if is_other || path.as_os_str().as_encoded_bytes().ends_with(b"/") {
+            bail!(UsageError(format!("{path:?} is not a regular file")));
+        }
+        if !replace {
+            ensure_absent(path)?;
+        }
+        let create = || -> io::Result<Self> {
+            // If it is a link, its target is replaced.
+            let path = std::fs::canonicalize(path).or_else(|_| std::path::absolute(path))?;
+            let directory = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
+            let mut temporary = NamedTempFile::new_in(directory)?;
+            temporary.write_all(&[0; RESERVED_BYTES])?;
+            Ok(Self {
+                temporary,
+                directory: File::open(directory)?,
+                path,
+                replace,
+            })
+        };
+        Ok(create()
+            .map_err(|error| UsageError(format!("cannot create {path:?}: {}", error.kind())))?)
+    }
+
+    /// Writes one line, and gives the file its name in one step.
+    pub fn commit(self, line: &str) -> Result<()> {
+        let (file, text) = (self.temporary.as_file(), format!("{line}\n"));
+        let failed = || format!("writing {:?}", self.path);
+        file.write_all_at(text.as_bytes(), 0)
+            .and_then(|()| file.set_len(text.len() as u64))
+            .and_then(|()| file.sync_all())
+            .with_context(failed)?;
+        let renamed = match self.replace {
+            true => self.temporary.persist(&self.path),
+            false => self.temporary.persist_noclobber(&self.path),
+        };
+        if let Err(refused) = renamed {
+            let (_, kept) = refused.file.keep().with_context(failed)?;
+            return Err(
+                anyhow!("{}; the contents are in {kept:?}", refused.error).context(failed())
+            );
+        }
+        self.directory.sync_all().with_context(failed)
+    }
+}
+
+/// Fails if anything has this name, even a broken link.
+pub fn ensure_absent(path: &Path) -> Result<(), Conflict> {
+    match path.symlink_metadata() {
+        Ok(_) => Err(Conflict(format!(
+            "{path:?} already exists; use --force to replace it"
+        ))),
+        Err(_) => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use std::fs;
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::*;
+    use crate::exit::Exit;
+
+    #[test]
+    fn a_file_is_replaced_only_on_request_and_only_once_it_is_complete() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("token");
+        fs::write(&path, "old").unwrap();
+        let refused = StagedFile::create(&path, false).unwrap_err();
+        assert_eq!(Exit::of(&refused), Exit::Conflict);
+        drop(StagedFile::create(&path, true).unwrap());
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), 1);
+
+        let staged = StagedFile::create(&path, true).unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "old");
+        staged.commit("new").unwrap();
+        assert_eq!(fs::read_to_string(&path).unwrap(), "new\n");
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+    }
+
+    #[test]
+    fn a_path_that_cannot_be_written_is_refused_in_advance() {
+        let directory = tempfile::tempdir().unwrap();
+        for name in ["", "missing/token", "missing/"] {
+            let refused = StagedFile::create(&directory.path().join(name), true).unwrap_err();
+            assert_eq!(Exit::of(&refused), Exit::Usage, "{name}");
+        }
+    }
+
+    #[test]
+    fn the_contents_are_kept_if_the_name_was_taken_meanwhile() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("token");
+        let staged = StagedFile::create(&path, false).unwrap();
+        let temporary = staged.temporary.path().to_owned();
+        fs::write(&path, "other").unwrap();
+        let error = format!("{:#}", staged.commit("mine").unwrap_err());
+        assert!(error.contains(temporary.to_str().unwrap()), "{error}");
+        assert_eq!(fs::read_to_string(temporary).unwrap(), "mine\n");
+        assert_eq!(fs::read_to_string(path).unwrap(), "other");
+    }
+}
