@@ -11,28 +11,52 @@ use syn::visit::Visit;
 use crate::Items;
 use crate::source::Crate;
 
-/// Headers of the tables; the first is the top level.
-const NODE_TABLES: &[&str] = &["", "[limits]", "[raft]"];
-const GATEWAY_TABLES: &[&str] = &["", "[[listen]]", "[[send]]", "[inbound]", "[outbound]"];
+/// Headers of the tables; the first is the top level. A table inside an array follows the array's header.
+const NODE_TABLES: &[&str] = &[
+    "",
+    "[limits]",
+    "[raft]",
+    "[tls]",
+    "[tls.public]",
+    "[tls.peer]",
+    "[tls.http]",
+    "[access]",
+];
+const GATEWAY_TABLES: &[&str] = &[
+    "",
+    "[[listen]]",
+    "[[send]]",
+    "[inbound]",
+    "[outbound]",
+    "[credentials]",
+    "[http_tls]",
+    "[[listen]]\n[listen.tls]",
+    "[[send]]\n[send.tls]",
+];
 
 /// What both programs say of an unknown key.
 const UNKNOWN: &str = "not a key";
 /// It is tried last, to prove that all unknown keys are recognized as such.
 const NO_KEY: &str = "zzz_no_such_key";
 
-pub fn list(ordo: &Path, node: &Crate, gateway: &Crate) -> Result<Items> {
+/// `server` has the keys that both programs share.
+pub fn list(ordo: &Path, node: &Crate, gateway: &Crate, server: &Crate) -> Result<Items> {
     let mut items = Items::new();
     for (program, command, tables) in [
         (node, "config", NODE_TABLES),
         (gateway, "gateway", GATEWAY_TABLES),
     ] {
         let mut words = Words(Items::from([NO_KEY.to_owned()]));
-        let files = program.files.iter();
+        let files = program.files.iter().chain(&server.files);
         for file in files.filter(|file| file.module.starts_with("config")) {
             words.visit_file(&file.syntax);
         }
         for header in tables {
-            let table = header.trim_matches(['[', ']']);
+            let table = header
+                .lines()
+                .last()
+                .unwrap_or_default()
+                .trim_matches(['[', ']']);
             for key in known(ordo, command, header, &words.0)? {
                 let path = format!("{table}.{key}");
                 let path = path.trim_start_matches('.');

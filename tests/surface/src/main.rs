@@ -81,7 +81,12 @@ fn offered(source: &Path, ordo: &Path) -> Result<Items> {
         cli.include(read(part)?);
     }
     let mut items = command_line::list(ordo)?;
-    items.extend(configuration::list(ordo, &node, &gateway)?);
+    items.extend(configuration::list(
+        ordo,
+        &node,
+        &gateway,
+        &read("server")?,
+    )?);
     items.extend(client_api::list(&read("client")?));
     for program in [&cli, &node, &gateway] {
         items.extend(json_fields::list(program));
