@@ -1,9 +1,11 @@
-"""A laboratory on the asyncio server of the package hl7: PORT RECORD REFUSED.
+"""A laboratory on the asyncio server of the package hl7: PORT RECORD REFUSED [HOST CERTIFICATE KEY CA].
 
 Each order is written to the file RECORD, a line of hexadecimal digits, before it is answered: AA, or AR for the control id REFUSED.
+With a certificate it serves TLS, and requires a client certificate that the file CA verifies.
 """
 
 import asyncio
+import ssl
 import sys
 
 import hl7
@@ -31,7 +33,14 @@ async def connected(reader, writer):
 
 
 async def main():
-    server = await start_hl7_server(connected, "127.0.0.1", PORT, encoding="utf-8")
+    host, tls = "127.0.0.1", None
+    if len(sys.argv) > 4:
+        host, certificate, key, ca = sys.argv[4:]
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(certificate, key)
+        tls.load_verify_locations(ca)
+        tls.verify_mode = ssl.CERT_REQUIRED
+    server = await start_hl7_server(connected, host, PORT, encoding="utf-8", ssl=tls)
     async with server:
         await server.serve_forever()
 

@@ -12,6 +12,7 @@ pub mod power;
 mod process;
 pub mod proxy;
 pub mod scripted_lab;
+pub mod secure;
 pub mod shim;
 pub mod small_disk;
 pub mod torture;
@@ -81,10 +82,14 @@ pub async fn within<T>(
 /// # Errors
 /// When nobody answers.
 pub async fn get(address: std::net::SocketAddr, path: &str) -> anyhow::Result<String> {
+    get_over(tokio::net::TcpStream::connect(address).await?, path).await
+}
+
+async fn get_over(mut stream: impl ordo_tls::Io, path: &str) -> anyhow::Result<String> {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let mut stream = tokio::net::TcpStream::connect(address).await?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
+    stream.flush().await?;
     let mut page = String::new();
     tokio::time::timeout(PATIENCE, stream.read_to_string(&mut page)).await??;
     Ok(page)

@@ -2,7 +2,7 @@
 
 use crate::{PATIENCE, eventually, eventually_within, within};
 use anyhow::{Context, Result, ensure};
-use ordo_client::{Cluster, proto};
+use ordo_client::{Cluster, Credentials, proto};
 use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::net::{SocketAddr, TcpListener};
@@ -91,6 +91,10 @@ pub struct Node {
 pub struct Nodes {
     /// The nodes by index, which is not their number.
     pub nodes: Vec<Node>,
+    /// Credentials of the test's own clients.
+    pub credentials: Credentials,
+    /// The same credentials, as environment variables for `ordo`.
+    pub credential_variables: Vec<(&'static str, PathBuf)>,
     folder: TempDir,
 }
 
@@ -255,7 +259,12 @@ impl Nodes {
                 said_before: 0,
             });
         }
-        let nodes = Self { nodes, folder };
+        let nodes = Self {
+            nodes,
+            credentials: Credentials::new(),
+            credential_variables: Vec::new(),
+            folder,
+        };
         for node in &nodes.nodes {
             std::fs::write(&node.config, nodes.toml(node, members, extra)?)?;
         }
@@ -322,11 +331,31 @@ impl Nodes {
     /// Creates a client that knows every node's address.
     ///
     /// # Errors
-    /// Never: the addresses are valid.
+    /// When a file of the credentials is unusable.
     pub fn cluster(&self) -> Result<Cluster> {
-        Ok(Cluster::connect(
-            self.nodes.iter().map(|node| node.public.to_string()),
-        )?)
+        self.cluster_with(self.credentials.clone())
+    }
+
+    /// Like [`Nodes::cluster`], with other credentials.
+    ///
+    /// # Errors
+    /// When one of their files is unusable.
+    pub fn cluster_with(&self, credentials: Credentials) -> Result<Cluster> {
+        let addresses = self.nodes.iter().map(|node| node.public.to_string());
+        let builder = Cluster::builder().addresses(addresses);
+        Ok(builder.credentials(credentials).build()?)
+    }
+
+    /// Environment that points `ordo` at this cluster, and away from the user's own contexts.
+    #[must_use]
+    pub fn variables(&self) -> Vec<(&'static str, OsString)> {
+        let mut variables = vec![
+            ("ORDO_CLUSTER", self.addresses().into()),
+            ("ORDO_CONTEXTS", self.folder().join("contexts.toml").into()),
+        ];
+        let credentials = self.credential_variables.iter();
+        variables.extend(credentials.map(|(name, path)| (*name, path.into())));
+        variables
     }
 
     /// Formats the addresses for the command line.
@@ -346,7 +375,7 @@ impl Nodes {
     pub async fn ordo(&self, args: &[&str]) -> Result<Output> {
         let mut command = tokio::process::Command::new(ordo());
         command
-            .env("ORDO_CLUSTER", self.addresses())
+            .envs(self.variables())
             .args(args)
             .stdin(Stdio::null())
             .kill_on_drop(true);

@@ -9,7 +9,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 /// Runs `ordo bench` with its temporary files in this folder, and returns the report of a run that was right.
-async fn bench(folder: &Path, args: &[&str]) -> Value {
+pub(super) async fn bench(folder: &Path, args: &[&str]) -> Value {
     let mut bench = Command::new(ordo());
     bench
         .arg("bench")

@@ -91,18 +91,22 @@ impl PythonLab {
 
     /// Orders received, in order. A line that the kill cut short belongs to an order that was not answered.
     fn received(&self) -> Vec<Vec<u8>> {
-        let record = std::fs::read_to_string(&self.record).unwrap();
-        let whole = record
-            .split_inclusive('\n')
-            .filter_map(|line| line.strip_suffix('\n'));
-        let bytes = |line: &str| {
-            let digits = line.as_bytes().chunks(2);
-            digits
-                .map(|digits| u8::from_str_radix(std::str::from_utf8(digits).unwrap(), 16).unwrap())
-                .collect()
-        };
-        whole.map(bytes).collect()
+        recorded_orders(&std::fs::read_to_string(&self.record).unwrap())
     }
+}
+
+/// Decodes the complete lines of a laboratory's record.
+pub(super) fn recorded_orders(record: &str) -> Vec<Vec<u8>> {
+    let whole = record
+        .split_inclusive('\n')
+        .filter_map(|line| line.strip_suffix('\n'));
+    let bytes = |line: &str| {
+        let digits = line.as_bytes().chunks(2);
+        digits
+            .map(|digits| u8::from_str_radix(std::str::from_utf8(digits).unwrap(), 16).unwrap())
+            .collect()
+    };
+    whole.map(bytes).collect()
 }
 
 /// Client that sends the orders.

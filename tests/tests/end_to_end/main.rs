@@ -35,6 +35,7 @@ mod pause;
 mod power_loss;
 mod reclaim;
 mod room;
+mod secure;
 mod shell;
 mod shipping;
 mod takeover;

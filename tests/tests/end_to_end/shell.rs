@@ -1,4 +1,4 @@
-//! Runs command lines as an operator types them, against one node.
+//! Runs command lines as an operator types them.
 
 use ordo_tests::{Nodes, PATIENCE, eventually, ordo};
 use serde_json::Value;
@@ -12,20 +12,30 @@ pub fn with_ordo(program: &str, nodes: &Nodes) -> Command {
     let mut command = Command::new(program);
     command
         .env("PATH", path)
-        .env("ORDO_CLUSTER", nodes.addresses())
+        .envs(nodes.variables())
         .stdin(Stdio::null());
     command
 }
 
 /// A shell in a directory of its own, with `ordo` in its path.
 pub struct Shell {
-    nodes: Nodes,
+    pub nodes: Nodes,
 }
 
 impl Shell {
+    /// A shell for a cluster of one node.
     pub async fn new() -> Self {
         let nodes = Nodes::running(1, "").await.unwrap();
         Self { nodes }
+    }
+
+    pub fn read(&self, file: &str) -> String {
+        let bytes = std::fs::read(self.nodes.folder().join(file)).expect(file);
+        String::from_utf8_lossy(&bytes).into_owned()
+    }
+
+    pub fn write(&self, file: &str, text: &str) {
+        std::fs::write(self.nodes.folder().join(file), text).unwrap();
     }
 
     fn command(&self, line: &str) -> Command {
