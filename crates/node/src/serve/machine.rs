@@ -3,6 +3,7 @@
 use super::storage::{OpenedStorage, Threads, drive};
 use super::tasks::LoopTasks;
 use super::{Seams, storage_failed};
+use crate::access::Gate;
 use crate::components::Components;
 use crate::config::Config;
 use crate::error::ServeError;
@@ -32,9 +33,9 @@ pub(super) struct Intake {
     pub(super) rules: &'static dyn Rules,
     pub(super) machine: MachineHandle<Event>,
     pub(super) proposer: Proposer,
+    pub(super) gate: Arc<Gate>,
     pub(super) admission: Arc<Admission>,
     pub(super) resources: Arc<ClusterResources>,
-    pub(super) metrics: Arc<Metrics>,
 }
 
 /// Loads the state and begins to drive the machine. It has nothing to do until consensus runs.
@@ -43,9 +44,9 @@ pub(super) fn start_machine<P: Components>(
     seams: &Seams,
     components: &P,
     level: Arc<ClusterLevel>,
+    metrics: Arc<Metrics>,
     storage: &mut OpenedStorage,
 ) -> Result<StartedMachine, ServeError> {
-    let metrics = Arc::new(Metrics::default());
     let waiting_max = config.limits.proposal_bytes;
     let (proposer, proposing) = Proposer::new(
         usize::try_from(waiting_max).unwrap_or(usize::MAX),
@@ -57,8 +58,15 @@ pub(super) fn start_machine<P: Components>(
     let admission = Admission::new(waiting_max);
     admission.dead_letter_cap.set(config.limits.dead_letters);
     let resources = ClusterResources::new(config.node_id, &config.limits, Arc::clone(&admission));
+    let gate = Gate::new(
+        &config.access,
+        Arc::clone(&seams.wall),
+        Arc::clone(&metrics),
+    );
+    let gate = gate.map_err(ServeError::Config)?;
     let (loops, timers) = Loops::new(
         proposer.clone(),
+        Arc::clone(&gate),
         Arc::clone(&admission),
         Arc::clone(&metrics),
     );
@@ -84,9 +92,9 @@ pub(super) fn start_machine<P: Components>(
             rules: components.rules(),
             machine: machine.handle(),
             proposer,
+            gate,
             admission,
             resources,
-            metrics,
         },
         machine,
     })
