@@ -18,7 +18,7 @@ async def connected(reader, writer):
     try:
         while True:
             block = await reader.readblock()
-            with open(RECORD, "a") as record:
+            with open(RECORD, "a") as record:  # noqa: ASYNC230 (written before the reply)
                 record.write(block.hex() + "\n")
             order = hl7.parse(block.decode("utf-8"))
             if str(order.segment("MSH")(10)) == REFUSED:

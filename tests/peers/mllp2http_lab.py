@@ -31,6 +31,6 @@ class Laboratory(BaseHTTPRequestHandler):
 
 laboratory = ThreadingHTTPServer(("127.0.0.1", 0), Laboratory)
 threading.Thread(target=laboratory.serve_forever, daemon=True).start()
-url = "http://127.0.0.1:%d/" % laboratory.server_port
+url = f"http://127.0.0.1:{laboratory.server_port}/"
 sys.argv = ["mllp2http", "--host", "127.0.0.1", "--port", PORT, url]
 mllp2http()

@@ -98,14 +98,16 @@ def follow(page, order):
     print("seen:", *seen)
 
 
-with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as profile:
-    with subprocess.Popen(["chromedriver", "--port=0"], stdout=subprocess.PIPE, text=True) as driver:
+with (
+    tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as profile,
+    subprocess.Popen(["chromedriver", "--port=0"], stdout=subprocess.PIPE, text=True) as driver,
+):
+    try:
+        port = next(found[1] for line in driver.stdout if (found := re.search(r"on port (\d+)\.", line)))
+        page = Page(f"http://127.0.0.1:{port}", profile)
         try:
-            port = next(found[1] for line in driver.stdout if (found := re.search(r"on port (\d+)\.", line)))
-            page = Page(f"http://127.0.0.1:{port}", profile)
-            try:
-                follow(page, place_an_order(page))
-            finally:
-                page.call("DELETE", "")
+            follow(page, place_an_order(page))
         finally:
-            driver.terminate()
+            page.call("DELETE", "")
+    finally:
+        driver.terminate()

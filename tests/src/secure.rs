@@ -72,7 +72,7 @@ impl Nodes {
         authority: &Authority,
         directory: &Path,
     ) -> Result<Vec<Certificate>> {
-        let issue = |subject: Subject, stem: &str| {
+        let issue = |subject: Subject, stem: &str| -> Result<Certificate> {
             let issued = authority.issue(&subject, valid_for(100 * DAY))?;
             issued.write(directory, stem)?;
             Ok(issued.certificate)

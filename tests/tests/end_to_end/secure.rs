@@ -37,10 +37,8 @@ impl Shell {
         self.ok(&format!("ordo token create {name} --out {name}.token"))
             .await;
         for role in roles {
-            self.ok(&format!(
-                "ordo access grant token:{name} {role} --all --allow-unmatched"
-            ))
-            .await;
+            self.ok(&format!("ordo access grant token:{name} {role} --all"))
+                .await;
         }
     }
 
@@ -48,7 +46,7 @@ impl Shell {
     /// table.
     async fn gateway(&self, more: &str) -> Gateway {
         self.token("gateway", &["producer", "consumer"]).await;
-        let [mllp, http] = free_addresses(2).try_into().unwrap();
+        let [mllp, http]: [SocketAddr; 2] = free_addresses(2).try_into().unwrap();
         let cluster = self.nodes.addresses();
         let cluster: Vec<_> = cluster.split(',').collect();
         let config = format!(
@@ -59,7 +57,7 @@ impl Shell {
         );
         self.write("gateway.toml", &config);
         self.ok("ordo gateway check --config gateway.toml").await;
-        let _process = self.start("env -u ORDO_CA -u ORDO_CERT -u ORDO_KEY_FILE ordo gateway --config gateway.toml --log debug 2>gateway.log");
+        let _process = self.start("ordo gateway --config gateway.toml --log debug 2>gateway.log");
         listening(mllp).await;
         listening(http).await;
         Gateway {

@@ -112,7 +112,7 @@ impl Run {
         };
         let order = |id| {
             format!(
-                "ordo order begin LAB {id} --key @@-order{id} && echo reject @@-item | ordo order add LAB {id} @@-name=-"
+                "ordo order begin LAB {id} --key @@-order{id} && echo reject @@-item | ordo order add LAB {id} @@-name=- plain=stage.sh"
             )
         };
         for line in [
@@ -122,7 +122,7 @@ impl Run {
             send("retry", "4"),
             order(OPEN_ORDER),
             order(FINISHED_ORDER),
-            format!("ordo order finish LAB {FINISHED_ORDER} --items 1 --header note=@@-header"),
+            format!("ordo order finish LAB {FINISHED_ORDER} --items 2 --header note=@@-header"),
             send("defer", "6"),
             "echo 1 @@ | ordo produce SMALL --producer p".to_owned(),
         ] {
@@ -186,7 +186,7 @@ impl Run {
             ),
             (
                 "producer",
-                &format!("echo @@-changed | ordo order add LAB {OPEN_ORDER} @@-name=-"),
+                &format!("echo @@-changed | ordo order add LAB {OPEN_ORDER} plain=-"),
             ),
             (
                 "viewer",
@@ -203,8 +203,8 @@ impl Run {
     async fn read(&mut self) {
         for (command, mark) in [
             ("message find LAB --key @@-key2", "key2"),
-            ("message find LAB --header note=@@-header", "key1"),
-            ("message show LAB 2 -o json", "header"),
+            ("message find LAB --header note=@@-header", "key6"),
+            ("dlq export LAB", "header"),
             ("dlq list LAB --key @@-key4 -o json", "key4"),
             ("dlq show LAB 2 --payload", "payload"),
             ("dlq show LAB 5 --payload", "item"),
@@ -237,7 +237,7 @@ impl Run {
             "cluster level",
             "interface list",
             "held",
-            "watch --after 0 --count 8",
+            "watch --after 0 --count 5",
             "audit list",
             "audit export",
         ]
@@ -346,7 +346,7 @@ async fn contents_and_secrets_reach_no_log_metric_error_or_viewer() {
         ordo interface create SMALL --payload-max 32
         ordo cert server gateway --dir . --host 127.0.0.1
         ordo token generate --out unknown.token".replace('\n', " && ").as_str()).await;
-    for role in &TOKENS[..5] {
+    for &role in &TOKENS[..5] {
         shell.token(role, &[role]).await;
     }
     let lab = ScriptedLab::start(|order| {

@@ -84,20 +84,24 @@ async fn empty_arguments_and_scopes_that_match_nothing_are_refused() {
         "interface list --token-file ''",
         "interface list --ca ''",
     ] {
-        shell.says(&format!("ordo {command}"), 2, "error").await;
+        let (status, output, errors) = shell.run(&format!("ordo {command}")).await;
+        assert!(
+            status == 2 && output.is_empty() && !errors.is_empty(),
+            "{command}: {status}, {output}{errors}"
+        );
     }
     for scope in [
         "viewer --prefix TYPO",
         "worker --prefix LAB --stage TYPO",
         "consumer --all --destination TYPO",
     ] {
-        let (status, _, errors) = shell
-            .run(&format!("ordo access grant cert:app {scope}"))
+        shell
+            .says(
+                &format!("ordo access grant cert:app {scope}"),
+                3,
+                "matches nothing",
+            )
             .await;
-        assert!(
-            status != 0 && errors.contains("TYPO") && errors.contains("unmatched"),
-            "{status}: {errors}"
-        );
     }
     assert!(items(&shell.json("ordo token list").await).is_empty());
     assert!(items(&shell.json("ordo access list cert:app").await["grants"]).is_empty());
@@ -245,7 +249,12 @@ async fn the_secure_demo_ends_well_and_leaves_nothing_behind() {
         .unwrap();
     let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
     assert!(output.status.success(), "{said}");
-    for part in ["TLS", "gets SIGKILL", "the laboratories and Ordo agree"] {
+    for part in [
+        "without credentials is refused",
+        "ordo token revoke",
+        "gets SIGKILL",
+        "the laboratories and Ordo agree",
+    ] {
         assert!(said.contains(part), "{part}: {said}");
     }
     nothing_is_left(folder.path()).await;
@@ -255,7 +264,15 @@ async fn the_secure_demo_ends_well_and_leaves_nothing_behind() {
 async fn the_benchmark_verifies_its_deliveries_over_tls() {
     let _alone = DEMONSTRATION.lock().await;
     let folder = tempfile::tempdir().unwrap();
-    let args = ["--tls", "--messages", "500", "--interfaces", "5"];
+    let args = [
+        "--tls",
+        "--pairs",
+        "1",
+        "--messages",
+        "500",
+        "--interfaces",
+        "5",
+    ];
     let report = crate::bench::bench(folder.path(), &args).await;
     assert_eq!(report["ok"], true, "{report}");
     nothing_is_left(folder.path()).await;

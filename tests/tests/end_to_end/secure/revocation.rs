@@ -27,7 +27,7 @@ async fn errors_tell_unknown_expired_revoked_and_denied_credentials_apart() {
         )
         .await;
 
-    shell.ok("ordo token create short --valid-for 1s --out short.token && ordo access grant token:short viewer --all --allow-unmatched").await;
+    shell.ok("ordo token create short --valid-for 1s --out short.token && ordo access grant token:short viewer --all").await;
     shell
         .until_json("ordo token list", |tokens| {
             items(tokens)
@@ -63,7 +63,7 @@ async fn errors_tell_unknown_expired_revoked_and_denied_credentials_apart() {
         .await;
     shell
         .ok(&format!(
-            "ordo access grant cert:app viewer --all --allow-unmatched && {with_certificate}"
+            "ordo access grant cert:app viewer --all && {with_certificate}"
         ))
         .await;
     shell
@@ -293,11 +293,13 @@ async fn the_last_admin_stays_and_a_lock_out_is_recovered_from_a_followers_data_
     let follower = shell.nodes.follower().await;
     let config = shell.nodes.nodes[follower].config.display().to_string();
     shell.ok("rm second.token && mkdir empty").await;
-    let (status, _, errors) = shell.run("ordo access recover --data-dir empty").await;
-    assert!(
-        status != 0 && errors.contains("data directory"),
-        "{status}: {errors}"
-    );
+    shell
+        .says(
+            "ordo access recover --data-dir empty",
+            2,
+            "not the data directory",
+        )
+        .await;
     let recovered = shell
         .json(&format!(
             "ordo access recover --config {config} --out recovery.token --timeout 45"

@@ -220,7 +220,9 @@ async fn rolling_restarts_lead_from_plaintext_to_required_tls_and_roles() {
                 .filter(|(_, port)| port["tls_mode"] == "required")
                 .count()
                 == 9
-                && items(&status["insecure_clients"]).is_empty()
+                && items(&status["insecure_clients"])
+                    .iter()
+                    .all(|client| client["plaintext"] == false)
         })
         .await;
     shell.says(plaintext, DENIED, "requires TLS").await;
