@@ -13,6 +13,7 @@ mod page_size;
 mod quarantine;
 mod renumber;
 mod response_size;
+mod secure;
 mod slow_reader;
 mod watch;
 mod work;
@@ -84,6 +85,13 @@ async fn start_on(
     check_invariants: bool,
     storage: Option<SimulatedStorage>,
 ) -> Node {
+    let adjust = |_: &mut Config, seams: &mut Seams| {
+        (seams.check_invariants, seams.storage) = (check_invariants, storage);
+    };
+    start_with(folder, adjust).await
+}
+
+async fn start_with(folder: TempDir, adjust: impl FnOnce(&mut Config, &mut Seams)) -> Node {
     let (peer, public) = (
         TcpListener::bind("127.0.0.1:0").await.unwrap(),
         TcpListener::bind("127.0.0.1:0").await.unwrap(),
@@ -95,13 +103,12 @@ async fn start_on(
         public: public.local_addr().unwrap().to_string(),
     }];
     let listening = |listener| Some(Listening::on(listener).unwrap());
-    let seams = Seams {
+    let mut seams = Seams {
         peer: listening(peer),
         public: listening(public),
-        check_invariants,
-        storage,
         ..Seams::default()
     };
+    adjust(&mut config, &mut seams);
     let handle = start(config, seams).await.unwrap();
     let channel = Channel::from_shared(format!("http://{}", handle.public)).unwrap();
     let channel = channel.connect().await.unwrap();
