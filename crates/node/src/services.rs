@@ -1,5 +1,6 @@
 //! The public gRPC services: they check, propose and wait. The answers come from the state machine.
 
+mod access;
 mod admin;
 mod delivery;
 mod ingest;
@@ -24,6 +25,7 @@ use ordo_wire::servers::delivery_service_server::DeliveryServiceServer;
 use ordo_wire::servers::work_service_server::WorkServiceServer;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
+use ordo_wire::v1::access_service_server::AccessServiceServer;
 use ordo_wire::v1::admin_service_server::AdminServiceServer;
 use ordo_wire::v1::ingest_service_server::IngestServiceServer;
 use ordo_wire::v1::order_service_server::OrderServiceServer;
@@ -60,6 +62,7 @@ pub fn router(context: Arc<Context>) -> Routes {
     let delivery = DeliveryServiceServer::new(delivery::Deliver::new(Arc::clone(&context)));
     let watch = WatchServiceServer::new(watch::Watch::new(Arc::clone(&context)));
     let orders = OrderServiceServer::new(admin::Producer::new(Arc::clone(&context)));
+    let access = AccessServiceServer::new(access::AccessControl::new(Arc::clone(&context)));
     let admin = AdminServiceServer::new(admin::Admin::new(context));
     let ingest = ingest.max_decoding_message_size(FRAME_BYTES_MAX);
     let work = work.max_decoding_message_size(FRAME_BYTES_MAX);
@@ -72,6 +75,7 @@ pub fn router(context: Arc<Context>) -> Routes {
         .add_service(delivery.max_encoding_message_size(FRAME_BYTES_MAX))
         .add_service(watch.max_encoding_message_size(FRAME_BYTES_MAX))
         .add_service(orders.max_encoding_message_size(FRAME_BYTES_MAX))
+        .add_service(access)
         .add_service(admin.max_encoding_message_size(FRAME_BYTES_MAX))
 }
 

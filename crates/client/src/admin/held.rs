@@ -36,6 +36,7 @@ impl Admin {
                     .filter(|held| !held.key.is_empty())
                     .map(|held| held.destination.clone())
                     .unwrap_or_default(),
+                after_generation: last.map_or(0, |held| held.generation),
             };
             let page = self.list_held(request).await?;
             let more = page.more && !page.held.is_empty();

@@ -1,14 +1,17 @@
 //! The Admin and Order services. Each call goes to the object for its kind of caller: [`Operator`], [`Producer`],
-//! [`Consumer`], or [`Reader`] for queries.
+//! [`Consumer`], or [`Reader`] for queries. Every call first checks that its interface is in the caller's scope, and
+//! contents leave only through a [`Disclosure`].
 
 mod account;
 mod audit;
 mod change;
 mod cluster;
 mod consumer;
+mod contents;
 mod dead_letters;
 mod decisions;
 mod deliveries;
+mod disclosure;
 mod explain;
 mod find;
 mod fingerprint;
@@ -23,19 +26,28 @@ mod producer;
 mod reader;
 mod renumber;
 mod repairs;
+mod scope;
 mod update;
 
+pub(super) use change::propose;
+pub(super) use decisions::unexpected;
+pub(super) use operator::Operator;
 pub(super) use producer::Producer;
+pub(super) use reader::Reader;
+pub(super) use scope::Scope;
 
+use crate::access::Caller;
 use crate::context::Context;
+use audit::Actor;
 use consumer::Consumer;
-use operator::Operator;
+use contents::Contents;
+use disclosure::Disclosure;
 use ordo_core::Sequence;
-use ordo_wire::request::quoted;
+use ordo_core::access::Role;
+use ordo_wire::request::{destination_or_default, quoted};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::admin_service_server::AdminService;
 use ordo_wire::v1::{self, Reason};
-use reader::Reader;
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
@@ -60,6 +72,12 @@ impl Admin {
             reader,
         }
     }
+
+    /// The operator of a call about `interface`, which must be in its scope.
+    fn operator<T>(&self, request: &Request<T>, interface: &str) -> Result<Operator, Failure> {
+        Caller::of(request).check(interface)?;
+        Operator::of(&self.reader, request)
+    }
 }
 
 fn unknown_interface(name: &str) -> Failure {
@@ -80,7 +98,7 @@ fn sequence_of(field: &str, given: u64) -> Result<Sequence, Failure> {
     }
 }
 
-fn limit_of(given: u32) -> usize {
+pub(super) fn limit_of(given: u32) -> usize {
     let limit = if given == 0 {
         LIST_DEFAULT
     } else {
@@ -89,9 +107,10 @@ fn limit_of(given: u32) -> usize {
     limit as usize
 }
 
-type Answer<T> = Result<Response<T>, Status>;
+pub(super) type Answer<T> = Result<Response<T>, Status>;
 
-fn respond<T>(result: Result<T, Failure>) -> Answer<T> {
+/// The bound makes sure that the fields of every response are classified.
+fn respond<T: Contents>(result: Result<T, Failure>) -> Answer<T> {
     result.map(Response::new).map_err(Status::from)
 }
 
@@ -101,7 +120,7 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::CreateInterfaceRequest>,
     ) -> Answer<v1::CreateInterfaceResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
+        let operator = self.operator(&request, &request.get_ref().name)?;
         respond(operator.create(request.into_inner()).await)
     }
 
@@ -109,7 +128,7 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::UpdateInterfaceRequest>,
     ) -> Answer<v1::UpdateInterfaceResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
+        let operator = self.operator(&request, &request.get_ref().name)?;
         respond(operator.update(request.into_inner()).await)
     }
 
@@ -117,6 +136,7 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::GetInterfaceRequest>,
     ) -> Answer<v1::GetInterfaceResponse> {
+        Caller::of(&request).check(&request.get_ref().name)?;
         respond(self.reader.get(&request.into_inner().name).await)
     }
 
@@ -124,14 +144,15 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::ListInterfacesRequest>,
     ) -> Answer<v1::ListInterfacesResponse> {
-        respond(self.reader.list(request.into_inner()).await)
+        let scope = Scope::seen_by(&Caller::of(&request), &request.get_ref().prefix);
+        respond(self.reader.list(scope, request.into_inner()).await)
     }
 
     async fn repair_interface(
         &self,
         request: Request<v1::RepairInterfaceRequest>,
     ) -> Answer<v1::RepairInterfaceResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
+        let operator = self.operator(&request, &request.get_ref().name)?;
         respond(operator.repair(&request.into_inner().name).await)
     }
 
@@ -139,6 +160,7 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::GetProducerSequenceRequest>,
     ) -> Answer<v1::GetProducerSequenceResponse> {
+        Caller::of(&request).check(&request.get_ref().interface)?;
         respond(self.producer.producer_sequence(request.into_inner()).await)
     }
 
@@ -146,7 +168,7 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::SetProducerSequenceRequest>,
     ) -> Answer<v1::SetProducerSequenceResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
+        let operator = self.operator(&request, &request.get_ref().interface)?;
         respond(operator.renumber(request.into_inner()).await)
     }
 
@@ -154,20 +176,23 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::GetMessageRequest>,
     ) -> Answer<v1::GetMessageResponse> {
-        respond(self.reader.message(request.into_inner()).await)
+        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
+        respond(disclosure.message(request.into_inner()).await)
     }
 
     async fn find_messages(
         &self,
         request: Request<v1::FindMessagesRequest>,
     ) -> Answer<v1::FindMessagesResponse> {
-        respond(self.reader.found(request.into_inner()).await)
+        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
+        respond(disclosure.found(request.into_inner()).await)
     }
 
     async fn account_for_messages(
         &self,
         request: Request<v1::AccountForMessagesRequest>,
     ) -> Answer<v1::AccountForMessagesResponse> {
+        Caller::of(&request).check(&request.get_ref().interface)?;
         respond(self.reader.account(request.into_inner()).await)
     }
 
@@ -175,35 +200,39 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::ListAuditRowsRequest>,
     ) -> Answer<v1::ListAuditRowsResponse> {
-        respond(self.reader.audit_rows(request.into_inner()).await)
+        let caller = Caller::of(&request);
+        respond(self.reader.audit_rows(&caller, request.into_inner()).await)
     }
 
     async fn explain_interface(
         &self,
         request: Request<v1::ExplainInterfaceRequest>,
     ) -> Answer<v1::ExplainInterfaceResponse> {
-        respond(self.reader.explain(&request.into_inner().interface).await)
+        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
+        respond(disclosure.explain().await)
     }
 
     async fn list_dead_letters(
         &self,
         request: Request<v1::ListDeadLettersRequest>,
     ) -> Answer<v1::ListDeadLettersResponse> {
-        respond(self.reader.dead_letters(request.into_inner()).await)
+        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
+        respond(disclosure.dead_letters(request.into_inner()).await)
     }
 
     async fn get_dead_letter(
         &self,
         request: Request<v1::GetDeadLetterRequest>,
     ) -> Answer<v1::GetDeadLetterResponse> {
-        respond(self.reader.dead_letter(request.into_inner()).await)
+        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
+        respond(disclosure.dead_letter(request.into_inner()).await)
     }
 
     async fn discard_dead_letter(
         &self,
         request: Request<v1::DiscardDeadLetterRequest>,
     ) -> Answer<v1::DiscardDeadLetterResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
+        let operator = self.operator(&request, &request.get_ref().interface)?;
         respond(operator.discard(request.into_inner()).await)
     }
 
@@ -211,7 +240,7 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::RedriveDeadLetterRequest>,
     ) -> Answer<v1::RedriveDeadLetterResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
+        let operator = self.operator(&request, &request.get_ref().interface)?;
         respond(operator.redrive(request.into_inner()).await)
     }
 
@@ -219,7 +248,7 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::DeleteInterfaceRequest>,
     ) -> Answer<v1::DeleteInterfaceResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
+        let operator = self.operator(&request, &request.get_ref().name)?;
         respond(operator.delete(request.into_inner()).await)
     }
 
@@ -227,30 +256,41 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::RedriveDeadLettersRequest>,
     ) -> Answer<v1::RedriveDeadLettersResponse> {
+        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
         let operator = Operator::of(&self.reader, &request)?;
-        respond(operator.redrive_all(request.into_inner()).await)
+        respond(
+            operator
+                .redrive_all(request.into_inner(), &disclosure)
+                .await,
+        )
     }
 
     async fn discard_dead_letters(
         &self,
         request: Request<v1::DiscardDeadLettersRequest>,
     ) -> Answer<v1::DiscardDeadLettersResponse> {
+        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
         let operator = Operator::of(&self.reader, &request)?;
-        respond(operator.discard_all(request.into_inner()).await)
+        respond(
+            operator
+                .discard_all(request.into_inner(), &disclosure)
+                .await,
+        )
     }
 
     async fn list_held(
         &self,
         request: Request<v1::ListHeldRequest>,
     ) -> Answer<v1::ListHeldResponse> {
-        respond(self.reader.held(request.into_inner()).await)
+        let disclosure = Disclosure::across_interfaces(&self.reader, &request)?;
+        respond(disclosure.held(request.into_inner()).await)
     }
 
     async fn resolve_message(
         &self,
         request: Request<v1::ResolveMessageRequest>,
     ) -> Answer<v1::ResolveMessageResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
+        let operator = self.operator(&request, &request.get_ref().interface)?;
         respond(operator.resolve(request.into_inner()).await)
     }
 
@@ -258,7 +298,7 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::ResolveKeyRequest>,
     ) -> Answer<v1::ResolveKeyResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
+        let operator = self.operator(&request, &request.get_ref().interface)?;
         respond(operator.resolve_held_key(request.into_inner()).await)
     }
 
@@ -266,7 +306,7 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::CancelMessageRequest>,
     ) -> Answer<v1::CancelMessageResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
+        let operator = self.operator(&request, &request.get_ref().interface)?;
         respond(operator.cancel(request.into_inner()).await)
     }
 
@@ -274,7 +314,7 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::ResendMessagesRequest>,
     ) -> Answer<v1::ResendMessagesResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
+        let operator = self.operator(&request, &request.get_ref().interface)?;
         respond(operator.resend(request.into_inner()).await)
     }
 
@@ -282,7 +322,7 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::SkipDeliveryRequest>,
     ) -> Answer<v1::SkipDeliveryResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
+        let operator = self.operator(&request, &request.get_ref().interface)?;
         respond(operator.skip(request.into_inner()).await)
     }
 
@@ -290,7 +330,7 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::ResumeDeliveryRequest>,
     ) -> Answer<v1::ResumeDeliveryResponse> {
-        let operator = Operator::of(&self.reader, &request)?;
+        let operator = self.operator(&request, &request.get_ref().interface)?;
         respond(operator.resume(request.into_inner()).await)
     }
 
@@ -298,15 +338,25 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::NoteDeliveryRequest>,
     ) -> Answer<v1::NoteDeliveryResponse> {
-        respond(self.consumer.note(request.into_inner()).await)
+        let (caller, request) = (Caller::of(&request), request.into_inner());
+        let destination = destination_or_default(&request.destination);
+        caller.require(Role::Consumer, &request.interface, destination)?;
+        respond(self.consumer.note(request).await)
     }
 
     async fn init_cluster(
         &self,
-        _: Request<v1::InitClusterRequest>,
+        request: Request<v1::InitClusterRequest>,
     ) -> Answer<v1::InitClusterResponse> {
+        let actor = Actor::if_audited(&request)?;
         let cluster_id = self.reader.context.cluster.init().await?;
-        Ok(Response::new(v1::InitClusterResponse {
+        if let Some(actor) = actor {
+            let detail = format!("cluster {cluster_id}");
+            actor
+                .record_if_possible(&self.reader.context, "init", detail)
+                .await;
+        }
+        respond(Ok(v1::InitClusterResponse {
             cluster_id: super::bytes_of(cluster_id),
         }))
     }
@@ -315,13 +365,21 @@ impl AdminService for Admin {
         &self,
         request: Request<v1::GetClusterStatusRequest>,
     ) -> Answer<v1::GetClusterStatusResponse> {
+        let caller = Caller::of(&request);
         let with_state_hash = request.into_inner().with_state_hash;
-        respond(Ok(self
-            .reader
-            .context
-            .cluster
-            .status(with_state_hash)
-            .await))
+        if with_state_hash {
+            caller.require(Role::Viewer, "", "")?;
+        }
+        let context = &self.reader.context;
+        let mut status = context.cluster.status(with_state_hash).await;
+        status.caller = caller
+            .identity()
+            .map_or_else(String::new, ToString::to_string);
+        if !caller.may(Role::Viewer, "") {
+            status.security = None;
+            status.problems.clear();
+        }
+        respond(Ok(status))
     }
 
     async fn raise_feature_level(
@@ -334,9 +392,16 @@ impl AdminService for Admin {
 
     async fn reclaim_disk(
         &self,
-        _: Request<v1::ReclaimDiskRequest>,
+        request: Request<v1::ReclaimDiskRequest>,
     ) -> Answer<v1::ReclaimDiskResponse> {
-        respond(self.reader.context.resources.disk.reclaim_now().await)
+        let (context, actor) = (&self.reader.context, Actor::if_audited(&request)?);
+        let reclaimed = context.resources.disk.reclaim_now().await?;
+        // Afterward, since a full disk may take no row.
+        if let Some(actor) = actor {
+            let detail = format!("disk of node {}", context.config.node_id);
+            actor.record_if_possible(context, "reclaim", detail).await;
+        }
+        respond(Ok(reclaimed))
     }
 
     async fn add_node(&self, request: Request<v1::AddNodeRequest>) -> Answer<v1::AddNodeResponse> {

@@ -1,10 +1,13 @@
 //! Who asks for a change, and what operators did.
 
 use super::super::response_size::ResponseSize;
-use super::limit_of;
 use super::messages::store_failed;
 use super::reader::Reader;
+use super::{LIST_MAX, limit_of};
+use crate::access::Caller;
+use crate::context::Context;
 use bytes::Bytes;
+use ordo_core::access::Role;
 use ordo_core::limits::{ACTOR_BYTES_MAX, REASON_BYTES_MAX};
 use ordo_core::{AuditRow, Command, Operate, RecordAction};
 use ordo_storage::StateStore;
@@ -17,9 +20,14 @@ use tonic::Request;
 const ACTOR: &str = "ordo-actor-bin";
 const WHY: &str = "ordo-why-bin";
 
-/// Whoever asks for a change, as the call says.
+/// The action of a search's row. Its detail may quote keys and header values.
+pub(super) const SEARCH: &str = "search";
+/// Rows that are read at once for a caller who sees only some of them.
+const EXAMINED_AT_ONCE: usize = 1_000;
+
+/// The actor and the reason for the audit rows of a call.
 #[derive(Clone, Debug)]
-pub(super) struct Actor {
+pub(in crate::services) struct Actor {
     actor: String,
     why: String,
 }
@@ -35,18 +43,33 @@ impl Actor {
             Ok::<_, Failure>(text)
         };
         Ok(Self {
-            actor: text(ACTOR, ACTOR_BYTES_MAX)?,
+            actor: Caller::of(request).actor(text(ACTOR, ACTOR_BYTES_MAX)?),
             why: text(WHY, REASON_BYTES_MAX)?,
         })
     }
 
-    /// The command that only leaves an audit row.
-    pub(super) fn records(&self, action: &str, detail: String) -> Command {
+    /// The actor of a call that leaves a row only if its caller is audited.
+    pub(super) fn if_audited<T>(request: &Request<T>) -> Result<Option<Self>, Failure> {
+        let is_audited = Caller::of(request).is_audited();
+        is_audited.then(|| Self::of(request)).transpose()
+    }
+
+    /// Leaves a row about a call that any node serves, also without a leader.
+    pub(super) async fn record_if_possible(&self, context: &Context, action: &str, detail: String) {
+        let record = self.records(action, "", detail);
+        if let Err(status) = context.forwarder().forward(vec![record]).await {
+            let error = status.message();
+            tracing::warn!(action, error, "the audit row may not have been written");
+        }
+    }
+
+    /// The command that only leaves an audit row. An `interface` needs feature level 3.
+    pub(super) fn records(&self, action: &str, interface: &str, detail: String) -> Command {
         Command::RecordAction(RecordAction {
             actor: self.actor.clone(),
             why: self.why.clone(),
             action: action.to_owned(),
-            interface: String::new(),
+            interface: interface.to_owned(),
             detail,
         })
     }
@@ -64,33 +87,65 @@ impl Actor {
 impl Reader {
     pub(super) async fn audit_rows(
         &self,
+        caller: &Caller,
         request: v1::ListAuditRowsRequest,
     ) -> Result<v1::ListAuditRowsResponse, Failure> {
-        let (after, limit) = (request.after_number, limit_of(request.limit));
+        let limit = limit_of(request.limit);
         let chain = self.read(request.stale_ok, |view| view.state.audit().clone());
         let chain = chain.await?;
-        let read = move |store: &StateStore| store.audit_rows(after, limit + 1);
-        let rows = self.read_store(read).await?;
-        let mut rows = rows.map_err(|error| store_failed(&error))?;
-        // Some may have come since.
-        rows.retain(|(number, _)| *number <= chain.last);
-        let more = rows.len() > limit;
-        rows.truncate(limit);
-        let mut rows: Vec<_> = rows.into_iter().map(row_to_proto).collect();
-        let more = ResponseSize::page().truncate(&mut rows) || more;
+        let filtered = !caller.may(Role::Reader, "");
+        // A hash would confirm guesses of what is left out.
+        let hash = |hash: &[u8]| match filtered {
+            true => Bytes::new(),
+            false => Bytes::copy_from_slice(hash),
+        };
+        let (mut rows, mut through, mut examined) = (Vec::new(), request.after_number, 0);
+        while through < chain.last && rows.len() < limit && examined < LIST_MAX as usize {
+            let count = match caller.may(Role::Viewer, "") {
+                true => limit - rows.len(),
+                false => EXAMINED_AT_ONCE,
+            };
+            let read = move |store: &StateStore| store.audit_rows(through, count);
+            let next = self.read_store(read).await?;
+            let mut next = next.map_err(|error| store_failed(&error))?;
+            // Some may have come since.
+            next.retain(|(number, _)| *number <= chain.last);
+            examined += count;
+            if next.is_empty() {
+                through = chain.last;
+            }
+            for (number, mut row) in next {
+                if rows.len() == limit {
+                    break;
+                }
+                through = number;
+                if row.action == SEARCH && !caller.may(Role::Reader, &row.interface) {
+                    "(withheld)".clone_into(&mut row.detail);
+                }
+                if caller.may(Role::Viewer, &row.interface) {
+                    rows.push(row_to_proto(number, hash(&row.hash), row));
+                }
+            }
+        }
+        if ResponseSize::page().truncate(&mut rows) {
+            through = rows.last().map_or(through, |row| row.number);
+        }
         let (anchor_number, anchor_hash) = chain.anchor();
         Ok(v1::ListAuditRowsResponse {
             rows,
-            more,
+            more: through < chain.last,
             anchor_number,
-            anchor_hash: Bytes::copy_from_slice(&anchor_hash),
+            anchor_hash: hash(&anchor_hash),
             last_number: chain.last,
-            last_hash: Bytes::copy_from_slice(&chain.hash),
+            last_hash: hash(&chain.hash),
+            filtered,
+            through_number: through,
+            retention_days: chain.retention_days(),
         })
     }
 }
 
-fn row_to_proto((number, row): (u64, AuditRow)) -> v1::AuditRow {
+fn row_to_proto(number: u64, hash: Bytes, row: AuditRow) -> v1::AuditRow {
     v1::AuditRow {
         number,
         at_ms: row.at.0,
@@ -99,6 +154,6 @@ fn row_to_proto((number, row): (u64, AuditRow)) -> v1::AuditRow {
         action: row.action,
         interface: row.interface,
         detail: row.detail,
-        hash: Bytes::copy_from_slice(&row.hash),
+        hash,
     }
 }

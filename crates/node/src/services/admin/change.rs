@@ -14,7 +14,7 @@ const CHANGED_WITHIN: Duration = Duration::from_secs(10);
 
 /// Proposes one change and waits for its reply. With an `actor` the change leaves an audit row. `permits` cover the
 /// capacity that it takes.
-pub(super) async fn propose(
+pub(in crate::services) async fn propose(
     context: &Context,
     actor: Option<&Actor>,
     command: Command,

@@ -3,10 +3,11 @@
 use super::operator::Operator;
 use super::sequence_of;
 use crate::leader::{DestinationKey, LeaderView};
+use ordo_core::access::Role;
 use ordo_core::limits::KEY_BYTES_MAX;
 use ordo_core::{
-    Cancel, Command, DeadLetterKey, Decision, DeleteInterface, Edit, FailCause, Interface, Reply,
-    Resolve, ResolveKey, Turn,
+    Cancel, Command, DeadLetterKey, Decision, DeleteInterface, DestinationNumber, Edit, FailCause,
+    Interface, MessageKey, Reply, Resolve, ResolveKey, Turn,
 };
 use ordo_wire::request::{edit_of, message_key_of};
 use ordo_wire::status::Failure;
@@ -71,11 +72,15 @@ impl Operator {
         request: v1::ResolveKeyRequest,
     ) -> Result<v1::ResolveKeyResponse, Failure> {
         let key = message_key_of(&request.key)?;
-        let empty = || {
-            let text = format!("key is empty; 1 to {KEY_BYTES_MAX} bytes are allowed");
-            Failure::field("key", text)
-        };
-        let key = key.ok_or_else(empty)?;
+        if key.is_some() {
+            // The answer says whether that key is held.
+            self.caller.require(Role::Reader, &request.interface, "")?;
+        } else if request.generation == 0 {
+            let text = format!(
+                "key is empty; 1 to {KEY_BYTES_MAX} bytes are allowed, or a generation alone"
+            );
+            return Err(Failure::field("key", text));
+        }
         let (interface, destination) = self
             .reader
             .find(&request.interface, &request.destination)
@@ -84,6 +89,13 @@ impl Operator {
             self.require_level_3("holding a key for a destination")
                 .await?;
         }
+        let key = match key {
+            Some(key) => key,
+            None => {
+                self.key_of_hold(&request.interface, destination, request.generation)
+                    .await?
+            }
+        };
         let decision = self.decision(&request.interface, request.decision, request.edit);
         let resolve = ResolveKey {
             interface,
@@ -99,6 +111,28 @@ impl Operator {
             }),
             other => Err(unexpected(&other)),
         }
+    }
+
+    /// The key of the hold with this generation.
+    async fn key_of_hold(
+        &self,
+        interface: &str,
+        destination: Option<DestinationNumber>,
+        generation: u64,
+    ) -> Result<MessageKey, Failure> {
+        let look = move |there: &Interface, _: &LeaderView<'_>| {
+            let mut holds = there.holds(destination).iter();
+            let found = holds.find(|(_, held)| held.generation == generation);
+            found.map(|(key, _)| key.clone())
+        };
+        let key = self.reader.read_interface(interface, true, look).await?;
+        key.ok_or_else(|| {
+            let place =
+                destination.map_or("after a failure in a stage", |_| "for that destination");
+            let text =
+                format!("no key is held {place} with generation {generation}; see `ordo held`");
+            Failure::new(Reason::NotHeld, text)
+        })
     }
 
     /// Reads a decision.
@@ -134,6 +168,7 @@ impl Operator {
         interface: &str,
         edit: v1::MessageEdit,
     ) -> Result<Edit, Failure> {
+        self.caller.require(Role::Reader, interface, "")?;
         // The configuration may change before the edit is applied; that is as if the edit had come first.
         let config = self
             .reader
@@ -191,7 +226,7 @@ impl Operator {
     }
 }
 
-pub(super) fn unexpected(reply: &Reply) -> Failure {
+pub(in crate::services) fn unexpected(reply: &Reply) -> Failure {
     Failure::new(
         Reason::Unspecified,
         format!("unexpected reply from the state machine: {reply:?}"),

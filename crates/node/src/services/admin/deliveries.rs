@@ -2,7 +2,9 @@
 
 use super::operator::Operator;
 use super::sequence_of;
+use ordo_core::access::Role;
 use ordo_core::{Command, Reply, ResumeDelivery, SkipDelivery, Turn};
+use ordo_wire::request::destination_or_default;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 
@@ -31,6 +33,11 @@ impl Operator {
         &self,
         request: v1::ResumeDeliveryRequest,
     ) -> Result<v1::ResumeDeliveryResponse, Failure> {
+        if !self.caller.has(Role::Operator, &request.interface, "") {
+            let name = destination_or_default(&request.destination);
+            self.caller
+                .require(Role::Consumer, &request.interface, name)?;
+        }
         let (interface, destination) = self
             .reader
             .place(&request.interface, &request.destination)

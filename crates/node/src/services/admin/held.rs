@@ -4,6 +4,7 @@
 use super::super::response_size::ResponseSize;
 use super::limit_of;
 use super::reader::Reader;
+use super::scope::Scope;
 use crate::leader::LeaderView;
 use bytes::Bytes;
 use ordo_core::{DeadLetterKey, DestinationNumber, HeldKey, Interface, MessageKey, Status, Wait};
@@ -12,6 +13,7 @@ use ordo_wire::request::message_key_of;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use std::ops::Bound::{Excluded, Unbounded};
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 /// Interfaces that one question to the machine thread looks at. It takes less than a millisecond.
@@ -20,7 +22,7 @@ const LOOKED_AT_ONCE: usize = 1_000;
 const LISTED_AT_ONCE: usize = 32;
 
 /// Where the list goes on.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Default)]
 struct Position {
     /// The interface, or the first one behind that name.
     interface: Arc<str>,
@@ -28,11 +30,20 @@ struct Position {
     after_key: Option<Bytes>,
     /// The destination for which that key is held; empty for a failure in a stage.
     after_destination: String,
+    /// Replaces both where keys are withheld.
+    after_generation: u64,
+    /// The holds that follow that generation, the next one last.
+    next_holds: Vec<Hold>,
 }
+
+/// The generation of a hold, its destination and its key.
+type Hold = (u64, Option<DestinationNumber>, MessageKey);
 
 /// What is listed so far.
 struct List {
-    prefix: String,
+    scope: Scope,
+    /// Where the caller may see keys. Elsewhere not even their order is revealed.
+    readable: Scope,
     limit: usize,
     response: v1::ListHeldResponse,
     size: ResponseSize,
@@ -42,14 +53,16 @@ impl Reader {
     pub(super) async fn held(
         &self,
         request: v1::ListHeldRequest,
+        scope: Scope,
+        readable: Scope,
     ) -> Result<v1::ListHeldResponse, Failure> {
         message_key_of(&request.after_key)?;
-        let (mut list, from) = List::begin(request);
+        let (mut list, from) = List::begin(request, scope, readable);
         let mut next = Some(from);
         self.confirm().await?;
         while let Some(from) = next {
             let look = move |view: LeaderView<'_>| {
-                let next = list.look_at_some(&view, &from);
+                let next = list.look_at_some(&view, from);
                 (list, next)
             };
             (list, next) = self.read(true, look).await?;
@@ -60,7 +73,7 @@ impl Reader {
 
 impl List {
     /// An empty list, and the position at which it begins.
-    fn begin(request: v1::ListHeldRequest) -> (Self, Position) {
+    fn begin(request: v1::ListHeldRequest, scope: Scope, readable: Scope) -> (Self, Position) {
         let goes_on = !request.after.is_empty() && request.after >= request.prefix;
         let interface = match goes_on {
             true => &request.after,
@@ -70,9 +83,12 @@ impl List {
             interface: interface.as_str().into(),
             after_key: goes_on.then_some(request.after_key),
             after_destination: request.after_destination,
+            after_generation: if goes_on { request.after_generation } else { 0 },
+            next_holds: Vec::new(),
         };
         let list = Self {
-            prefix: request.prefix,
+            scope,
+            readable,
             limit: limit_of(request.limit),
             response: v1::ListHeldResponse::default(),
             size: ResponseSize::page(),
@@ -82,18 +98,16 @@ impl List {
 
     /// Looks at some interfaces, from a position on. Returns the next position, if there is anything left to look at.
     /// Allocates nothing for an interface in which nothing is held.
-    fn look_at_some(&mut self, view: &LeaderView<'_>, from: &Position) -> Option<Position> {
-        let first = view.state.interface_named(&from.interface);
-        let rest = view.state.interfaces_by_name(&from.interface);
-        let prefix = self.prefix.clone();
-        let named = |interface: &&Interface| interface.name.starts_with(&prefix);
-        let interfaces = first.into_iter().chain(rest).take_while(named);
+    fn look_at_some(&mut self, view: &LeaderView<'_>, mut from: Position) -> Option<Position> {
+        let (scope, first) = (self.scope.clone(), Arc::clone(&from.interface));
+        let interfaces = scope.interfaces_from(view.state, &first);
         let enough = self.response.held.len() + LISTED_AT_ONCE;
         for (looked_at, interface) in interfaces.enumerate() {
             let position = |after_key, after_destination: &str| Position {
                 interface: Arc::clone(&interface.name),
                 after_key,
                 after_destination: after_destination.to_owned(),
+                ..Position::default()
             };
             if looked_at == LOOKED_AT_ONCE || self.response.held.len() >= enough {
                 return Some(position(None, ""));
@@ -112,6 +126,16 @@ impl List {
                     }
                     self.size.add(&held);
                     self.response.held.push(held);
+                }
+            }
+            if !self.readable.contains(&interface.name) {
+                let (after, next) = match begun {
+                    Some(_) => (from.after_generation, std::mem::take(&mut from.next_holds)),
+                    None => (0, Vec::new()),
+                };
+                match self.add_by_generation(interface, view, after, next, enough) {
+                    ControlFlow::Continue(()) => continue,
+                    ControlFlow::Break(next) => return next,
                 }
             }
             let name = |scope: Option<DestinationNumber>| {
@@ -146,11 +170,70 @@ impl List {
         None
     }
 
+    /// Adds the holds of keys that follow a generation. Breaks with the next position once the list has `enough`, and
+    /// without one once it is full.
+    fn add_by_generation(
+        &mut self,
+        interface: &Interface,
+        view: &LeaderView<'_>,
+        mut after_generation: u64,
+        mut next_holds: Vec<Hold>,
+        enough: usize,
+    ) -> ControlFlow<Option<Position>> {
+        loop {
+            if self.response.held.len() >= enough {
+                return ControlFlow::Break(Some(Position {
+                    interface: Arc::clone(&interface.name),
+                    after_key: Some(Bytes::new()),
+                    after_destination: String::new(),
+                    after_generation,
+                    next_holds,
+                }));
+            }
+            if next_holds.is_empty() {
+                next_holds = holds_after(interface, after_generation, self.limit + 1);
+            }
+            let Some((generation, scope, key)) = next_holds.pop() else {
+                return ControlFlow::Continue(());
+            };
+            after_generation = generation;
+            // It may have been resolved since it was found.
+            let held = interface.holds(scope).get(&key);
+            if let Some(held) = held.filter(|held| held.generation == generation) {
+                if self.is_full() {
+                    return ControlFlow::Break(None);
+                }
+                let held = held_key(interface, view, scope, &key, held);
+                self.size.add(&held);
+                self.response.held.push(held);
+            }
+        }
+    }
+
     /// Called where there is one more to be listed.
     fn is_full(&mut self) -> bool {
         self.response.more = self.response.held.len() >= self.limit || self.size.is_full();
         self.response.more
     }
+}
+
+/// The first `count` holds after a generation, the first one last. It reads all holds, so `count` is that of a page.
+fn holds_after(interface: &Interface, generation: u64, count: usize) -> Vec<Hold> {
+    let mut holds = Vec::new();
+    for scope in interface.hold_scopes() {
+        let all = interface.holds(scope).iter();
+        let later = all.filter(|(_, held)| held.generation > generation);
+        holds.extend(later.map(|(key, held)| (held.generation, scope, key)));
+    }
+    if holds.len() > count {
+        holds.select_nth_unstable(count);
+        holds.truncate(count);
+    }
+    holds.sort_unstable();
+    let holds = holds.into_iter().rev();
+    holds
+        .map(|(generation, scope, key)| (generation, scope, key.clone()))
+        .collect()
 }
 
 /// The failed message for which the whole interface waits.
@@ -256,11 +339,19 @@ mod tests {
 
     /// The next page, as the service makes it.
     fn page(state: &TestState, request: v1::ListHeldRequest) -> v1::ListHeldResponse {
-        let view = state.view();
-        let (mut list, from) = List::begin(request);
+        page_with_keys_of("", state, request)
+    }
+
+    fn page_with_keys_of(
+        readable: &str,
+        state: &TestState,
+        request: v1::ListHeldRequest,
+    ) -> v1::ListHeldResponse {
+        let (view, scope) = (state.view(), Scope::with_prefix(&request.prefix));
+        let (mut list, from) = List::begin(request, scope, Scope::with_prefix(readable));
         let mut next = Some(from);
         while let Some(from) = next {
-            next = list.look_at_some(&view, &from);
+            next = list.look_at_some(&view, from);
         }
         list.response
     }
@@ -337,6 +428,39 @@ mod tests {
                 (after, after_key) = (last.interface.clone(), last.key.clone());
             }
             assert_eq!(held, all.held, "{limit} at once");
+        }
+    }
+
+    #[test]
+    fn withheld_keys_are_listed_once_in_order_of_their_holds() {
+        let mut state = state();
+        let keyed = InterfaceConfig {
+            hold_key: true,
+            ..one_stage()
+        };
+        state.create("ward", keyed);
+        for sequence in 1..=100 {
+            state.ingest("ward", &format!("k{}", 999 - sequence));
+            state.reject("ward", sequence, "no such order");
+        }
+        let expected = [1, 4, 0, 1, 2, 3, 1].into_iter().chain(1..=100);
+        let expected: Vec<u64> = expected.collect();
+        for limit in [1, 2, 33, 50, 1_000] {
+            let (mut held, mut more) = (Vec::<v1::Held>::new(), true);
+            while more {
+                let last = held.last().cloned().unwrap_or_default();
+                let request = v1::ListHeldRequest {
+                    limit,
+                    after: last.interface,
+                    after_generation: last.generation,
+                    ..Default::default()
+                };
+                let next = page_with_keys_of("other", &state, request);
+                held.extend(next.held);
+                more = next.more;
+            }
+            let sequences: Vec<_> = held.iter().map(|held| held.sequence).collect();
+            assert_eq!(sequences, expected, "{limit} at once");
         }
     }
 

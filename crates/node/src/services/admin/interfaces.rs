@@ -5,6 +5,7 @@ use super::super::response_size::ResponseSize;
 use super::limit_of;
 use super::operator::Operator;
 use super::reader::Reader;
+use super::scope::Scope;
 use crate::leader::{DestinationKey, LeaderView};
 use ordo_core::{
     Command, CreateInterface, Destination, DestinationNumber, Interface, InterfaceId,
@@ -27,6 +28,7 @@ impl Reader {
 
     pub(super) async fn list(
         &self,
+        scope: Scope,
         request: v1::ListInterfacesRequest,
     ) -> Result<v1::ListInterfacesResponse, Failure> {
         let limit = limit_of(request.limit);
@@ -37,9 +39,9 @@ impl Reader {
         let mut after = request.after;
         let mut size = ResponseSize::page();
         loop {
-            let prefix = request.prefix.clone();
+            let scope = scope.clone();
             let count = (limit - all.interfaces.len()).min(LISTED_AT_ONCE);
-            let list = move |view: LeaderView<'_>| page(&view, &prefix, &after, count);
+            let list = move |view: LeaderView<'_>| page(&view, &scope, &after, count);
             let mut next = self.read(true, list).await?;
             let is_cut = size.truncate(&mut next.interfaces);
             if all.interfaces.is_empty() {
@@ -100,19 +102,15 @@ impl Operator {
     }
 }
 
-/// The first `count` interfaces with a prefix behind the name `after`.
+/// The first `count` interfaces of a scope behind the name `after`.
 fn page(
     view: &LeaderView<'_>,
-    prefix: &str,
+    scope: &Scope,
     after: &str,
     count: usize,
 ) -> v1::ListInterfacesResponse {
-    let named = |interface: &&Interface| interface.name.starts_with(prefix);
-    // Names are ordered, so those with the prefix are next to each other.
-    let first = view.state.interface_named(prefix);
-    let first = first.filter(|_| after < prefix);
-    let rest = view.state.interfaces_by_name(after.max(prefix));
-    let mut found = first.into_iter().chain(rest.take_while(named));
+    let found = scope.interfaces_from(view.state, after);
+    let mut found = found.skip_while(|interface| *interface.name == *after);
     let interfaces = found.by_ref().take(count);
     v1::ListInterfacesResponse {
         interfaces: interfaces

@@ -3,13 +3,16 @@
 use super::super::response_size::ResponseSize;
 use super::super::{bytes_of, lead, view_named};
 use super::decisions::unexpected;
+use super::disclosure::Disclosure;
 use super::fingerprint::{self, Call};
 use super::messages::store_failed;
 use super::producer::Producer;
 use super::{Answer, limit_of, respond, unknown_interface};
+use crate::access::Caller;
 use crate::leader::LeaderView;
 use crate::resources::admission::InterfaceView;
 use bytes::Bytes;
+use ordo_core::access::Role;
 use ordo_core::limits::{ORDER_TTL_MS_DEFAULT, ORDER_TTL_MS_MAX};
 use ordo_core::{
     AbandonOrder, AddItems, BeginOrder, Command, FeatureLevel, FinishOrder, Interface,
@@ -39,6 +42,7 @@ impl OrderService for Producer {
         &self,
         request: Request<v1::BeginOrderRequest>,
     ) -> Answer<v1::BeginOrderResponse> {
+        Caller::of(&request).check(&request.get_ref().interface)?;
         respond(self.begin(request.into_inner()).await)
     }
 
@@ -46,6 +50,7 @@ impl OrderService for Producer {
         &self,
         request: Request<v1::AddItemsRequest>,
     ) -> Answer<v1::AddItemsResponse> {
+        Caller::of(&request).check(&request.get_ref().interface)?;
         respond(self.add(request.into_inner()).await)
     }
 
@@ -53,6 +58,12 @@ impl OrderService for Producer {
         &self,
         request: Request<v1::FinishOrderRequest>,
     ) -> Answer<v1::FinishOrderResponse> {
+        let (caller, order) = (Caller::of(&request), request.get_ref());
+        caller.require(role_to_end(order.expired), &order.interface, "")?;
+        if order.expired && !(order.digest.is_empty() && order.headers.is_empty()) {
+            // A digest tests a guess of the payloads, and headers are an edit.
+            caller.require(Role::Reader, &order.interface, "")?;
+        }
         // Only a person finishes an order whose time was over.
         match request.get_ref().expired {
             true => respond(
@@ -68,6 +79,8 @@ impl OrderService for Producer {
         &self,
         request: Request<v1::AbandonOrderRequest>,
     ) -> Answer<v1::AbandonOrderResponse> {
+        let order = request.get_ref();
+        Caller::of(&request).require(role_to_end(order.expired), &order.interface, "")?;
         match request.get_ref().expired {
             true => respond(
                 self.for_operator(&request)?
@@ -82,14 +95,20 @@ impl OrderService for Producer {
         &self,
         request: Request<v1::ListItemsRequest>,
     ) -> Answer<v1::ListItemsResponse> {
-        respond(self.items(request.into_inner()).await)
+        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
+        let order = order_of(&request.get_ref().order_id)?;
+        let (after, with_payloads) = (request.get_ref().after, request.get_ref().with_payloads);
+        let items = self.items(request.into_inner()).await?;
+        respond(disclosure.items(items, order, after, with_payloads).await)
     }
 
     async fn list_orders(
         &self,
         request: Request<v1::ListOrdersRequest>,
     ) -> Answer<v1::ListOrdersResponse> {
-        respond(self.orders(request.into_inner()).await)
+        let disclosure = Disclosure::on(&self.reader, &request, &request.get_ref().interface)?;
+        let orders = self.orders(request.into_inner()).await?;
+        respond(disclosure.orders(orders).await)
     }
 }
 
@@ -463,6 +482,15 @@ impl Producer {
             }),
             other => Err(unexpected(&other)),
         }
+    }
+}
+
+/// The role that finishes or abandons an order.
+const fn role_to_end(expired: bool) -> Role {
+    if expired {
+        Role::Operator
+    } else {
+        Role::Producer
     }
 }
 

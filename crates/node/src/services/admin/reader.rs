@@ -19,14 +19,14 @@ const CONFIRMED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Serves the calls that change nothing.
 #[derive(Clone)]
-pub(super) struct Reader {
-    pub(super) context: Arc<Context>,
+pub(in crate::services) struct Reader {
+    pub(in crate::services) context: Arc<Context>,
 }
 
 impl Reader {
     /// Runs a query at one applied index. It reflects every acknowledged change, unless the caller accepts a stale
     /// answer.
-    pub(super) async fn read<T: Send + 'static>(
+    pub(in crate::services) async fn read<T: Send + 'static>(
         &self,
         stale_ok: bool,
         question: impl FnOnce(LeaderView<'_>) -> T + Send + 'static,

@@ -3,6 +3,7 @@
 use super::super::response_size::ResponseSize;
 use super::dead_letters::letter_to_proto;
 use super::decisions::unexpected;
+use super::disclosure::Disclosure;
 use super::letter_search::{Convert, Letters, Search};
 use super::messages::store_failed;
 use super::operator::Operator;
@@ -35,11 +36,16 @@ impl Operator {
     pub(super) async fn redrive_all(
         &self,
         request: v1::RedriveDeadLettersRequest,
+        disclosure: &Disclosure,
     ) -> Result<v1::RedriveDeadLettersResponse, Failure> {
         let (name, filter) = (&request.interface, request.filter);
+        let search = disclosure.letter_search(filter.as_ref())?;
         let (interface, letters) = self
             .idle(name, filter, (request.limit, true), found)
             .await?;
+        if let Some(parameters) = search {
+            disclosure.record_search(parameters).await?;
+        }
         let mut found = letters.found;
         let mut by_origin = self
             .reader
@@ -94,10 +100,12 @@ impl Operator {
     pub(super) async fn discard_all(
         &self,
         request: v1::DiscardDeadLettersRequest,
+        disclosure: &Disclosure,
     ) -> Result<v1::DiscardDeadLettersResponse, Failure> {
         let discarded: Convert<Discarded> =
             |interface, at, letter| (at, letter_to_proto(interface, at, letter));
         let (name, filter) = (&request.interface, request.filter);
+        let search = disclosure.letter_search(filter.as_ref())?;
         let (interface, mut letters) = self
             .idle(name, filter, (request.limit, false), discarded)
             .await?;
@@ -105,18 +113,23 @@ impl Operator {
         let fits = ResponseSize::page().count(letters.found.iter().map(|(_, letter)| letter));
         letters.more |= fits < letters.found.len();
         letters.found.truncate(fits);
-        if !request.dry_run && !letters.found.is_empty() {
-            let keys = letters.found.iter().map(|(at, _)| *at).collect();
-            let discard = DiscardDeadLetters { interface, keys };
-            self.change(Command::DiscardDeadLetters(discard)).await?;
-        }
-        let dead_letters = letters.found.into_iter().map(|(_, letter)| letter);
-        Ok(v1::DiscardDeadLettersResponse {
-            dead_letters: dead_letters.collect(),
+        let (keys, dead_letters): (Vec<_>, Vec<_>) = letters.found.into_iter().unzip();
+        let response = v1::DiscardDeadLettersResponse {
+            dead_letters,
             more: letters.more,
             being_redriven: letters.being_redriven,
             key_held: letters.key_held,
-        })
+            withheld: false,
+        };
+        // First, so that a failure to write the row cannot hide a change that was made.
+        let response = disclosure
+            .letters(response, search, |it| &it.dead_letters)
+            .await?;
+        if !request.dry_run && !keys.is_empty() {
+            let discard = DiscardDeadLetters { interface, keys };
+            self.change(Command::DiscardDeadLetters(discard)).await?;
+        }
+        Ok(response)
     }
 
     /// The dead letters that fit a filter and may be changed now, in order of origin or of sequence.

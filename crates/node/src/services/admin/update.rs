@@ -80,7 +80,7 @@ impl Operator {
 
     /// Refuses a feature of level 3 below that level. This has to happen before it is proposed: a node of version 0.1
     /// would apply the command without the fields that it does not know.
-    pub(super) async fn require_level_3(&self, feature: &str) -> Result<(), Failure> {
+    pub(in crate::services) async fn require_level_3(&self, feature: &str) -> Result<(), Failure> {
         let level = self.reader.read(false, |view| view.state.level()).await?;
         let (feature, needed) = (feature.to_owned(), FeatureLevel::V3);
         match level >= needed {

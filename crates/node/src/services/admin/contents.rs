@@ -1,0 +1,168 @@
+//! Which fields of the Admin and Order responses are contents: payloads, keys, headers and the items of orders.
+//!
+//! Every field is named here, so a new one does not compile until it is classified. No response has a digest or a defer
+//! state. These are deliberately not contents:
+//! - Reasons and notes that workers, consumers and receivers wrote, and the sentences that quote them.
+//! - Sizes, and the ids that producers gave to messages and orders.
+//! - Counts of messages that share a key, such as `behind` and `overtaken_by_key`. They name no key, and an operator
+//!   needs them to keep the order.
+//!
+//! The parameters in the audit rows of searches are withheld in `audit`.
+
+use bytes::Bytes;
+use ordo_wire::v1;
+
+/// A response, or a part of one.
+pub(super) trait Contents {
+    /// Returns true if it has any contents.
+    fn has_contents(&self) -> bool;
+
+    /// Removes its contents, and sets `withheld`.
+    fn withhold(&mut self);
+}
+
+/// Implements [`Contents`] for messages. The fields in brackets are contents or have some.
+macro_rules! classify {
+    ($($message:ident { $($other:ident)* $([$($contents:ident)+])? })*) => {$(
+        impl Contents for v1::$message {
+            fn has_contents(&self) -> bool {
+                let Self { $($other: _,)* $($($contents,)+)? } = self;
+                false $($(|| $contents.has_contents())+)?
+            }
+
+            fn withhold(&mut self) {
+                $($(self.$contents.withhold();)+)?
+            }
+        }
+    )*};
+}
+
+classify! {
+    GetMessageResponse { applied_index [message withheld] }
+    FindMessagesResponse { more through_sequence [messages withheld] }
+    ExplainInterfaceResponse { interface head_waiting_ms behind behind_ready sentences workers [head withheld] }
+    ListDeadLettersResponse { more [dead_letters withheld] }
+    GetDeadLetterResponse { events [dead_letter headers payload withheld] }
+    DiscardDeadLettersResponse { more being_redriven key_held [dead_letters withheld] }
+    ListHeldResponse { more [held withheld] }
+    ListItemsResponse { state more [items] }
+    ListOrdersResponse { more [orders withheld] }
+    Message {
+        interface sequence message_id status stage turn attempts losses payload_bytes released redrive_of retry_in_ms
+        worker events worked_on_ms lease_extensions waiting corrects origin edits resend_of timeouts deferrals
+        deadline_in_ms outages [headers key]
+    }
+    DeadLetter {
+        interface sequence destination message_id stage cause attempts losses reason failed_at_ms payload_bytes
+        redriven_as redrive_of origin edits timeouts deferrals outages parked turn [key]
+    }
+    Held { interface sequence destination since_ms ends_in_ms reason behind turn generation expired_orders [key] }
+    StoredItem { payload_bytes [key payload] }
+    OpenOrder { order_id items bytes begun_at_ms ends_in_ms expired_at_ms [key] }
+
+    DeleteInterfaceResponse {}
+    CreateInterfaceResponse { interface }
+    UpdateInterfaceResponse { interface }
+    GetInterfaceResponse { interface }
+    RepairInterfaceResponse { interface }
+    GetProducerSequenceResponse { producer_sequence }
+    SetProducerSequenceResponse {}
+    ListInterfacesResponse { interfaces more applied_index }
+    AccountForMessagesResponse { from_sequence through_sequence last_sequence missing_sequence destinations }
+    ListAuditRowsResponse {
+        rows more anchor_number anchor_hash last_number last_hash filtered through_number retention_days
+    }
+    DiscardDeadLetterResponse {}
+    RedriveDeadLetterResponse { in_place sequence overtaken_by_key }
+    RedriveDeadLettersResponse { redrives more being_redriven key_held keys_counted_from }
+    ResolveMessageResponse { turn released }
+    ResolveKeyResponse { first_sequence messages }
+    CancelMessageResponse { sequence may_have_been_sent }
+    ResendMessagesResponse { first_sequence messages overtaken_by_key }
+    SkipDeliveryResponse { turn }
+    ResumeDeliveryResponse { turn }
+    NoteDeliveryResponse {}
+    InitClusterResponse { cluster_id }
+    GetClusterStatusResponse {
+        cluster_id node_id leader_id term last_log_index committed_index applied_index snapshot_index nodes state_hash
+        version leader_confirmed storage_id configured_addresses problems feature_level feature_level_max security
+        caller
+    }
+    AddNodeResponse {}
+    PromoteNodeResponse {}
+    RemoveNodeResponse {}
+    MoveNodeResponse {}
+    TransferLeadershipResponse { leader_id }
+    RaiseFeatureLevelResponse { previous_level level }
+    ReclaimDiskResponse { bytes_before bytes_after }
+    BeginOrderResponse { state }
+    AddItemsResponse { state }
+    FinishOrderResponse { sequence }
+    AbandonOrderResponse { sequence }
+    Interface {
+        interface_id name incarnation config_version config last_sequence watermark destinations dead_letters failed
+        filtered quarantine suspensions held_keys failures_in_a_row
+    }
+    DestinationAccount {
+        destination delivered failed refused filtered cancelled parked passed undelivered unreleased since_sequence
+    }
+    AuditRow { number at_ms actor why action interface detail hash }
+    MessageEvent { kind at_ms place reason }
+    Redrive { sequence destination in_place redriven_as overtaken_by overtaken_by_key }
+    OrderState { sequence items bytes }
+    DestinationState {
+        name checkpoint epoch holder suspended_ms attempts reason delivered skipped in_flight repeats turn tries held
+        losses held_keys failures_in_a_row
+    }
+    Quarantine { invariant sentence log_index at_ms }
+    StageSuspension { stage since_ms retry_in_ms probes probe reason }
+    DeliveryTry { kind at_ms reason }
+}
+
+/// Implements [`Contents`] for types that are contents as a whole.
+macro_rules! entirely {
+    ($($type:ty),*) => {$(
+        impl Contents for $type {
+            fn has_contents(&self) -> bool {
+                !self.is_empty()
+            }
+
+            fn withhold(&mut self) {
+                self.clear();
+            }
+        }
+    )*};
+}
+
+entirely!(Bytes, String, Vec<v1::Header>);
+
+/// The field `withheld`.
+impl Contents for bool {
+    fn has_contents(&self) -> bool {
+        false
+    }
+
+    fn withhold(&mut self) {
+        *self = true;
+    }
+}
+
+impl<T: Contents> Contents for Vec<T> {
+    fn has_contents(&self) -> bool {
+        self.iter().any(T::has_contents)
+    }
+
+    fn withhold(&mut self) {
+        self.iter_mut().for_each(T::withhold);
+    }
+}
+
+impl<T: Contents> Contents for Option<T> {
+    fn has_contents(&self) -> bool {
+        self.iter().any(T::has_contents)
+    }
+
+    fn withhold(&mut self) {
+        self.iter_mut().for_each(T::withhold);
+    }
+}

@@ -1,0 +1,371 @@
+//! Calls that return contents or search messages. Contents are withheld from a caller who is no reader. Otherwise the
+//! audit row is committed before the response is returned, and without the row there is no response.
+
+use super::audit::{Actor, SEARCH};
+use super::change::propose;
+use super::contents::Contents;
+use super::reader::Reader;
+use super::scope::Scope;
+use crate::access::Caller;
+use ordo_core::access::Role;
+use ordo_core::{FeatureLevel, MessageId};
+use ordo_wire::request::quoted;
+use ordo_wire::status::Failure;
+use ordo_wire::v1;
+use std::fmt::Display;
+use tonic::Request;
+use uuid::Uuid;
+
+/// The action of a row about the contents of one message or order.
+const READ: &str = "read";
+/// The action of a row about a list with keys.
+const LIST: &str = "list";
+/// Length at which a row's detail is cut.
+const DETAIL_BYTES_MAX: usize = 2_048;
+
+/// Serves one such call.
+pub(super) struct Disclosure {
+    reader: Reader,
+    caller: Caller,
+    /// Empty for a list across interfaces.
+    interface: String,
+    /// `None` if the call leaves no row.
+    actor: Option<Actor>,
+}
+
+impl Disclosure {
+    /// For a call about `interface`, which must be in the caller's scope.
+    pub(super) fn on<T>(
+        reader: &Reader,
+        request: &Request<T>,
+        interface: &str,
+    ) -> Result<Self, Failure> {
+        Caller::of(request).check(interface)?;
+        Ok(Self {
+            interface: interface.to_owned(),
+            ..Self::across_interfaces(reader, request)?
+        })
+    }
+
+    /// For a list that is filtered by the caller's scope.
+    pub(super) fn across_interfaces<T>(
+        reader: &Reader,
+        request: &Request<T>,
+    ) -> Result<Self, Failure> {
+        Ok(Self {
+            reader: reader.clone(),
+            caller: Caller::of(request),
+            interface: String::new(),
+            actor: Actor::if_audited(request)?,
+        })
+    }
+
+    pub(super) async fn message(
+        &self,
+        request: v1::GetMessageRequest,
+    ) -> Result<v1::GetMessageResponse, Failure> {
+        let response = self.reader.message(request).await?;
+        let sequence = response.message.as_ref().map_or(0, |it| it.sequence);
+        let detail = format!("key and headers of sequence {sequence}");
+        self.release(response, READ, detail).await
+    }
+
+    pub(super) async fn explain(&self) -> Result<v1::ExplainInterfaceResponse, Failure> {
+        let response = self.reader.explain(&self.interface).await?;
+        let sequence = response.head.as_ref().map_or(0, |head| head.sequence);
+        let detail = format!("key of sequence {sequence}");
+        self.release(response, READ, detail).await
+    }
+
+    pub(super) async fn dead_letter(
+        &self,
+        request: v1::GetDeadLetterRequest,
+    ) -> Result<v1::GetDeadLetterResponse, Failure> {
+        let mut detail = format!(
+            "payload, key and headers of the dead letter of sequence {}",
+            request.sequence
+        );
+        if !request.destination.is_empty() {
+            detail += &format!(" for {}", quoted(&request.destination));
+        }
+        let response = self.reader.dead_letter(request).await?;
+        self.release(response, READ, detail).await
+    }
+
+    pub(super) async fn found(
+        &self,
+        request: v1::FindMessagesRequest,
+    ) -> Result<v1::FindMessagesResponse, Failure> {
+        if !request.key.is_empty() || request.header.is_some() {
+            self.require_reader()?;
+        }
+        let parameters = message_parameters(&request);
+        let response = self.reader.found(request).await?;
+        self.release(response, SEARCH, parameters).await
+    }
+
+    pub(super) async fn dead_letters(
+        &self,
+        request: v1::ListDeadLettersRequest,
+    ) -> Result<v1::ListDeadLettersResponse, Failure> {
+        let search = self.letter_search(request.filter.as_ref())?;
+        let response = self.reader.dead_letters(request).await?;
+        self.letters(response, search, |it| &it.dead_letters).await
+    }
+
+    /// Checks that the caller may use a filter. Returns its parameters for the audit row, unless it is empty.
+    pub(super) fn letter_search(
+        &self,
+        filter: Option<&v1::DeadLetterFilter>,
+    ) -> Result<Option<String>, Failure> {
+        if filter.is_some_and(|filter| !filter.key.is_empty()) {
+            self.require_reader()?;
+        }
+        let filter = filter.filter(|filter| **filter != v1::DeadLetterFilter::default());
+        Ok(filter.map(letter_parameters))
+    }
+
+    /// Releases a response with dead letters. `search` is the result of [`Self::letter_search`].
+    pub(super) async fn letters<T: Contents>(
+        &self,
+        response: T,
+        search: Option<String>,
+        letters: fn(&T) -> &[v1::DeadLetter],
+    ) -> Result<T, Failure> {
+        let (action, detail) = match search {
+            Some(parameters) => (SEARCH, parameters),
+            None => {
+                let sequences = letters(&response).iter().map(|letter| letter.sequence);
+                (
+                    LIST,
+                    format!("keys of dead letters: {}", summary("sequence", sequences)),
+                )
+            }
+        };
+        self.release(response, action, detail).await
+    }
+
+    /// Leaves the row of a search whose response has no contents.
+    pub(super) async fn record_search(&self, parameters: String) -> Result<(), Failure> {
+        self.record(SEARCH, &self.interface, parameters).await
+    }
+
+    pub(super) async fn held(
+        &self,
+        request: v1::ListHeldRequest,
+    ) -> Result<v1::ListHeldResponse, Failure> {
+        let caller = &self.caller;
+        if !request.after_key.is_empty() {
+            // Keys could be found by bisection.
+            caller.require(Role::Reader, &request.after, "")?;
+        }
+        let (scope, readable) = (
+            Scope::seen_by(caller, &request.prefix),
+            Scope::readable_by(caller),
+        );
+        let mut response = self.reader.held(request, scope, readable.clone()).await?;
+        for held in &mut response.held {
+            if !readable.contains(&held.interface) {
+                held.withhold();
+                response.withheld = true;
+            }
+        }
+        let keys: Vec<_> = response
+            .held
+            .iter()
+            .filter(|it| it.has_contents())
+            .collect();
+        let by_interface: Vec<_> = keys.chunk_by(|a, b| a.interface == b.interface).collect();
+        let (interface, what) = match by_interface[..] {
+            [] => return Ok(response),
+            [keys] => {
+                let mut sequences: Vec<_> = keys.iter().map(|held| held.sequence).collect();
+                sequences.sort_unstable();
+                (
+                    keys[0].interface.as_str(),
+                    summary("sequence", sequences.into_iter()),
+                )
+            }
+            _ => {
+                let names: Vec<_> = by_interface
+                    .iter()
+                    .map(|keys| &*keys[0].interface)
+                    .collect();
+                (
+                    "",
+                    format!(
+                        "{} in {} interfaces: {}",
+                        keys.len(),
+                        names.len(),
+                        names.join(", ")
+                    ),
+                )
+            }
+        };
+        self.record(LIST, interface, format!("held keys: {what}"))
+            .await?;
+        Ok(response)
+    }
+
+    pub(super) async fn orders(
+        &self,
+        response: v1::ListOrdersResponse,
+    ) -> Result<v1::ListOrdersResponse, Failure> {
+        let orders = response.orders.iter();
+        let ids = orders.filter_map(|order| Uuid::from_slice(&order.order_id).ok());
+        let detail = format!("keys of open orders: {}", summary("order", ids));
+        self.release(response, LIST, detail).await
+    }
+
+    /// A producer reads items in order to continue after a crash. That needs no further role, and leaves no row.
+    pub(super) async fn items(
+        &self,
+        response: v1::ListItemsResponse,
+        order: MessageId,
+        after: u64,
+        with_payloads: bool,
+    ) -> Result<v1::ListItemsResponse, Failure> {
+        let has = |role| self.caller.has(role, &self.interface, "");
+        if has(Role::Producer) && !has(Role::Reader) {
+            return Ok(response);
+        }
+        let what = if with_payloads {
+            "keys and payloads"
+        } else {
+            "keys"
+        };
+        let (first, count) = (after.saturating_add(1), response.items.len() as u64);
+        let last = after.saturating_add(count);
+        let detail = format!("{what} of items {first} to {last} of order {order}");
+        self.release(response, READ, detail).await
+    }
+
+    /// The answer to a request with contents would tell whether a message has them.
+    fn require_reader(&self) -> Result<(), Failure> {
+        self.caller.require(Role::Reader, &self.interface, "")
+    }
+
+    /// Withholds what the caller may not see, and leaves a row for a search or for the contents that remain.
+    async fn release<T: Contents>(
+        &self,
+        mut response: T,
+        action: &str,
+        detail: String,
+    ) -> Result<T, Failure> {
+        if !self.caller.may(Role::Reader, &self.interface) {
+            response.withhold();
+        }
+        if action == SEARCH || response.has_contents() {
+            self.record(action, &self.interface, detail).await?;
+        }
+        Ok(response)
+    }
+
+    async fn record(
+        &self,
+        action: &str,
+        mut interface: &str,
+        mut detail: String,
+    ) -> Result<(), Failure> {
+        let (Some(actor), context) = (&self.actor, &self.reader.context) else {
+            return Ok(());
+        };
+        if context.peers.levels.cluster.get() < FeatureLevel::V3 && !interface.is_empty() {
+            (detail, interface) = (format!("interface {interface}: {detail}"), "");
+        }
+        if detail.len() > DETAIL_BYTES_MAX {
+            let mark = "...";
+            detail.truncate(detail.floor_char_boundary(DETAIL_BYTES_MAX - mark.len()));
+            detail += mark;
+        }
+        let record = actor.records(action, interface, detail);
+        match propose(context, None, record, Vec::new()).await {
+            Ok(_) => Ok(()),
+            // Nothing but the row can have changed, so the call can be repeated.
+            Err(failure) if failure.reason == v1::Reason::OutcomeUnknown => Err(Failure {
+                text: "no quorum has confirmed the audit row for this call; retry".to_owned(),
+                ..Failure::not_leader(None)
+            }),
+            Err(failure) => Err(failure),
+        }
+    }
+}
+
+/// "sequence 4", or "3 from sequence 4 to 17".
+fn summary(kind: &str, ids: impl Iterator<Item = impl Display>) -> String {
+    match &ids.collect::<Vec<_>>()[..] {
+        [] => "none".to_owned(),
+        [only] => format!("{kind} {only}"),
+        all @ [first, .., last] => format!("{} from {kind} {first} to {last}", all.len()),
+    }
+}
+
+/// The longest parameters come last, where the detail may be cut.
+fn message_parameters(request: &v1::FindMessagesRequest) -> String {
+    let v1::FindMessagesRequest {
+        interface: _,
+        message_id,
+        key,
+        header,
+        origin,
+        accepted_from_ms,
+        accepted_before_ms,
+        after_sequence,
+        limit,
+        stale_ok: _,
+    } = request;
+    let id = Uuid::from_slice(message_id).ok();
+    let header = header.as_ref();
+    let parameters = [
+        number("origin", *origin),
+        number("accepted_from_ms", *accepted_from_ms),
+        number("accepted_before_ms", *accepted_before_ms),
+        number("after_sequence", *after_sequence),
+        number("limit", (*limit).into()),
+        id.map(|id| format!("message_id {id}")),
+        text("key", key),
+        header.map(|it| format!("header {} = {:?}", quoted(&it.name), it.value)),
+    ];
+    listed("messages", parameters)
+}
+
+fn letter_parameters(filter: &v1::DeadLetterFilter) -> String {
+    let v1::DeadLetterFilter {
+        stage,
+        destination,
+        cause,
+        failed_from_ms,
+        failed_before_ms,
+        key,
+        reason,
+    } = filter;
+    let parameters = [
+        (*cause != 0).then(|| format!("cause {}", filter.cause().as_str_name())),
+        number("failed_from_ms", *failed_from_ms),
+        number("failed_before_ms", *failed_before_ms),
+        text("stage", stage.as_bytes()),
+        text("destination", destination.as_bytes()),
+        text("key", key),
+        text("reason", reason.as_bytes()),
+    ];
+    listed("dead letters", parameters)
+}
+
+fn number(name: &str, value: u64) -> Option<String> {
+    (value != 0).then(|| format!("{name} {value}"))
+}
+
+fn text(name: &str, value: &[u8]) -> Option<String> {
+    (!value.is_empty()).then(|| match str::from_utf8(value) {
+        Ok(value) => format!("{name} {value:?}"),
+        Err(_) => format!("{name} \"{}\"", value.escape_ascii()),
+    })
+}
+
+fn listed(what: &str, parameters: impl IntoIterator<Item = Option<String>>) -> String {
+    let given: Vec<_> = parameters.into_iter().flatten().collect();
+    match given.is_empty() {
+        true => format!("all {what}"),
+        false => format!("{what} with {}", given.join(", ")),
+    }
+}

@@ -1,0 +1,56 @@
+//! A set of interfaces, given by prefixes. Lists walk through it, and never look at an interface outside.
+
+use crate::access::Caller;
+use ordo_core::access::Role;
+use ordo_core::{Interface, State};
+use std::sync::Arc;
+
+/// Sorted prefixes, none of which begins with another.
+#[derive(Clone)]
+pub(in crate::services) struct Scope(Arc<[String]>);
+
+impl Scope {
+    /// All interfaces with a prefix.
+    pub(in crate::services) fn with_prefix(prefix: &str) -> Self {
+        Self(Arc::new([prefix.to_owned()]))
+    }
+
+    /// Those of them that belong in the list which the caller has asked for.
+    pub(super) fn seen_by(caller: &Caller, prefix: &str) -> Self {
+        Self::of(caller, prefix, |prefix| caller.sees(prefix))
+    }
+
+    /// The interfaces whose contents the caller may see.
+    pub(super) fn readable_by(caller: &Caller) -> Self {
+        Self::of(caller, "", |prefix| caller.may(Role::Reader, prefix))
+    }
+
+    fn of(caller: &Caller, prefix: &str, is_allowed: impl Fn(&str) -> bool) -> Self {
+        let granted = caller.grants().iter().map(|grant| grant.prefix.as_str());
+        let within = granted.chain([prefix]).filter(|it| it.starts_with(prefix));
+        let mut prefixes: Vec<_> = within.filter(|it| is_allowed(it)).collect();
+        prefixes.sort_unstable();
+        prefixes.dedup_by(|later, earlier| later.starts_with(*earlier));
+        Self(prefixes.into_iter().map(str::to_owned).collect())
+    }
+
+    /// Returns true if an interface of this name belongs to it.
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.0.iter().any(|prefix| name.starts_with(prefix))
+    }
+
+    /// Its interfaces in order of their names, from the name `from` on.
+    pub(in crate::services) fn interfaces_from<'a>(
+        &'a self,
+        state: &'a State,
+        from: &'a str,
+    ) -> impl Iterator<Item = &'a Interface> {
+        self.0.iter().flat_map(move |prefix| {
+            // Names are ordered, so those with a prefix are next to each other.
+            let from = from.max(prefix.as_str());
+            let first = state.interface_named(from).into_iter();
+            let all = first.chain(state.interfaces_by_name(from));
+            all.take_while(move |interface| interface.name.starts_with(prefix))
+        })
+    }
+}
