@@ -2,17 +2,21 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
+mod access;
 mod admin;
 mod all_the_way;
 mod damage;
 mod delivery;
+mod disclosure;
 mod head;
 mod health;
 mod ingest;
 mod page_size;
+mod permissions;
 mod quarantine;
 mod renumber;
 mod response_size;
+mod scope;
 mod secure;
 mod slow_reader;
 mod watch;
