@@ -2,6 +2,7 @@
 
 mod access;
 mod admin;
+mod authorize;
 mod delivery;
 mod ingest;
 mod outstanding;
@@ -11,6 +12,8 @@ mod stream;
 mod tests;
 mod watch;
 mod work;
+
+pub(crate) use authorize::{Authorize, first_admins};
 
 use crate::context::Context;
 use crate::leader::{Event, LeaderView};

@@ -12,7 +12,10 @@ use x509_parser::time::ASN1Time;
 /// RFC 5280 allows 20 bytes; some CAs use more.
 const SERIAL_DIGITS_MAX: usize = 64;
 /// The end of the year 9999, the last time that RFC 3339 can express.
-const TIME_MS_MAX: u64 = 253_402_300_799_000;
+pub(crate) const TIME_MS_MAX: u64 = 253_402_300_799_000;
+
+/// Names of a certificate that an error lists.
+const NAMES_SHOWN: usize = 8;
 
 /// A parsed certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +68,12 @@ impl Certificate {
     pub fn has_name(&self, name: &str) -> bool {
         self.names.iter().any(|it| it.eq_ignore_ascii_case(name))
     }
+
+    /// The first of its names, for an error.
+    #[must_use]
+    pub fn names_shown(&self) -> &[String] {
+        &self.names[..self.names.len().min(NAMES_SHOWN)]
+    }
 }
 
 fn host_of(name: &GeneralName<'_>) -> Option<String> {
@@ -80,7 +89,8 @@ fn host_of(name: &GeneralName<'_>) -> Option<String> {
 }
 
 /// Formats milliseconds since 1970 as in RFC 3339.
-pub(crate) fn date(ms: u64) -> impl fmt::Display {
+#[must_use]
+pub fn date(ms: u64) -> impl fmt::Display {
     humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms.min(TIME_MS_MAX)))
 }
 

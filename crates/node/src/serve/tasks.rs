@@ -2,7 +2,7 @@
 
 use super::servers::Servers;
 use super::watch_raft::watch_raft;
-use super::{Measure, compact, reclaim, resource_exchange};
+use super::{Measure, access, compact, reclaim, resource_exchange};
 use crate::context::Context;
 use crate::error::ServeError;
 use crate::leader::{Timers, forget_old_records};
@@ -52,7 +52,20 @@ pub(super) fn spawn(
     tasks.spawn(reclaim::run(Arc::clone(context), log.clone(), closing.clone()).map(Ok));
     let cluster = Arc::clone(&context.cluster);
     tasks.spawn(cluster.end_changes(closing.clone()).map(Ok));
+    if access::is_needed(context) {
+        tasks.spawn(access::run(Arc::clone(context), closing.clone()).map(Ok));
+    }
     tasks.spawn(watch_raft(context.raft.clone(), closing.clone()));
+    let reloaded = context.security.reloaded();
+    if !reloaded.is_empty() {
+        let watch = ordo_tls::watch(reloaded);
+        tasks.spawn(
+            closing
+                .clone()
+                .run_until_cancelled_owned(watch)
+                .map(|_| Ok(())),
+        );
+    }
 }
 
 /// Starts the tasks that track the capacity of all nodes. A simulation may have its own measurements, since the usage
