@@ -312,9 +312,9 @@ async fn requests_with_contents_need_a_reader_and_an_operator_can_do_without() {
             "{refusal:?}"
         );
     }
-    let resolve = |generation| {
+    let resolve = |number| {
         on_lab!(ResolveKeyRequest {
-            generation: generation,
+            generation: number,
             decision: skip
         })
     };

@@ -99,7 +99,7 @@ impl Method {
 
     /// A request that names an interface, if it has a field for that.
     fn request_for(&self, interface: &str) -> Vec<u8> {
-        let names_it = |name| matches!(name, "interface" | "name" | "prefix");
+        let names_it = |name: &str| matches!(name, "interface" | "name" | "prefix");
         let mut request = Vec::new();
         if let Some(field) = self.request.field.iter().find(|it| names_it(it.name())) {
             prost::encoding::string::encode(
@@ -151,7 +151,7 @@ impl Decoder for Raw {
 
 fn expected() -> BTreeMap<&'static str, &'static [v1::Role]> {
     let rows = EXPECTED.iter();
-    rows.flat_map(|(roles, names)| names.split(' ').map(|name| (name, *roles)))
+    rows.flat_map(|(roles, names)| names.split(' ').map(move |name| (name, *roles)))
         .collect()
 }
 

@@ -39,8 +39,10 @@ pub(super) struct User {
 impl User {
     fn new(node: &Node, secret: Option<&str>) -> Self {
         let bearer = Bearer(secret.map(str::to_owned));
+        // A connection of its own: the node closes one on which it has had to reset hundreds of streams.
+        let endpoint = Channel::from_shared(format!("http://{}", node.handle.public)).unwrap();
         Self {
-            channel: InterceptedService::new(node.channel.clone(), bearer),
+            channel: InterceptedService::new(endpoint.connect_lazy(), bearer),
         }
     }
 
