@@ -5,8 +5,10 @@
 //! worth having.
 
 mod checker;
+mod comparison;
 mod counters;
 mod feed;
+mod identities;
 mod kills;
 mod latency;
 mod limits;
@@ -34,6 +36,7 @@ use ordo_cli_support::output::Output;
 use ordo_cli_support::shutdown::Signals;
 use rand::Rng;
 
+use comparison::{Comparison, Run};
 use latency::Latencies;
 use report::Report;
 use scenario::Scenario;
@@ -67,6 +70,7 @@ enum What {
 enum Measured {
     Once(Report),
     Sweep(Sweep),
+    Comparison(Comparison),
 }
 
 /// Measures what the arguments say, and removes everything that it has made. The exit status is 0 only if every delivery was
@@ -87,17 +91,24 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
         scenario.fail_permille.into(),
     ));
     let bar = bar();
-    let mut target = Target::new(global, &scenario)?;
-    let measured = tokio::select! {
-        measured = measure(&scenario, &workload, &mut target, &bar) => measured,
-        () = signals.arrived() => Err(Interrupted.into()),
+    let mut on_a_cluster = async |secure| {
+        let mut target = Target::new(global, &scenario, secure)?;
+        let measured = tokio::select! {
+            measured = measure(&scenario, &workload, &mut target, &bar) => measured,
+            () = signals.arrived() => Err(Interrupted.into()),
+        };
+        bar.set_message("cleaning up");
+        Ok((measured, target.end(&workload).await))
     };
-    bar.set_message("cleaning up");
-    let ended = target.end(&workload).await;
+    let (measured, ended) = match scenario.tls {
+        true => compare(scenario.pairs, &bar, on_a_cluster).await?,
+        false => on_a_cluster(false).await?,
+    };
     bar.finish_and_clear();
     let judged = measured.and_then(|measured| match measured {
         Measured::Once(report) => output.card(&report).map(|()| report.ok),
         Measured::Sweep(sweep) => output.card(&sweep).map(|()| sweep.is_ok()),
+        Measured::Comparison(comparison) => output.card(&comparison).map(|()| comparison.ok),
     });
     let is_interrupted = judged
         .as_ref()
@@ -115,6 +126,31 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,
     })
+}
+
+/// Measures plaintext and secure clusters in turn, up to the first run that is not correct. `on_a_cluster` returns a
+/// measurement and the result of [`Target::end`], and so does this.
+async fn compare(
+    pairs: u32,
+    bar: &ProgressBar,
+    mut on_a_cluster: impl AsyncFnMut(bool) -> Result<(Result<Measured>, Result<String>)>,
+) -> Result<(Result<Measured>, Result<String>)> {
+    let (mut runs, mut ended) = (Vec::new(), Ok(String::new()));
+    for (secure, number) in comparison::order(pairs).zip(1..) {
+        let side = comparison::side(secure);
+        bar.set_prefix(format!("run {number} of {}, {side}  ", 2 * pairs));
+        let measured;
+        (measured, ended) = on_a_cluster(secure).await?;
+        let Ok(Measured::Once(report)) = measured else {
+            return Ok((measured, ended));
+        };
+        let is_ok = report.ok && ended.is_ok();
+        runs.push(Run { secure, report });
+        if !is_ok {
+            break;
+        }
+    }
+    Ok((Ok(Measured::Comparison(Comparison::of(runs))), ended))
 }
 
 async fn measure(
@@ -152,7 +188,7 @@ fn bar() -> ProgressBar {
     if !std::io::stderr().is_terminal() {
         return ProgressBar::hidden();
     }
-    let template = "{wide_bar} {human_pos}/{human_len}  {per_sec}  {msg}";
+    let template = "{prefix}{wide_bar} {human_pos}/{human_len}  {per_sec}  {msg}";
     let style = ProgressStyle::with_template(template).expect("the template is well formed");
     ProgressBar::no_length().with_style(style)
 }

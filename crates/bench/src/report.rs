@@ -253,7 +253,7 @@ impl Card for Report {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::super::counters::Counts;
@@ -265,7 +265,7 @@ mod tests {
     use super::*;
 
     /// 1,000 messages in two seconds, of which ten fail.
-    fn step() -> Step {
+    pub(crate) fn step() -> Step {
         let process = |name: &str, ms| ProcessUsage {
             name: name.to_owned(),
             cpu: Duration::from_millis(ms),

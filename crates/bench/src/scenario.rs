@@ -72,6 +72,13 @@ pub struct Scenario {
     /// Measure this machine's limits first, and report the share of them that the run used.
     #[arg(long, conflicts_with_all = ["sweep", "existing"])]
     pub limits: bool,
+    /// Measure the cost of TLS and roles: run the workload alternately on plaintext and on secure clusters, and compare
+    /// throughput and median latency. With --rate, choose --messages to suit it.
+    #[arg(long, conflicts_with_all = ["sweep", "kills", "limits", "existing", "seconds", "plot", "pids", "metrics"])]
+    pub tls: bool,
+    /// With --tls: the number of runs on each kind of cluster.
+    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100), requires = "tls", conflicts_with_all = ["sweep", "kills", "limits", "existing"])]
+    pub pairs: u32,
 
     /// Measure the running cluster at --cluster. The benchmark creates its own interfaces and deletes them afterwards.
     #[arg(long)]
@@ -199,6 +206,14 @@ mod tests {
             &["--sweep", "--rate", "5"],
             &["--existing", "--ordo", "x"],
             &["--kills", "3"],
+            &["--pairs", "2"],
+            &["--pairs", "2", "--sweep"],
+            &["--tls", "--pairs", "0"],
+            &["--tls", "--sweep"],
+            &["--tls", "--plot", "x.svg"],
+            &["--tls", "--existing"],
+            &["--tls", "--limits"],
+            &["--tls", "--rate", "5", "--kills", "1"],
         ] {
             assert!(scenario(line).is_err(), "{line:?}");
         }
@@ -207,5 +222,7 @@ mod tests {
         assert_eq!((existing.pids.len(), existing.metrics.len()), (3, 2));
         let sweep = scenario(&["--sweep", "--seconds", "2", "--mode", "ingest"]).unwrap();
         assert_eq!((sweep.seconds, sweep.mode), (2, Mode::Ingest));
+        let tls = scenario(&["--tls", "--rate", "12"]).unwrap();
+        assert_eq!((tls.tls, tls.pairs), (true, 3));
     }
 }

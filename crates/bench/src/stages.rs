@@ -66,9 +66,9 @@ fn interface_config(workload: &Workload, scenario: &Scenario) -> InterfaceConfig
     }
 }
 
-/// Starts the workers of every stage, each with a connection of its own.
+/// Starts the workers of every stage, each with a connection of its own. `clusters` has a client for each stage.
 pub fn start_workers(
-    cluster: &Cluster,
+    clusters: &[Cluster],
     workload: &Arc<Workload>,
     scenario: &Scenario,
 ) -> Result<Vec<Worker>> {
@@ -85,7 +85,7 @@ pub fn start_workers(
                 Outcome::complete()
             }
         };
-        let worker = cluster
+        let worker = clusters[stage as usize - 1]
             .worker()
             .name(format!("bench-{stage}-{number}"))
             .interface_prefix(workload.prefix())

@@ -60,15 +60,22 @@ impl Clients {
     ) -> Result<Self> {
         bar.set_message(format!("creating {} interfaces", scenario.interfaces));
         create_interfaces(target.admin(), workload, scenario).await?;
-        let cluster = target.cluster();
+        let identities = target.identities(workload, scenario.stages).await?;
         let progress = Arc::new(Progress::default());
-        let producer = |_| cluster.producer().dedup_messages(DEDUP_MESSAGES).start();
+        let producer = |_| {
+            identities
+                .producer
+                .producer()
+                .dedup_messages(DEDUP_MESSAGES)
+                .start()
+        };
         let producers = (0..scenario.clients).map(producer);
         let producers = producers.collect::<Result<_, _>>()?;
         let (workers, sink) = match scenario.mode {
             Mode::E2e => {
-                let workers = start_workers(cluster, workload, scenario)?;
-                let sink = Sink::start(cluster, workload, &progress, scenario.clients)?;
+                let workers = start_workers(&identities.workers, workload, scenario)?;
+                let sink =
+                    Sink::start(&identities.consumer, workload, &progress, scenario.clients)?;
                 (workers, Some(sink))
             }
             Mode::Ingest => (Vec::new(), None),

@@ -9,6 +9,7 @@ use ordo_client::{Admin, Cluster};
 use ordo_wire::limits::METRICS_CACHED_FOR;
 
 use super::counters::{Counters, Counts};
+use super::identities::Identities;
 use super::kills::kill_leaders;
 use super::latency::Latencies;
 use super::progress::Progress;
@@ -39,16 +40,17 @@ pub struct Reading {
 
 impl Target {
     /// Finds the cluster or configures one. Nothing is started yet.
-    pub fn new(global: &Global, scenario: &Scenario) -> Result<Self> {
+    pub fn new(global: &Global, scenario: &Scenario, secure: bool) -> Result<Self> {
         let setup = Setup {
             within: scenario.data_dir.clone(),
             program: scenario.ordo.clone(),
+            secure,
             ..Setup::default()
         };
         let nodes = (!scenario.existing).then(|| Nodes::configure(setup));
         let nodes = nodes.transpose().context("preparing three nodes")?;
         let cluster = match &nodes {
-            Some(nodes) => Cluster::connect(nodes.addresses())?,
+            Some(nodes) => nodes.connect()?,
             None => global.connect()?,
         };
         let admin = cluster.admin().timeout(global.call_timeout());
@@ -80,8 +82,14 @@ impl Target {
         }
     }
 
-    pub fn cluster(&self) -> &Cluster {
-        &self.cluster
+    /// Returns the clients for the workload, whose interfaces must exist. On secure nodes each has its own token.
+    pub async fn identities(&self, workload: &Workload, stages: u32) -> Result<Identities> {
+        if let Some(nodes) = &self.nodes
+            && let Some(security) = nodes.security()
+        {
+            return Identities::create(nodes, security, &self.admin, workload, stages).await;
+        }
+        Ok(Identities::shared(&self.cluster, stages))
     }
 
     pub fn admin(&self) -> &Admin {

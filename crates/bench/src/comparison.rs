@@ -1,0 +1,209 @@
+//! The cost of TLS and roles: the same workload on plaintext and on secure clusters.
+
+use ordo_cli_support::output::{self, Card, Row};
+use serde::Serialize;
+
+use super::report::{Report, decimals, rounded};
+
+/// The result of `--tls`.
+#[derive(Debug, Serialize)]
+pub struct Comparison {
+    /// Every run was correct.
+    pub ok: bool,
+    /// Throughput of the secure side, divided by that of the plaintext side.
+    throughput_ratio: Option<f64>,
+    /// The secure side's p50 minus the plaintext side's, until a message is accepted and until it is delivered.
+    ack_p50_difference_ms: Option<f64>,
+    e2e_p50_difference_ms: Option<f64>,
+    plaintext: Figures,
+    secure: Figures,
+    /// In the order in which they ran.
+    runs: Vec<Run>,
+}
+
+/// The measurement of one cluster.
+#[derive(Debug, Serialize)]
+pub struct Run {
+    /// It required TLS and roles.
+    pub secure: bool,
+    #[serde(flatten)]
+    pub report: Report,
+}
+
+/// The medians over some runs.
+#[derive(Clone, Copy, Debug, Serialize)]
+struct Figures {
+    /// Messages delivered per second; in the mode `ingest`, messages accepted.
+    msgs_s: Option<f64>,
+    ack_p50_ms: Option<f64>,
+    e2e_p50_ms: Option<f64>,
+    /// CPU time of the nodes and this program together.
+    cpu_us_per_msg: Option<f64>,
+}
+
+/// Says for each run whether it is secure. The order within a pair alternates, so that a machine that becomes slower or
+/// faster favors neither side.
+pub fn order(pairs: u32) -> impl Iterator<Item = bool> {
+    (0..pairs).flat_map(|pair| [pair % 2 == 1, pair % 2 == 0])
+}
+
+/// The name of a side.
+pub fn side(secure: bool) -> &'static str {
+    if secure { "TLS and roles" } else { "plaintext" }
+}
+
+impl Comparison {
+    pub fn of(runs: Vec<Run>) -> Self {
+        let [plaintext, secure] = [false, true]
+            .map(|secure| Figures::of(runs.iter().filter(move |run| run.secure == secure)));
+        let difference =
+            |of: fn(&Figures) -> Option<f64>| Some(rounded(of(&secure)? - of(&plaintext)?));
+        let throughputs = secure.msgs_s.zip(plaintext.msgs_s);
+        Self {
+            ok: runs.iter().all(|run| run.report.ok),
+            throughput_ratio: throughputs.map(|(secure, plaintext)| rounded(secure / plaintext)),
+            ack_p50_difference_ms: difference(|figures| figures.ack_p50_ms),
+            e2e_p50_difference_ms: difference(|figures| figures.e2e_p50_ms),
+            plaintext,
+            secure,
+            runs,
+        }
+    }
+}
+
+impl Figures {
+    fn of<'a>(runs: impl Iterator<Item = &'a Run> + Clone) -> Self {
+        let of_all = |figure: fn(&Report) -> Option<f64>| {
+            median(runs.clone().filter_map(|run| figure(&run.report)).collect())
+        };
+        Self {
+            msgs_s: of_all(|report| report.e2e_msgs_s.or(Some(report.acked_msgs_s))),
+            ack_p50_ms: of_all(|report| Some(report.ack_latency?.p50_ms)),
+            e2e_p50_ms: of_all(|report| Some(report.e2e_latency?.p50_ms)),
+            cpu_us_per_msg: of_all(|report| Some(report.cpu_us_per_msg.values().sum())),
+        }
+    }
+}
+
+fn median(mut values: Vec<f64>) -> Option<f64> {
+    values.sort_by(f64::total_cmp);
+    let upper = values.get(values.len() / 2)?;
+    Some(rounded((values[(values.len() - 1) / 2] + upper) / 2.0))
+}
+
+/// A run or a median, whether it is secure, and its figures.
+#[derive(Serialize)]
+struct FiguresRow(String, bool, Figures);
+
+impl Row for FiguresRow {
+    const HEADINGS: &'static [&'static str] = &[
+        "run",
+        "cluster",
+        ">messages/s",
+        ">accepted p50 ms",
+        ">delivered p50 ms",
+        ">CPU us/message",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        let Self(run, secure, figures) = self;
+        let figures = [
+            figures.msgs_s,
+            figures.ack_p50_ms,
+            figures.e2e_p50_ms,
+            figures.cpu_us_per_msg,
+        ];
+        let figures = figures.map(|figure| figure.map(decimals).unwrap_or_default());
+        let names = [run.clone(), side(*secure).to_owned()];
+        names.into_iter().chain(figures).collect()
+    }
+}
+
+impl Card for Comparison {
+    fn properties(&self) -> Vec<(&'static str, String)> {
+        let problems = self.runs.iter().zip(1..).flat_map(|(run, number)| {
+            let problems = run.report.problems.iter();
+            problems.map(move |problem| format!("\nrun {number} ({}): {problem}", side(run.secure)))
+        });
+        let result = match self.ok {
+            true => format!("all {} runs were correct", self.runs.len()),
+            false => format!("FAILED:{}", problems.collect::<String>()),
+        };
+        let throughput = self
+            .throughput_ratio
+            .map(|ratio| format!("{:.1}% of plaintext, with TLS and roles", ratio * 100.0));
+        let difference = |ms: Option<f64>| {
+            ms.map_or_else(String::new, |ms| format!("{ms:+.3} ms with TLS and roles"))
+        };
+        vec![
+            ("result", result),
+            ("throughput", throughput.unwrap_or_default()),
+            ("accepted p50", difference(self.ack_p50_difference_ms)),
+            ("delivered p50", difference(self.e2e_p50_difference_ms)),
+        ]
+    }
+
+    fn below(&self) -> Option<String> {
+        let runs = self.runs.iter().zip(1_u32..).map(|(run, number)| {
+            FiguresRow(
+                number.to_string(),
+                run.secure,
+                Figures::of(std::iter::once(run)),
+            )
+        });
+        let medians = [(false, self.plaintext), (true, self.secure)]
+            .map(|(secure, figures)| FiguresRow("median".to_owned(), secure, figures));
+        Some(output::table(&runs.chain(medians).collect::<Vec<_>>()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::super::report::tests::step;
+    use super::*;
+
+    fn run(secure: bool, msgs_s: f64, p50_ms: f64) -> Run {
+        let mut report = Report::of(step(), None, 256);
+        report.e2e_msgs_s = Some(msgs_s);
+        report.e2e_latency.as_mut().unwrap().p50_ms = p50_ms;
+        Run { secure, report }
+    }
+
+    #[test]
+    fn the_sides_take_turns_to_run_first() {
+        let order: Vec<_> = order(3).collect();
+        assert_eq!(order, [false, true, true, false, false, true]);
+    }
+
+    #[test]
+    fn the_medians_of_the_sides_are_compared() {
+        let comparison = Comparison::of(vec![
+            run(false, 1_000.0, 2.0),
+            run(true, 800.0, 2.5),
+            run(true, 1_000.0, 2.0),
+            run(false, 10.0, 90.0),
+            run(false, 1_100.0, 1.0),
+        ]);
+        let json = serde_json::to_value(&comparison).unwrap();
+        assert_eq!(json["throughput_ratio"], 0.9);
+        assert_eq!(json["e2e_p50_difference_ms"], 0.25);
+        assert_eq!(json["ack_p50_difference_ms"], 0.0);
+        assert_eq!(json["plaintext"]["msgs_s"], 1_000.0);
+        assert_eq!(json["runs"][1]["secure"], true);
+        assert_eq!(json["runs"][1]["e2e_msgs_s"], 800.0);
+        assert!(comparison.ok && comparison.properties()[1].1.starts_with("90.0%"));
+    }
+
+    #[test]
+    fn one_incorrect_run_fails_the_comparison() {
+        let mut wrong = run(true, 1.0, 1.0);
+        wrong.report.ok = false;
+        wrong.report.problems.push("a message was lost".to_owned());
+        let comparison = Comparison::of(vec![run(false, 1.0, 1.0), wrong]);
+        assert!(!comparison.ok);
+        let result = &comparison.properties()[0].1;
+        assert_eq!(result, "FAILED:\nrun 2 (TLS and roles): a message was lost");
+    }
+}

@@ -1,0 +1,84 @@
+//! The identities under which producers, workers and consumers call the cluster.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use ordo_cli_support::nodes::{Nodes, Security};
+use ordo_client::proto::{Role, RoleGrant};
+use ordo_client::{Admin, CallError, Cluster, Credentials};
+
+use super::workload::Workload;
+
+const VALID_FOR: Duration = Duration::from_secs(365 * 86_400);
+/// The only destination of the benchmark's interfaces.
+const DESTINATION: &str = "default";
+/// Attempts to create a token.
+const ATTEMPTS: u32 = 5;
+
+/// A client of the cluster for each role.
+pub struct Identities {
+    pub producer: Cluster,
+    /// One for each stage.
+    pub workers: Vec<Cluster>,
+    pub consumer: Cluster,
+}
+
+impl Identities {
+    /// Uses one client for everything.
+    pub fn shared(cluster: &Cluster, stages: u32) -> Self {
+        Self {
+            producer: cluster.clone(),
+            workers: vec![cluster.clone(); stages as usize],
+            consumer: cluster.clone(),
+        }
+    }
+
+    /// Creates a token for each role and stage, which is allowed nothing else. The interfaces must exist.
+    pub async fn create(
+        nodes: &Nodes,
+        security: &Security,
+        admin: &Admin,
+        workload: &Workload,
+        stages: u32,
+    ) -> Result<Self> {
+        let client = async |role: Role, stage: String, destination: &str| {
+            let grant = RoleGrant {
+                identity: String::new(),
+                role: role.into(),
+                interface_prefix: workload.prefix(),
+                stage,
+                destination: destination.to_owned(),
+            };
+            let credentials = token_with(admin, grant).await;
+            let credentials = credentials.context("creating the benchmark's tokens")?;
+            nodes.connect_with(credentials.ca(security.ca()))
+        };
+        let mut workers = Vec::new();
+        for number in 1..=stages {
+            workers.push(client(Role::Worker, workload.stage(number), "").await?);
+        }
+        Ok(Self {
+            producer: client(Role::Producer, String::new(), "").await?,
+            workers,
+            consumer: client(Role::Consumer, String::new(), DESTINATION).await?,
+        })
+    }
+}
+
+/// Creates a token that has only this grant.
+async fn token_with(admin: &Admin, mut grant: RoleGrant) -> Result<Credentials, CallError> {
+    let mut attempt = 1;
+    loop {
+        // A new name for each attempt: after a leader change the token may exist with a secret that nobody has.
+        let name = format!("bench-{:016x}", rand::random::<u64>());
+        match admin.create_token(&name, VALID_FOR).await {
+            Err(CallError::OutcomeUnknown(_)) if attempt < ATTEMPTS => attempt += 1,
+            created => {
+                let secret = created?.secret;
+                grant.identity = format!("token:{name}");
+                admin.grant_role(grant, false).await?;
+                return Ok(Credentials::new().token(secret));
+            }
+        }
+    }
+}
