@@ -25,6 +25,7 @@ use ordo_gateway::ack::{
 use ordo_gateway::mllp::{MllpCodec, MllpError, PAYLOAD_BYTES_MAX};
 use ordo_gateway::msh::Msh;
 use ordo_gateway::time::Hl7Time;
+use ordo_tls::{Acceptor, Io, Protocol, Settings};
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -50,6 +51,8 @@ pub struct LabConfig {
     pub discard_repeats: bool,
     /// Keeps every received message for [`Lab::messages`].
     pub keep_messages: bool,
+    /// Accepts connections with TLS.
+    pub tls: Option<Settings>,
 }
 
 impl Default for LabConfig {
@@ -60,6 +63,7 @@ impl Default for LabConfig {
             payload_bytes_max: PAYLOAD_BYTES_MAX,
             discard_repeats: true,
             keep_messages: false,
+            tls: None,
         }
     }
 }
@@ -145,6 +149,7 @@ pub struct Lab {
 
 struct Shared {
     config: LabConfig,
+    acceptor: Option<Acceptor>,
     records: Mutex<Records>,
     answer: Mutex<AnswerHook>,
     changed: watch::Sender<()>,
@@ -166,11 +171,14 @@ impl Lab {
     /// Starts a laboratory that accepts everything.
     ///
     /// # Errors
-    /// If it can't listen on the address.
+    /// If it can't listen on the address, or can't use the TLS files.
     pub async fn start(config: LabConfig) -> io::Result<Self> {
         let address = config.listen;
+        let tls = config.tls.clone();
+        let acceptor = tls.map(|settings| Acceptor::new(settings, Protocol::Mllp));
         let shared = Arc::new(Shared {
             config,
+            acceptor: acceptor.transpose().map_err(io::Error::other)?,
             records: Mutex::default(),
             answer: Mutex::new(Arc::new(|_| LabAnswer::Accept)),
             changed: watch::Sender::new(()),
@@ -420,6 +428,16 @@ async fn serve(shared: &Shared, stream: TcpStream) {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "the simulated laboratory could not set TCP_NODELAY");
     }
+    let stream: Box<dyn Io> = match &shared.acceptor {
+        None => Box::new(stream),
+        Some(acceptor) => match acceptor.accept(stream).await {
+            Ok((stream, _)) => stream,
+            Err(error) => {
+                tracing::warn!(%error, "a TLS handshake with the simulated laboratory failed");
+                return;
+            }
+        },
+    };
     let mut framed = Framed::new(stream, MllpCodec::new(shared.config.payload_bytes_max));
     while let Some(frame) = framed.next().await {
         let steps = match frame {
@@ -436,7 +454,10 @@ async fn serve(shared: &Shared, stream: TcpStream) {
         for step in steps {
             let done = match step {
                 Step::Frame(reply) => framed.send(reply).await.is_ok(),
-                Step::Bytes(bytes) => framed.get_mut().write_all(&bytes).await.is_ok(),
+                Step::Bytes(bytes) => {
+                    let stream = framed.get_mut();
+                    stream.write_all(&bytes).await.is_ok() && stream.flush().await.is_ok()
+                }
                 Step::Wait(pause) => {
                     tokio::time::sleep(pause).await;
                     true

@@ -71,7 +71,8 @@ impl FaultScript<'_> {
         Ok(Faults { leader, lab })
     }
 
-    async fn wait_for(&self, answered: u64) -> Result<()> {
+    /// Waits until so many messages are answered.
+    pub async fn wait_for(&self, answered: u64) -> Result<()> {
         self.answered
             .clone()
             .wait_for(|count| *count >= answered)

@@ -11,6 +11,7 @@ use ordo_client::Uuid;
 use ordo_gateway::ack::{AckMode, ReceivedAck, Verdict};
 use ordo_gateway::mllp::{MllpCodec, PAYLOAD_BYTES_MAX};
 use ordo_gateway::msh::Msh;
+use ordo_tls::{Connector, Io};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
@@ -18,6 +19,7 @@ use tokio::time::{MissedTickBehavior, interval_at, sleep, timeout};
 use tokio_util::codec::Framed;
 
 use super::follower::Event;
+use super::identities::GATEWAY_HOST;
 use super::messages::DemoMessage;
 
 /// Time limit for a reply, after which the message is sent again on a new connection.
@@ -57,6 +59,7 @@ pub enum Reply {
 pub async fn run(
     messages: &[Vec<DemoMessage>],
     endpoints: &[SocketAddr],
+    tls: Option<&Connector>,
     rate: f64,
     tally: &watch::Sender<u64>,
     events: &UnboundedSender<Event>,
@@ -70,6 +73,7 @@ pub async fn run(
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut line = PhoneLine {
             address: *address,
+            tls,
             connection: None,
         };
         async move {
@@ -130,12 +134,13 @@ impl Fed {
 }
 
 /// An MLLP connection that is reopened when it breaks.
-struct PhoneLine {
+struct PhoneLine<'a> {
     address: SocketAddr,
-    connection: Option<Framed<TcpStream, MllpCodec>>,
+    tls: Option<&'a Connector>,
+    connection: Option<Framed<Box<dyn Io>, MllpCodec>>,
 }
 
-impl PhoneLine {
+impl PhoneLine<'_> {
     async fn send(&mut self, message: &DemoMessage) -> Result<Reply> {
         let tries = async {
             loop {
@@ -162,6 +167,16 @@ impl PhoneLine {
         if self.connection.is_none() {
             let stream = TcpStream::connect(self.address).await.ok()?;
             stream.set_nodelay(true).ok()?;
+            let stream: Box<dyn Io> = match self.tls {
+                None => Box::new(stream),
+                Some(tls) => match tls.connect(stream, GATEWAY_HOST).await {
+                    Ok((stream, _)) => stream,
+                    Err(error) => {
+                        tracing::warn!(%error, "a TLS handshake with the gateway failed");
+                        return None;
+                    }
+                },
+            };
             self.connection = Some(Framed::new(stream, MllpCodec::new(PAYLOAD_BYTES_MAX)));
         }
         let connection = self.connection.as_mut()?;

@@ -8,12 +8,14 @@
 mod faults;
 mod feed;
 mod follower;
+mod identities;
 mod messages;
 mod operator;
 mod participants;
 mod report;
 mod routing;
 mod scenario;
+mod security;
 mod workers;
 
 pub use operator::resolve_command;
@@ -26,6 +28,7 @@ use ordo_cli_support::args::Global;
 use ordo_cli_support::nodes::{Interrupted, Left, Nodes, Setup};
 use ordo_cli_support::output::{self, Output};
 use ordo_cli_support::shutdown::Signals;
+use ordo_cli_support::values::shell_word;
 use serde_json::json;
 
 use super::screen::Screen;
@@ -64,6 +67,9 @@ pub struct Args {
     /// Inject no faults: run quietly and print delivery latencies.
     #[arg(long)]
     no_faults: bool,
+    /// Require TLS and roles, also use TLS for MLLP, and show a refused call, a revoked token and the audit trail.
+    #[arg(long)]
+    secure: bool,
     /// Leave the cluster running and print commands to try.
     #[arg(long)]
     keep: bool,
@@ -89,6 +95,7 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
     let screen = Screen::new(output.is_json(), args.no_faults, widths.max().unwrap_or(0));
     let setup = Setup {
         keep: args.keep,
+        secure: args.secure,
         ..Setup::default()
     };
     let mut nodes = Nodes::configure(setup).context("preparing three nodes")?;
@@ -136,10 +143,21 @@ fn show(report: &Report, output: Output, args: &Args) -> Result<()> {
 /// Leaves the nodes running, and prints what to do with them.
 fn leave(nodes: Nodes, output: Output) -> Result<()> {
     let addresses = nodes.addresses().join(",");
+    let admin = nodes.security().map(|security| security.admin().clone());
     let Left { pids, folder } = nodes.leave();
     if output.is_json() {
-        return output.json_line(&json!({ "cluster": addresses, "pids": pids, "folder": folder }));
+        let mut left = json!({ "cluster": addresses, "pids": pids, "folder": folder });
+        if let Some(files) = admin {
+            left["admin"] =
+                json!({ "ca": files.ca, "certificate": files.certificate, "key": files.key });
+        }
+        return output.json_line(&left);
     }
+    let credentials = admin.map_or_else(String::new, |files| {
+        let [ca, certificate, key] = [files.ca, files.certificate, files.key]
+            .map(|path| shell_word(&path.display().to_string()));
+        format!(" ORDO_CA={ca} ORDO_CERT={certificate} ORDO_KEY_FILE={key}")
+    });
     let ordo = std::env::args().next().unwrap_or_else(|| "ordo".to_owned());
     let pids = pids
         .iter()
@@ -150,7 +168,7 @@ fn leave(nodes: Nodes, output: Output) -> Result<()> {
     let folder = folder.display();
     output::line(&format!(
         "\nThe cluster is still running. Commands to try:\n\n  \
-         export ORDO_CLUSTER={addresses}\n  \
+         export ORDO_CLUSTER={addresses}{credentials}\n  \
          {ordo} cluster status\n  \
          {ordo} interface list\n  \
          {ordo} dlq list {one}\n  \
@@ -196,6 +214,13 @@ mod tests {
         let line = Line::try_parse_from(["demo", "hl7", "--messages", "60"]).unwrap();
         assert!(matches!(line.args.story, Some(Story::Hl7(args)) if args.messages == 60));
         assert_eq!(args(&["--messages", "60"]).unwrap().messages, 60);
+    }
+
+    #[test]
+    fn only_the_hospital_demo_can_be_secure() {
+        assert!(args(&["--secure"]).unwrap().secure);
+        assert!(args(&["shipping", "--secure"]).is_err());
+        assert!(args(&["--secure", "shipping"]).is_err());
     }
 
     #[test]

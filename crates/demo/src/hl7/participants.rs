@@ -6,24 +6,25 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use ordo_cli_support::nodes::create_interface;
-use ordo_client::{Admin, Cluster, proto};
+use ordo_client::{Admin, proto};
 use ordo_gateway::config::{GatewayConfig, KeyField, ListenConfig, OutboundConfig, SendConfig};
 use ordo_gateway::gateway::Gateway;
 use ordo_gateway::msh::Msh;
+use ordo_tls::Settings;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::follower::Event;
+use super::identities::{Identities, MllpTls};
 use super::messages::Messages;
 use super::routing::LABS;
-use super::workers::Post;
+use super::workers::{Post, worker_name};
 use super::{Args, INTERFACES, SURGERY, WARDS};
 use crate::lab::{Lab, LabAnswer, LabConfig};
 use crate::stages::DEMO_STAGES;
 
-const WORKERS_PER_STAGE: usize = 2;
 /// Time for which an order that failed holds the others, if nobody decides before.
 const HOLD_MS: u64 = 10 * 60 * 1_000;
 /// Field by which the wards' orders belong together.
@@ -41,40 +42,39 @@ pub struct Participants {
     /// The laboratories, each with an address for every interface.
     pub labs: [Vec<Lab>; LABS.len()],
     gateway: Gateway,
-    workers: JoinSet<Result<()>>,
+    /// A task for each worker.
+    pub workers: JoinSet<Result<()>>,
     stop_workers: CancellationToken,
 }
 
 impl Participants {
-    /// Creates the interfaces, opens the laboratories and the gateway, and starts the workers.
+    /// Opens the laboratories and the gateway, and starts the workers.
     pub async fn start(
-        cluster: &Cluster,
+        identities: &Identities,
+        admin: &Admin,
         args: &Args,
         messages: &Messages,
         events: &UnboundedSender<Event>,
     ) -> Result<Self> {
-        let admin = cluster.admin().timeout(Duration::from_secs(30));
-        let has_story = messages.have_story();
-        for (index, (name, _)) in INTERFACES.iter().enumerate() {
-            create_interface(&admin, name, interface_config(index, has_story)).await?;
-        }
+        let (has_story, mllp) = (messages.have_story(), identities.mllp.as_ref());
         let mut labs = <[Vec<Lab>; LABS.len()]>::default();
         for (lab, addresses) in labs.iter_mut().enumerate() {
             for index in 0..INTERFACES.len() {
-                let opened = open_lab(lab, index, events.clone()).await;
+                let tls = mllp.map(|mllp| mllp.labs[lab].clone());
+                let opened = open_lab(lab, index, tls, events.clone()).await;
                 addresses.push(opened.with_context(|| format!("starting {}", LABS[lab]))?);
             }
         }
-        let gateway = Gateway::start(gateway_config(&labs, has_story), cluster)
+        let gateway = Gateway::start(gateway_config(&labs, has_story, mllp), &identities.gateway)
             .await
             .context("starting the gateway")?;
         let (mut workers, stop_workers) = (JoinSet::new(), CancellationToken::new());
         for (stage, name) in DEMO_STAGES.iter().enumerate() {
-            for number in 1..=WORKERS_PER_STAGE {
+            for (cluster, number) in identities.workers[stage].iter().zip(1..) {
                 let post = Post {
                     cluster: cluster.clone(),
                     stage,
-                    name: format!("{name}-{number}"),
+                    name: worker_name(name, number),
                     pace: (!args.no_faults).then_some(args.seed),
                     deadly: messages.deadly(),
                     events: events.clone(),
@@ -82,7 +82,7 @@ impl Participants {
                 workers.spawn(post.work(stop_workers.clone()));
             }
         }
-        wait_for_consumers(&admin).await?;
+        wait_for_consumers(admin).await?;
         Ok(Self {
             labs,
             gateway,
@@ -109,6 +109,14 @@ impl Participants {
             lab.down().await;
         }
     }
+}
+
+/// Creates the interfaces.
+pub async fn create_interfaces(admin: &Admin, has_story: bool) -> Result<()> {
+    for (index, (name, _)) in INTERFACES.iter().enumerate() {
+        create_interface(admin, name, interface_config(index, has_story)).await?;
+    }
+    Ok(())
 }
 
 /// With a story, one interface waits for a person if an order fails, and on another only the orders of its patient do.
@@ -157,19 +165,23 @@ async fn wait_for_consumers(admin: &Admin) -> Result<()> {
         .context("the destinations were not assigned to the gateway in time")?
 }
 
-fn gateway_config(labs: &[Vec<Lab>], has_story: bool) -> GatewayConfig {
+fn gateway_config(labs: &[Vec<Lab>], has_story: bool, mllp: Option<&MllpTls>) -> GatewayConfig {
     let free = SocketAddr::from(([127, 0, 0, 1], 0));
-    let mut listen = INTERFACES.map(|(name, _)| ListenConfig::new(free, name));
+    let mut listen = INTERFACES.map(|(name, _)| ListenConfig {
+        tls: mllp.map(|mllp| mllp.listen.clone()),
+        ..ListenConfig::new(free, name)
+    });
     if has_story {
         listen[WARDS].messages.key = KeyField::parse(PATIENT_FIELD);
     }
     let mut send = Vec::new();
-    for (destination, addresses) in LABS.iter().zip(labs) {
+    for (index, (destination, addresses)) in LABS.iter().zip(labs).enumerate() {
         for ((interface, _), lab) in INTERFACES.iter().zip(addresses) {
             send.push(SendConfig {
                 interface: (*interface).to_owned(),
                 destination: (*destination).to_owned(),
                 address: lab.address().to_string(),
+                tls: mllp.map(|mllp| mllp.send[index].clone()),
                 ..SendConfig::default()
             });
         }
@@ -189,10 +201,12 @@ fn gateway_config(labs: &[Vec<Lab>], has_story: bool) -> GatewayConfig {
 async fn open_lab(
     lab: usize,
     index: usize,
+    tls: Option<Settings>,
     events: UnboundedSender<Event>,
 ) -> std::io::Result<Lab> {
     let opened = Lab::start(LabConfig {
         interface: Some(INTERFACES[index].0.to_owned()),
+        tls,
         ..LabConfig::default()
     })
     .await?;

@@ -14,6 +14,7 @@ use super::feed::Fed;
 use super::follower::{Fate, SeenInterface};
 use super::messages::{DemoMessage, same_effects};
 use super::routing::{LABS, is_for};
+use super::security::SecurityReport;
 use crate::lab::Lab;
 
 /// Final report of the demonstration.
@@ -30,6 +31,9 @@ pub struct Report {
     /// Times from the gateway's acknowledgement to a laboratory.
     from_accepted: Option<Latency>,
     faults: Option<Faults>,
+    /// Only with `--secure`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub security: Option<SecurityReport>,
 }
 
 /// Everything known of one interface.
@@ -138,6 +142,7 @@ impl Report {
             from_sent: Latency::of(from_sent),
             from_accepted: Latency::of(from_accepted),
             faults,
+            security: None,
         }
     }
 

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use anyhow::{Error, Result, bail};
+use anyhow::{Context, Error, Result, bail};
 use ordo_cli_support::nodes::Nodes;
 use ordo_client::proto::Interface;
-use ordo_client::{Admin, Cluster};
+use ordo_client::{Admin, Cluster, Credentials};
+use ordo_tls::{Connector, Protocol};
 use tokio::sync::mpsc::{self, UnboundedSender};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -14,11 +15,13 @@ use super::super::screen::Screen;
 use super::faults::{FaultScript, behind, interfaces};
 use super::feed;
 use super::follower::{Event, Follower};
+use super::identities::{Identities, OPERATOR, READER, VIEWER};
 use super::messages::Messages;
 use super::operator::Operator;
-use super::participants::Participants;
+use super::participants::{Participants, create_interfaces};
 use super::report::{Evidence, Report};
 use super::routing::LABS;
+use super::security::{self, SecurityReport};
 use super::{Args, INTERFACES, SURGERY, WARDS};
 
 /// Time for which nothing may be delivered at the end before the demonstration gives up.
@@ -32,14 +35,24 @@ pub async fn play(
     screen: &Screen,
     nodes: &mut Nodes,
 ) -> Result<Report> {
-    let cluster = Cluster::connect(nodes.addresses())?;
+    let cluster = nodes.connect()?;
     let leader = nodes.start_all(&cluster).await?;
     screen.note(&format!(
         "three nodes are running at {}; node {leader} is the leader",
         nodes.addresses().join(", ")
     ));
+    let admin = admin_of(&cluster);
+    create_interfaces(&admin, messages.have_story()).await?;
+    let identities = Identities::create(nodes, &cluster, &admin).await;
+    let identities = identities.context("creating identities and granting their roles")?;
+    let anonymous_refusal = introduce_security(nodes, screen).await?;
+    let (viewer, on_call) = (admin_of(&identities.viewer), admin_of(&identities.operator));
+    let hospital = identities.mllp.as_ref().map(|mllp| mllp.hospital.clone());
+    let hospital = hospital.map(|settings| Connector::new(settings, Protocol::Mllp));
+    let hospital = hospital.transpose()?;
     let (events, happened) = mpsc::unbounded_channel();
-    let mut participants = Participants::start(&cluster, args, messages, &events).await?;
+    let mut participants =
+        Participants::start(&identities, &admin, args, messages, &events).await?;
     let endpoints = participants.endpoints();
     for (index, ((name, _), endpoint)) in INTERFACES.iter().zip(&endpoints).enumerate() {
         let failure = failure_text(index, messages.have_story());
@@ -52,7 +65,6 @@ pub async fn play(
         LABS.join(" or ")
     ));
 
-    let admin = cluster.admin().timeout(Duration::from_secs(30));
     let tally = watch::Sender::new(0);
     let script = FaultScript {
         cluster: &cluster,
@@ -62,7 +74,7 @@ pub async fn play(
         total,
     };
     let operator = Operator {
-        admin: &admin,
+        admin: &on_call,
         screen,
         answered: tally.subscribe(),
         total,
@@ -72,6 +84,14 @@ pub async fn play(
             return Ok(None);
         }
         script.play(nodes, &mut participants.labs).await.map(Some)
+    };
+    let revocation = async {
+        if !args.secure || args.no_faults {
+            return Ok(None);
+        }
+        script.wait_for(total.div_ceil(2)).await?;
+        let revoked = security::revoke_a_worker(&admin, &mut participants.workers, screen);
+        revoked.await.map(Some)
     };
     let decisions = async {
         if messages.have_story() {
@@ -86,24 +106,25 @@ pub async fn play(
         let feed = feed::run(
             &messages.by_interface,
             &endpoints,
+            hospital.as_ref(),
             args.rate,
             &tally,
             &events,
         );
-        let (fed, faults, ()) = tokio::try_join!(feed, faults, decisions)?;
-        let interfaces = settle(&admin).await?;
+        let (fed, faults, revocation, ()) = tokio::try_join!(feed, faults, revocation, decisions)?;
+        let interfaces = settle(&viewer).await?;
         let destinations = interfaces.iter().flat_map(|there| &there.destinations);
         let outcomes = destinations.map(|there| there.delivered + there.skipped);
         let outcomes = outcomes.sum();
         // The follower lives as long as this future.
         let _ = events.send(Event::End { outcomes });
-        anyhow::Ok((fed, faults, interfaces))
+        anyhow::Ok((fed, faults, revocation, interfaces))
     };
-    let follower = Follower::new(messages, &admin, screen);
+    let follower = Follower::new(messages, &viewer, screen);
     let played = async { tokio::try_join!(story, follower.run(happened)) };
-    let ((fed, faults, interfaces), seen) = tokio::select! {
+    let ((fed, faults, revocation, interfaces), seen) = tokio::select! {
         played = played => played?,
-        error = pass_on(cluster.watch("", "0"), &events) => return Err(error),
+        error = pass_on(identities.viewer.watch("", "0"), &events) => return Err(error),
     };
 
     let mut report = Report::new(seen.from_sent, seen.from_accepted, faults);
@@ -117,8 +138,39 @@ pub async fn play(
         };
         report.add(&evidence, participants.labs.iter().map(|lab| &lab[index]));
     }
+    if let Some(anonymous_refusal) = anonymous_refusal {
+        let reader = admin_of(&identities.reader);
+        let read = security::read_a_dead_letter(&viewer, &reader, screen).await?;
+        report.security = Some(SecurityReport {
+            audit: security::show_audit(&reader, read.as_ref(), screen).await?,
+            anonymous_refusal,
+            revocation,
+            read,
+        });
+    }
     participants.stop().await;
     Ok(report)
+}
+
+fn admin_of(cluster: &Cluster) -> Admin {
+    cluster.admin().timeout(Duration::from_secs(30))
+}
+
+/// If the nodes are secure, says who may do what, and returns the error of a call without credentials.
+async fn introduce_security(nodes: &Nodes, screen: &Screen) -> Result<Option<String>> {
+    let Some(certificates) = nodes.security() else {
+        return Ok(None);
+    };
+    screen.note("TLS and roles are required: cert:gateway is producer and consumer, and each worker has a token for its stage");
+    screen.note(&format!(
+        "{OPERATOR} is operator and reader on {} and {}, {VIEWER} is a viewer, and {READER} a reader",
+        INTERFACES[SURGERY].0, INTERFACES[WARDS].0
+    ));
+    screen.note("MLLP uses TLS: the hospital has a client certificate, and the laboratories' self-signed ones are pinned");
+    let anonymous = nodes.connect_with(Credentials::new().ca(certificates.ca()))?;
+    security::call_anonymously(&anonymous, screen)
+        .await
+        .map(Some)
 }
 
 /// Says what an order that fails does to the others of its interface.

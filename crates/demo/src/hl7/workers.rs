@@ -17,6 +17,13 @@ use super::follower::Event;
 use super::routing::{LABS, is_for};
 use crate::stages::{DEMO_STAGES, StageResult, demo_stage, outcome_of};
 
+pub const WORKERS_PER_STAGE: usize = 2;
+
+/// The name of a stage's worker, numbered from 1, and of its token.
+pub fn worker_name(stage: &str, number: usize) -> String {
+    format!("{stage}-{number}")
+}
+
 /// One place at a stage, with a worker at any time.
 pub struct Post {
     /// Its cluster.
@@ -34,16 +41,17 @@ pub struct Post {
 }
 
 impl Post {
-    /// Works until `stop`, then finishes what is in hand.
+    /// Works until `stop`, then finishes what is in hand. Ends with an error if the cluster refuses the worker.
     pub async fn work(self, stop: CancellationToken) -> Result<()> {
         let post = Arc::new(self);
         loop {
             let crash = CancellationToken::new();
-            let worker = start(&post, &crash)?;
+            let mut worker = start(&post, &crash)?;
             tokio::select! {
                 () = stop.cancelled() => return Ok(worker.drain().await?),
                 // Dropped, it is gone like a process that was killed: the cluster sees its stream end, and no report.
                 () = crash.cancelled() => drop(worker),
+                ended = worker.ended() => return Ok(ended?),
             }
         }
     }

@@ -1,0 +1,189 @@
+//! The identities and certificates of the demo's participants. With `--secure` each has only the roles that it needs.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use ordo_cli_support::nodes::{CertificateFiles, Nodes, Security};
+use ordo_client::proto::{Role, RoleGrant};
+use ordo_client::{Admin, CallError, Cluster, Credentials, Reason};
+use ordo_tls::issue::{Issued, Subject, valid_for};
+use ordo_tls::{Mode, Settings};
+
+use super::routing::LABS;
+use super::workers::{WORKERS_PER_STAGE, worker_name};
+use super::{INTERFACES, SURGERY, WARDS};
+use crate::stages::DEMO_STAGES;
+
+/// The identity that corrects failed orders.
+pub const OPERATOR: &str = "cert:on-call";
+/// The identity that follows the messages, and may not see their contents.
+pub const VIEWER: &str = "token:dashboard";
+/// The identity that may read contents and the whole audit trail.
+pub const READER: &str = "token:privacy-officer";
+const GATEWAY: &str = "cert:gateway";
+/// The host in the gateway's certificate.
+pub const GATEWAY_HOST: &str = "127.0.0.1";
+
+const VALID_FOR: Duration = Duration::from_secs(365 * 86_400);
+/// Attempts to create a token.
+const ATTEMPTS: u32 = 5;
+
+/// A client of the cluster for each participant.
+pub struct Identities {
+    pub gateway: Cluster,
+    /// By stage, one for each of its workers.
+    pub workers: Vec<Vec<Cluster>>,
+    pub operator: Cluster,
+    pub viewer: Cluster,
+    pub reader: Cluster,
+    /// `None` without `--secure`.
+    pub mllp: Option<MllpTls>,
+}
+
+/// TLS settings for both ends of every MLLP connection.
+pub struct MllpTls {
+    /// The hospital presents a client certificate from the CA.
+    pub hospital: Settings,
+    /// The gateway's listeners require one.
+    pub listen: Settings,
+    /// For each laboratory, the gateway's settings, which pin the laboratory's certificate.
+    pub send: Vec<Settings>,
+    /// Each laboratory has a self-signed certificate, and requires the gateway's.
+    pub labs: Vec<Settings>,
+}
+
+impl Identities {
+    /// Creates the identities and grants their roles; the interfaces must exist. If the nodes are not secure, all
+    /// participants share `cluster`.
+    pub async fn create(nodes: &Nodes, cluster: &Cluster, admin: &Admin) -> Result<Self> {
+        let Some(security) = nodes.security() else {
+            return Ok(Self {
+                gateway: cluster.clone(),
+                workers: vec![vec![cluster.clone(); WORKERS_PER_STAGE]; DEMO_STAGES.len()],
+                operator: cluster.clone(),
+                viewer: cluster.clone(),
+                reader: cluster.clone(),
+                mllp: None,
+            });
+        };
+        let with_token = async |grant: RoleGrant| {
+            let token = create_token(admin, name_of(&grant.identity)).await?;
+            admin.grant_role(grant, false).await?;
+            nodes.connect_with(token.ca(security.ca()))
+        };
+        let mut workers = Vec::new();
+        for stage in DEMO_STAGES {
+            let mut of_stage = Vec::new();
+            for number in 1..=WORKERS_PER_STAGE {
+                let identity = format!("token:{}", worker_name(stage, number));
+                let grant = RoleGrant {
+                    stage: stage.to_owned(),
+                    ..grant(&identity, Role::Worker, "")
+                };
+                of_stage.push(with_token(grant).await?);
+            }
+            workers.push(of_stage);
+        }
+        for grant in certificate_grants() {
+            admin.grant_role(grant, false).await?;
+        }
+        let gateway = security.issue_server(name_of(GATEWAY), &[GATEWAY_HOST])?;
+        let operator = security.issue_client(name_of(OPERATOR))?;
+        Ok(Self {
+            gateway: nodes.connect_with(gateway.credentials())?,
+            workers,
+            operator: nodes.connect_with(operator.credentials())?,
+            viewer: with_token(grant(VIEWER, Role::Viewer, "")).await?,
+            reader: with_token(grant(READER, Role::Reader, "")).await?,
+            mllp: Some(MllpTls::create(security, &gateway)?),
+        })
+    }
+}
+
+impl MllpTls {
+    fn create(security: &Security, gateway: &CertificateFiles) -> Result<Self> {
+        let presenting = |files: &CertificateFiles| Settings {
+            mode: Mode::Required,
+            certificate: Some(files.certificate.clone()),
+            key: Some(files.key.clone()),
+            ca: Some(files.ca.clone()),
+            ..Settings::default()
+        };
+        let listening = |files: &CertificateFiles| Settings {
+            client_certificate: Mode::Required,
+            ..presenting(files)
+        };
+        let folder = security.ca().parent();
+        let folder = folder.expect("the CA's file is in the nodes' directory");
+        let (mut send, mut labs) = (Vec::new(), Vec::new());
+        for lab in LABS {
+            let subject = Subject {
+                name: lab.to_owned(),
+                hosts: vec![lab.to_owned()],
+            };
+            let issued = Issued::self_signed(&subject, valid_for(VALID_FOR))?;
+            let written = issued.write(folder, lab);
+            written.with_context(|| format!("writing the certificate of {lab}"))?;
+            labs.push(listening(&CertificateFiles {
+                ca: security.ca().to_owned(),
+                certificate: folder.join(format!("{lab}.crt")),
+                key: folder.join(format!("{lab}.key")),
+            }));
+            send.push(Settings {
+                ca: None,
+                fingerprints: vec![issued.certificate.fingerprint],
+                ..presenting(gateway)
+            });
+        }
+        Ok(Self {
+            hospital: presenting(&security.issue_client("hospital")?),
+            listen: listening(gateway),
+            send,
+            labs,
+        })
+    }
+}
+
+/// The grants of the gateway and of the operator, who needs `reader` as well to edit a message.
+fn certificate_grants() -> Vec<RoleGrant> {
+    let mut grants = Vec::from(INTERFACES.map(|(name, _)| grant(GATEWAY, Role::Producer, name)));
+    grants.extend(LABS.map(|lab| RoleGrant {
+        destination: lab.to_owned(),
+        ..grant(GATEWAY, Role::Consumer, "")
+    }));
+    for (name, _) in [INTERFACES[SURGERY], INTERFACES[WARDS]] {
+        grants.extend([Role::Operator, Role::Reader].map(|role| grant(OPERATOR, role, name)));
+    }
+    grants
+}
+
+fn grant(identity: &str, role: Role, prefix: &str) -> RoleGrant {
+    RoleGrant {
+        identity: identity.to_owned(),
+        role: role.into(),
+        interface_prefix: prefix.to_owned(),
+        ..RoleGrant::default()
+    }
+}
+
+/// An identity without its `token:` or `cert:`.
+fn name_of(identity: &str) -> &str {
+    identity.split_once(':').map_or(identity, |(_, name)| name)
+}
+
+/// Creates a token, also where the leader changes before it has answered.
+async fn create_token(admin: &Admin, name: &str) -> Result<Credentials, CallError> {
+    let mut attempt = 1;
+    loop {
+        match admin.create_token(name, VALID_FOR).await {
+            Err(CallError::OutcomeUnknown(_)) if attempt < ATTEMPTS => attempt += 1,
+            created => return Ok(Credentials::new().token(created?.secret)),
+        }
+        // It may exist with a secret that nobody has.
+        if let Err(error) = admin.revoke_token(name).await
+            && error.refusal().reason != Reason::UnknownIdentity
+        {
+            return Err(error);
+        }
+    }
+}
