@@ -1,8 +1,12 @@
 //! Metrics for Prometheus. No label has more values than the protocol has names, but for `interface`, which has a bound of
 //! its own.
 
+mod access;
+mod connections;
 mod interfaces;
 
+pub(crate) use access::AccessMetrics;
+pub(crate) use connections::ConnectionMetrics;
 pub use interfaces::InterfaceMetrics;
 pub(crate) use interfaces::Survey;
 
@@ -71,6 +75,8 @@ pub struct Metrics {
     pub raft: RaftMetrics,
     /// Disk and memory used by storage.
     pub storage: StorageMetrics,
+    pub(crate) connections: ConnectionMetrics,
+    pub(crate) access: AccessMetrics,
 }
 
 /// State of consensus; updated when the metrics are read.
@@ -159,6 +165,8 @@ impl Default for Metrics {
             body_read_seconds: Histogram::new(exponential_buckets(0.000_1, 4.0, 10)),
             raft: RaftMetrics::default(),
             storage: StorageMetrics::default(),
+            connections: ConnectionMetrics::default(),
+            access: AccessMetrics::default(),
         };
         metrics.register();
         metrics
@@ -174,6 +182,8 @@ impl Metrics {
         self.register_proposals(&mut registry);
         self.raft.register(&mut registry);
         self.storage.register(&mut registry);
+        self.connections.register(&mut registry);
+        self.access.register(&mut registry);
         self.registry = registry;
     }
 
@@ -291,11 +301,7 @@ impl Metrics {
 
     /// Counts one refusal.
     pub fn refused(&self, reason: Reason) {
-        let reason = reason
-            .as_str_name()
-            .strip_prefix("REASON_")
-            .unwrap_or("UNSPECIFIED");
-        self.refusals.get_or_create(&[("reason", reason)]).inc();
+        self.refusals.get_or_create(&label_of(reason)).inc();
     }
 
     /// Observer that records the machine thread's steps.
@@ -342,9 +348,7 @@ impl Metrics {
     /// Counts a stream of `service` as open until the returned value is dropped.
     #[must_use]
     pub fn stream(&self, service: &'static str) -> OpenStream {
-        let gauge = self.streams.get_or_create_owned(&[("service", service)]);
-        gauge.inc();
-        OpenStream(gauge)
+        OpenStream::new(self.streams.get_or_create_owned(&[("service", service)]))
     }
 
     /// All metrics, in OpenMetrics text format.
@@ -487,9 +491,22 @@ impl StorageMetrics {
     }
 }
 
-/// Counts a stream as open until dropped.
+/// The label `reason`.
+fn label_of(reason: Reason) -> Label {
+    let name = reason.as_str_name().strip_prefix("REASON_");
+    [("reason", name.unwrap_or("UNSPECIFIED"))]
+}
+
+/// Counts a stream or a connection as open until dropped.
 #[derive(Debug)]
 pub struct OpenStream(Gauge);
+
+impl OpenStream {
+    pub(crate) fn new(gauge: Gauge) -> Self {
+        gauge.inc();
+        Self(gauge)
+    }
+}
 
 impl Drop for OpenStream {
     fn drop(&mut self) {
