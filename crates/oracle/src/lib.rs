@@ -7,6 +7,7 @@
 //! Nothing here uses a wall clock, an unordered map or a random generator of its own: with the same seed an actor does
 //! the same things, and a history always gets the same verdict.
 
+pub mod access;
 pub mod actors;
 mod checks;
 mod history;

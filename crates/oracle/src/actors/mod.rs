@@ -8,6 +8,7 @@
 //! All random choices come from seeds in the plans, and the work on a message depends on that message alone, so that it
 //! is independent of other actors' pace.
 
+mod access;
 mod consumer;
 mod decisions;
 mod finish;
@@ -36,6 +37,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::history::Verdict;
 
+pub use access::{AccessActor, PROBED_INTERFACES};
 pub use consumer::{ConsumerPlan, consume};
 pub use decisions::settle;
 pub use finish::{FinishError, declare, finish};

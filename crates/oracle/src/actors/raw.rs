@@ -5,12 +5,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use ordo_client::{Connect, Refusal};
+use ordo_client::{Connect, Refusal, Secret};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
-use tonic::{Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 /// Time limit for opening a stream.
 const OPEN_MAX: Duration = Duration::from_secs(2);
@@ -23,6 +23,7 @@ const FRAMES_MAX: usize = 16;
 #[derive(Clone)]
 pub struct Raw {
     shared: Arc<Shared>,
+    token: Option<Secret>,
 }
 
 struct Shared {
@@ -57,14 +58,36 @@ impl Raw {
                 leader: Mutex::default(),
                 cursor: AtomicUsize::new(0),
             }),
+            token: None,
         }
+    }
+
+    /// Sends this token with every call.
+    #[must_use]
+    pub fn token(self, token: Option<Secret>) -> Self {
+        Self { token, ..self }
+    }
+
+    pub(super) fn addresses(&self) -> &[String] {
+        &self.shared.addresses
+    }
+
+    /// Opens a new channel to one of its [addresses](Self::addresses).
+    pub(super) fn channel(&self, address: &str) -> Channel {
+        let channel = self.shared.connector.channel(address);
+        channel.expect("the nodes' addresses are valid")
+    }
+
+    /// Adds its token to a message.
+    pub(super) fn request<T>(&self, message: T) -> Request<T> {
+        request_with(self.token.as_ref(), message)
     }
 
     /// Opens a stream to the leader with its first frame, and retries until that succeeds.
     pub(super) async fn open<Q, R, F>(
         &self,
         first: Option<Q>,
-        call: impl Fn(Channel, ReceiverStream<Q>) -> F,
+        call: impl Fn(Channel, Request<ReceiverStream<Q>>) -> F,
     ) -> Frames<Q, R>
     where
         Q: Clone,
@@ -81,7 +104,8 @@ impl Raw {
                 sleep(PAUSE).await;
                 continue;
             };
-            match timeout(OPEN_MAX, call(channel, ReceiverStream::new(frames))).await {
+            let request = self.request(ReceiverStream::new(frames));
+            match timeout(OPEN_MAX, call(channel, request)).await {
                 Ok(Ok(response)) => {
                     *self.leader() = Some(address);
                     let responses = response.into_inner();
@@ -111,6 +135,17 @@ impl Raw {
         let leader = self.shared.leader.lock();
         leader.unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Makes a request with this token, if there is one.
+pub(super) fn request_with<T>(token: Option<&Secret>, message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    if let Some(token) = token {
+        let value = format!("Bearer {}", token.expose()).parse();
+        let value = value.expect("a secret is printable ASCII");
+        request.metadata_mut().insert("authorization", value);
+    }
+    request
 }
 
 impl std::fmt::Debug for Raw {

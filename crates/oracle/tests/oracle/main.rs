@@ -6,6 +6,7 @@
     reason = "all mutations have one type, and some add events"
 )]
 
+mod access;
 mod actors;
 mod decisions;
 mod generated;

@@ -1,0 +1,368 @@
+//! An admin who creates tokens and grants, revokes and grants their role again, while each token is tried on every node.
+//!
+//! It uses the bare protocol: the client library's retries would hide unknown outcomes and choose the node.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use ordo_client::proto::access_service_client::AccessServiceClient;
+use ordo_client::proto::admin_service_client::AdminServiceClient;
+use ordo_client::proto::ingest_service_client::IngestServiceClient;
+use ordo_client::proto::watch_service_client::WatchServiceClient;
+use ordo_client::proto::{self, ingest_result};
+use ordo_client::{Reason, Refusal, Secret};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::transport::Channel;
+use tonic::{Response, Status};
+
+use super::raw::{Raw, request_with};
+use super::{about, between};
+use crate::access::{AccessHistory, Answer, Change, ChangeKind, Probe};
+
+/// The interface on which the tokens are producers, and another one. Both must exist; their messages are in no history.
+pub const PROBED_INTERFACES: [&str; 2] = ["probe/in", "probe/out"];
+const SCOPE: &str = PROBED_INTERFACES[0];
+
+/// Tokens in use at once.
+const TOKENS: usize = 3;
+/// Longer than a run, whatever a clock shows.
+const LONG_VALIDITY: Duration = Duration::from_secs(86_400);
+/// Time after a revocation for which a token is still tried; long enough to see a node that serves it for too long.
+const TRIED_FOR: Duration = Duration::from_secs(10);
+/// Time limit for an answer.
+const ANSWER_MAX: Duration = Duration::from_secs(4);
+/// Mean pause between two probes of one kind on one node.
+const PACE: Duration = Duration::from_millis(700);
+/// Pause between two attempts of a change.
+const AGAIN: Duration = Duration::from_millis(200);
+
+/// The actor.
+pub struct AccessActor {
+    /// The cluster, with an admin's token.
+    pub raw: Raw,
+    /// Receives what it does and sees.
+    pub history: Arc<Mutex<AccessHistory>>,
+    /// Tells the time since the start of the run.
+    pub clock: Box<dyn Fn() -> Duration + Send + Sync>,
+    /// What a correct wall clock shows at the start, in milliseconds since 1970.
+    pub wall_start_ms: u64,
+    /// The longest time that a frame takes from a node to the actor.
+    pub delay_max: Duration,
+}
+
+/// One token on one node.
+struct Prober<'a> {
+    actor: &'a AccessActor,
+    identity: &'a str,
+    secret: &'a Secret,
+    node: &'a str,
+}
+
+impl AccessActor {
+    /// Runs until it is dropped. `name` begins the names of its tokens.
+    pub async fn run(&self, name: &str, random: &mut StdRng) {
+        let places = (0..TOKENS).map(|place| {
+            let mut random = StdRng::seed_from_u64(random.random());
+            async move {
+                for number in 0_u64.. {
+                    self.use_token(&format!("{name}-{place}-{number}"), &mut random)
+                        .await;
+                    sleep(AGAIN).await;
+                }
+            }
+        });
+        join_all(places).await;
+    }
+
+    async fn use_token(&self, name: &str, random: &mut StdRng) {
+        let identity = &format!("token:{name}");
+        let expires_soon = random.random_ratio(1, 3);
+        let valid_for = match expires_soon {
+            true => between(random, Duration::from_secs(2), Duration::from_secs(6)),
+            false => LONG_VALIDITY,
+        };
+        let Some(secret) = &self.create(name, identity, valid_for).await else {
+            return;
+        };
+        let probers = self.raw.addresses().iter().map(|node| {
+            let prober = Prober {
+                actor: self,
+                identity,
+                secret,
+                node,
+            };
+            prober.run(random.random())
+        });
+        let probing = join_all(probers);
+        let changing = async {
+            self.insist(name, identity, ChangeKind::Grant).await;
+            sleep(between(random, PACE, 5 * PACE)).await;
+            if expires_soon {
+                return sleep(valid_for + TRIED_FOR).await;
+            }
+            if random.random() {
+                self.insist(name, identity, ChangeKind::RevokeRole).await;
+                sleep(between(random, AGAIN, TRIED_FOR)).await;
+                self.insist(name, identity, ChangeKind::Grant).await;
+                sleep(between(random, PACE, 5 * PACE)).await;
+            }
+            self.insist(name, identity, ChangeKind::RevokeToken).await;
+            sleep(TRIED_FOR).await;
+        };
+        tokio::select! {
+            biased;
+            () = changing => {}
+            _ = probing => {}
+        }
+    }
+
+    async fn create(&self, name: &str, identity: &str, valid_for: Duration) -> Option<Secret> {
+        let request = proto::CreateTokenRequest {
+            name: name.to_owned(),
+            valid_for_ms: valid_for.as_millis() as u64,
+        };
+        let mut leader = self.leader().await;
+        self.begin(identity, ChangeKind::Create);
+        let created = answered(leader.create_token(self.raw.request(request)))
+            .await
+            .ok()?;
+        self.acknowledge(identity, true);
+        let expires_ms = created
+            .token?
+            .expires_at_ms
+            .saturating_sub(self.wall_start_ms);
+        self.history().tokens.get_mut(identity)?.expires = Duration::from_millis(expires_ms);
+        created.secret.parse().ok()
+    }
+
+    /// Repeats a change until it is acknowledged, or turns out to have been made by an earlier attempt.
+    async fn insist(&self, name: &str, identity: &str, kind: ChangeKind) {
+        loop {
+            let grant = Some(proto::RoleGrant {
+                identity: identity.to_owned(),
+                role: proto::Role::Producer.into(),
+                interface_prefix: SCOPE.to_owned(),
+                ..proto::RoleGrant::default()
+            });
+            let mut leader = self.leader().await;
+            self.begin(identity, kind);
+            let changed = match kind {
+                ChangeKind::Grant => {
+                    let request = proto::GrantRoleRequest {
+                        grant,
+                        allow_unmatched: false,
+                    };
+                    let granted = answered(leader.grant_role(self.raw.request(request))).await;
+                    granted.map(|response| response.changed)
+                }
+                ChangeKind::RevokeRole => {
+                    let request = self.raw.request(proto::RevokeRoleRequest { grant });
+                    answered(leader.revoke_role(request)).await.map(|_| true)
+                }
+                ChangeKind::RevokeToken => {
+                    let request = proto::RevokeTokenRequest {
+                        name: name.to_owned(),
+                    };
+                    let revoked = answered(leader.revoke_token(self.raw.request(request))).await;
+                    revoked.map(|response| response.changed)
+                }
+                ChangeKind::Create => unreachable!("a name is used only once"),
+            };
+            match changed {
+                Ok(changed) => return self.acknowledge(identity, changed),
+                Err(Reason::UnknownIdentity) if kind == ChangeKind::RevokeRole => return,
+                Err(_) => sleep(AGAIN).await,
+            }
+        }
+    }
+
+    /// Finds the leader with a read first, since every failed change counts as an unknown outcome.
+    async fn leader(&self) -> AccessServiceClient<Channel> {
+        loop {
+            for node in self.raw.addresses() {
+                let mut client = AccessServiceClient::new(self.raw.channel(node));
+                let request = self.raw.request(proto::ListDeniedCertificatesRequest {});
+                let listed = timeout(PACE, client.list_denied_certificates(request)).await;
+                if let Ok(Ok(_)) = listed {
+                    return client;
+                }
+            }
+            sleep(AGAIN).await;
+        }
+    }
+
+    fn begin(&self, identity: &str, kind: ChangeKind) {
+        let change = Change {
+            kind,
+            began: (self.clock)(),
+            acknowledged: None,
+            changed: false,
+        };
+        let mut history = self.history();
+        history
+            .tokens
+            .entry(identity.to_owned())
+            .or_default()
+            .changes
+            .push(change);
+    }
+
+    fn acknowledge(&self, identity: &str, changed: bool) {
+        let mut history = self.history();
+        let change = history
+            .tokens
+            .get_mut(identity)
+            .and_then(|token| token.changes.last_mut());
+        let change = change.expect("the change has begun");
+        (change.acknowledged, change.changed) = (Some((self.clock)()), changed);
+    }
+
+    fn history(&self) -> MutexGuard<'_, AccessHistory> {
+        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Prober<'_> {
+    async fn run(self, seed: u64) {
+        let kinds = (0..3).map(|kind| {
+            let (this, mut random) = (&self, StdRng::seed_from_u64(seed ^ kind));
+            async move {
+                loop {
+                    // Each returns `None` when it has to connect again.
+                    match kind {
+                        0 => this.list().await,
+                        1 => this.watch().await,
+                        _ => this.ingest(&mut random).await,
+                    };
+                    sleep(about(&mut random, PACE)).await;
+                }
+            }
+        });
+        join_all(kinds).await;
+    }
+
+    /// Makes a call that followers serve, too.
+    async fn list(&self) -> Option<()> {
+        let request = proto::ListInterfacesRequest {
+            stale_ok: true,
+            ..proto::ListInterfacesRequest::default()
+        };
+        let (mut client, began) = (AdminServiceClient::new(self.channel()), self.now());
+        let listed = answered(client.list_interfaces(self.request(request))).await;
+        let interfaces = self.admitted("list", began, listed)?.interfaces;
+        let in_scope = interfaces.iter().all(|interface| interface.name == SCOPE);
+        self.record("list", in_scope, began, Answer::Served);
+        Some(())
+    }
+
+    /// Watches all interfaces, for as long as the node serves that.
+    async fn watch(&self) -> Option<()> {
+        let (mut client, opened) = (WatchServiceClient::new(self.channel()), self.now());
+        let stream = answered(client.watch(self.request(proto::WatchRequest::default()))).await;
+        let mut stream = self.admitted("watch", opened, stream)?;
+        loop {
+            let frame = timeout(ANSWER_MAX, stream.message()).await.ok()?.ok()??;
+            let in_scope = frame.events.iter().all(|event| event.interface == SCOPE);
+            let sent = self.now().saturating_sub(self.actor.delay_max).max(opened);
+            self.record("watch frame", in_scope, sent, Answer::Served);
+        }
+    }
+
+    /// Sends messages to both interfaces on one stream, one at a time.
+    async fn ingest(&self, random: &mut StdRng) -> Option<()> {
+        let (mut client, opened) = (IngestServiceClient::new(self.channel()), self.now());
+        let (requests, frames) = mpsc::channel(1);
+        let stream = answered(client.ingest(self.request(ReceiverStream::new(frames)))).await;
+        let mut stream = self.admitted("ingest", opened, stream)?;
+        loop {
+            let interface = PROBED_INTERFACES[usize::from(random.random_ratio(1, 4))];
+            let batch = proto::IngestBatch {
+                interface: interface.to_owned(),
+                messages: vec![proto::IngestMessage {
+                    message_id: Bytes::copy_from_slice(&random.random::<[u8; 16]>()),
+                    payload: Bytes::from_static(b"probe"),
+                    ..proto::IngestMessage::default()
+                }],
+                ..proto::IngestBatch::default()
+            };
+            let began = self.now();
+            requests
+                .try_send(proto::IngestRequest {
+                    batches: vec![batch],
+                })
+                .ok()?;
+            let mut frame = timeout(ANSWER_MAX, stream.message()).await.ok()?.ok()??;
+            let answer = match frame.results.pop()?.result? {
+                ingest_result::Result::Accepted(_) => Answer::Served,
+                ingest_result::Result::Refused(refused) => denial(refused.reason())?,
+            };
+            self.record("ingest frame", interface == SCOPE, began, answer);
+            sleep(about(random, PACE)).await;
+        }
+    }
+
+    /// Records a call that was denied.
+    fn admitted<T>(
+        &self,
+        what: &'static str,
+        began: Duration,
+        result: Result<T, Reason>,
+    ) -> Option<T> {
+        if let Err(reason) = result {
+            self.record(what, true, began, denial(reason)?);
+        }
+        result.ok()
+    }
+
+    fn record(&self, what: &'static str, in_scope: bool, began: Duration, answer: Answer) {
+        let probe = Probe {
+            node: self.node.to_owned(),
+            what,
+            in_scope,
+            began,
+            ended: self.now(),
+            answer,
+        };
+        let mut history = self.actor.history();
+        let token = history.tokens.get_mut(self.identity);
+        token.expect("it was created").probes.push(probe);
+    }
+
+    fn request<T>(&self, message: T) -> tonic::Request<T> {
+        request_with(Some(self.secret), message)
+    }
+
+    fn channel(&self) -> Channel {
+        self.actor.raw.channel(self.node)
+    }
+
+    fn now(&self) -> Duration {
+        (self.actor.clock)()
+    }
+}
+
+/// Waits for a response. The error is [`Reason::Unspecified`] if no node gave one.
+async fn answered<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Reason> {
+    match timeout(ANSWER_MAX, call).await {
+        Ok(Ok(response)) => Ok(response.into_inner()),
+        Ok(Err(status)) => Err(Refusal::from(status).reason),
+        Err(_) => Err(Reason::Unspecified),
+    }
+}
+
+/// `None` for a refusal that says nothing about access.
+fn denial(reason: Reason) -> Option<Answer> {
+    match reason {
+        Reason::Unauthenticated | Reason::CredentialsRevoked | Reason::PermissionDenied => {
+            Some(Answer::Denied)
+        }
+        Reason::CredentialsExpired => Some(Answer::Expired),
+        _ => None,
+    }
+}
