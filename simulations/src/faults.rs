@@ -5,6 +5,9 @@ use crate::sim_host::DiskFault;
 use rand::Rng;
 use rand::rngs::StdRng;
 
+/// Upper bound for the latency of a slow link, in milliseconds.
+pub const LATENCY_MS_MAX: u64 = 3_000;
+
 /// Target of a fault, chosen when it is injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Who {
@@ -329,7 +332,7 @@ fn fault(kind: Kind, rng: &mut StdRng) -> Fault {
         },
         Kind::Slow => Fault::Slow {
             who: who(rng),
-            latency_ms: rng.random_range(50..3_000),
+            latency_ms: rng.random_range(50..LATENCY_MS_MAX),
             ms: rng.random_range(500..8_000),
         },
         Kind::DiskBusy => Fault::DiskBusy {

@@ -7,6 +7,7 @@ compile_error!(
     "simulations need `--cfg tokio_unstable` (see .cargo/config.toml): turmoil seeds tokio's randomness then"
 );
 
+mod access;
 pub mod bugs;
 pub mod checker;
 mod disk;

@@ -3,7 +3,7 @@
 use crate::sim_host::SimHost;
 use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
-use ordo_client::{BootClock, Cluster, Connect, ConnectError, endpoint};
+use ordo_client::{BootClock, Cluster, Connect, ConnectError, Credentials, Secret, endpoint};
 use ordo_node::transport::net::{Accepted, Dial, Io, Listening};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -135,10 +135,12 @@ fn connector_of(window: Option<u32>) -> impl Connect {
 /// # Panics
 /// Never: the addresses are host names of ours.
 #[must_use]
-pub fn cluster(nodes: &[String], seed: u64) -> Cluster {
+pub fn cluster(nodes: &[String], seed: u64, token: Option<Secret>) -> Cluster {
+    let credentials = token.map(|token| Credentials::new().token(token));
     let cluster = Cluster::builder()
         .addresses(nodes.iter().cloned())
         .connector(connector())
+        .credentials(credentials.unwrap_or_default())
         // Clients' machines are never suspended here, and a real clock would make runs differ.
         .clock(BootClock::new(|| Duration::ZERO))
         .seed(seed);

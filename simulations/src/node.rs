@@ -5,6 +5,7 @@ use crate::disk::SimDisk;
 use crate::instrumented::Instrumented;
 use crate::network::{self, HTTP, PEER, PUBLIC, SimDial};
 use crate::sim_host::{Boot, SimHost};
+use ordo_node::config::AccessConfig;
 use ordo_node::{Seams, ServeError, SimulatedStorage, start_with};
 use ordo_storage::OrdoRuntime;
 use ordo_storage::log::LogOptions;
@@ -27,8 +28,14 @@ const EARLIER_CLUSTER: uuid::Uuid = uuid::uuid!("6f72646f-0000-4000-8000-0000000
 
 /// Runs the node of `host` until it stops by itself; then waits for the crash that ends its host's software. With
 /// `founds_earlier` the cluster that it initializes begins at feature level 2.
-pub async fn run(host: Arc<SimHost>, watch: Watch, founds_earlier: bool) -> turmoil::Result {
-    let boot = host.boot();
+pub async fn run(
+    host: Arc<SimHost>,
+    watch: Watch,
+    founds_earlier: bool,
+    access: AccessConfig,
+) -> turmoil::Result {
+    let mut boot = host.boot();
+    boot.config.access = access;
     let seed = boot.seed;
     // All random choices of consensus come from the seed.
     let why = OrdoRuntime::seeded(seed, live(Arc::clone(&host), watch, boot, founds_earlier)).await;

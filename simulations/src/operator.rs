@@ -2,7 +2,7 @@
 
 use crate::network::{self, PEER, PUBLIC};
 use crate::run::Notes;
-use ordo_client::{CallError, Cluster, proto};
+use ordo_client::{CallError, Cluster, Secret, proto};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -42,12 +42,13 @@ pub struct Operator {
     notes: Notes,
     nodes: Vec<String>,
     seed: u64,
+    token: Option<Secret>,
 }
 
 impl Operator {
     /// Creates an operator who knows the names of `nodes`.
     #[must_use]
-    pub fn new(nodes: &[String], seed: u64, notes: Notes) -> Self {
+    pub fn new(nodes: &[String], seed: u64, token: Option<Secret>, notes: Notes) -> Self {
         let (jobs, queue) = unbounded_channel();
         Self {
             jobs,
@@ -58,6 +59,7 @@ impl Operator {
             notes,
             nodes: nodes.to_vec(),
             seed,
+            token,
         }
     }
 
@@ -103,7 +105,7 @@ impl Operator {
             .iter()
             .map(|name| format!("{name}:{PUBLIC}"))
             .collect();
-        let cluster = network::cluster(&addresses, self.seed);
+        let cluster = network::cluster(&addresses, self.seed, self.token.clone());
         while let Some(job) = queue.recv().await {
             self.changing
                 .store(!matches!(job, Job::Init | Job::Transfer), Ordering::Release);

@@ -192,13 +192,14 @@ fn summary(total: &SweepTotal, started: Instant) {
 }
 
 /// Events that a sweep must have seen to mean anything.
-const MUST_HAPPEN: [&str; 6] = [
+const MUST_HAPPEN: [&str; 7] = [
     "unsynced writes lost",
     "torn tails",
     "snapshots installed",
     "old epochs refused",
     "crashes inside membership changes",
     "truncations",
+    crate::access::ACROSS_LEADER_CHANGES,
 ];
 
 /// Number of seeds from which on all of them are required.

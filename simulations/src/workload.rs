@@ -1,11 +1,12 @@
 //! The clients of a run: the actors of `ordo-oracle`, each on a host of its own.
 
+use crate::access::Secure;
 use crate::network;
 use crate::run::Notes;
 use crate::shape::Shape;
 use futures_util::{StreamExt, stream};
 use ordo_client::proto::{InterfaceConfig, StageConfig};
-use ordo_client::{Cluster, Message};
+use ordo_client::{Cluster, Message, Secret};
 use ordo_oracle::actors::{self, Bookmark, Raw, ScriptOdds, sub_seed};
 use ordo_oracle::{Completeness, EventBody, InterfaceShape, Name, Recorder, check};
 use rand::rngs::StdRng;
@@ -50,6 +51,7 @@ const AGAIN: Duration = Duration::from_millis(200);
 /// The clients of a run.
 pub struct Workload {
     recorder: Recorder,
+    secure: Option<Secure>,
     hosts: Vec<String>,
     /// Stops the clients that create work.
     ending: CancellationToken,
@@ -62,6 +64,7 @@ pub struct Workload {
 struct Common {
     nodes: Arc<Vec<String>>,
     shape: Arc<Shape>,
+    secure: Option<Secure>,
     recorder: Recorder,
     seed: u64,
     ending: CancellationToken,
@@ -71,6 +74,13 @@ struct Common {
     bookmark: Bookmark,
     /// The interfaces, once they exist.
     ready: watch::Receiver<Vec<InterfaceShape>>,
+}
+
+impl Common {
+    /// The token that allows everything, if roles are required.
+    fn token(&self) -> Option<Secret> {
+        self.secure.as_ref().map(|secure| secure.token.clone())
+    }
 }
 
 /// Counts a client that creates work as active until it is dropped, also by a crash.
@@ -104,6 +114,7 @@ impl Workload {
         sim: &mut Sim<'_>,
         nodes: &[String],
         shape: Shape,
+        secure: Option<Secure>,
         seed: u64,
         notes: &Notes,
     ) -> Self {
@@ -113,6 +124,7 @@ impl Workload {
         let common = Common {
             nodes: Arc::new(nodes.to_vec()),
             shape: Arc::new(shape),
+            secure: secure.clone(),
             recorder: recorder.clone(),
             seed,
             ending: CancellationToken::new(),
@@ -122,6 +134,7 @@ impl Workload {
         };
         let mut this = Self {
             recorder,
+            secure,
             hosts: Vec::new(),
             ending: common.ending.clone(),
             ended: Rc::default(),
@@ -138,7 +151,11 @@ impl Workload {
         sim.host("clerk", move || {
             let (common, ended, made) = (common.clone(), Rc::clone(&ended), Rc::clone(&made));
             async move {
-                let cluster = network::cluster(&common.nodes, sub_seed(common.seed, "clerk"));
+                let cluster = network::cluster(
+                    &common.nodes,
+                    sub_seed(common.seed, "clerk"),
+                    common.token(),
+                );
                 let raised = tokio::spawn(raise_level(
                     cluster.clone(),
                     common.recorder.event_log("upgrader"),
@@ -195,6 +212,9 @@ impl Workload {
         if common.shape.rogues[2] {
             self.host(sim, common, "rogue-c", rogue_consume);
         }
+        if common.secure.is_some() {
+            self.host(sim, common, "access", change_access);
+        }
     }
 
     /// Starts the clients that do the work: they run until the end.
@@ -244,7 +264,7 @@ impl Workload {
                     .await?
                     .clone();
                 actor(Life {
-                    cluster: network::cluster(&common.nodes, seed),
+                    cluster: network::cluster(&common.nodes, seed, common.token()),
                     random: StdRng::seed_from_u64(seed),
                     common,
                     name,
@@ -312,6 +332,9 @@ impl Workload {
         notes.line(format_args!("judging {} events", history.events.len()));
         for violation in check(&history, completeness) {
             notes.violation(violation.check, violation.show(&history, 5));
+        }
+        if let Some(secure) = &self.secure {
+            secure.judge(&history);
         }
     }
 }
@@ -410,7 +433,7 @@ impl Life {
     }
 
     fn raw(&self) -> Raw {
-        Raw::new(network::connector(), self.common.nodes.iter().cloned())
+        Raw::new(network::connector(), self.common.nodes.iter().cloned()).token(self.common.token())
     }
 }
 
@@ -491,6 +514,17 @@ async fn create_and_delete(mut life: Life) {
     }
 }
 
+async fn change_access(mut life: Life) {
+    let _making = Making::begin(&life.common.making);
+    let (secure, raw) = (life.common.secure.clone(), life.raw());
+    let secure = secure.expect("it runs only where roles are required");
+    let changing = async {
+        let actor = secure.actor(&life.cluster, raw).await;
+        actor.run(&life.name, &mut life.random).await;
+    };
+    life.common.ending.run_until_cancelled(changing).await;
+}
+
 async fn build_orders(mut life: Life) {
     let _making = Making::begin(&life.common.making);
     // Its orders are the same over its lives: after a crash it goes on with them.
@@ -525,7 +559,8 @@ async fn read_late(mut life: Life) {
     }
     let plan = actors::RogueWorkerPlan::draw_slow_reader(&mut life.random, &stages, lease);
     let nodes = life.common.nodes.iter().cloned();
-    let raw = Raw::new(network::narrow_connector(SLOW_READER_BYTES), nodes);
+    let raw =
+        Raw::new(network::narrow_connector(SLOW_READER_BYTES), nodes).token(life.common.token());
     let event_log = life.event_log();
     actors::rogue_work(raw, event_log, plan, life.common.ending.clone()).await;
 }

@@ -3,6 +3,7 @@
 mod convergence;
 mod injection;
 
+use crate::access::Secure;
 use crate::checker::{RaftStatus, Watch};
 use crate::faults::Mix;
 use crate::network::{PEER, PUBLIC};
@@ -112,6 +113,8 @@ struct World<'a> {
     gone: BTreeSet<usize>,
     workload: Workload,
     operator: Operator,
+    /// `None` unless the nodes require roles.
+    secure: Option<Secure>,
     actions: BTreeMap<(u64, u64), Action>,
     numbered: u64,
     /// Pairs (from, to) that each cut affects.
@@ -244,19 +247,27 @@ impl World<'_> {
         let hosts = machines(&mut rng, members, &timing, root, &notes);
         let shape = Shape::draw(&mut rng, interfaces);
         rules::limit_steps(shape.steps);
+        let secure = Secure::of(seed, root, &notes);
         for (at, host) in hosts.iter().enumerate() {
             let (on, watched) = (Arc::clone(host), watch.clone());
+            let access = secure.as_ref().map(Secure::config).unwrap_or_default();
             // Only the first start of the first node founds the cluster.
             let founds_earlier = Cell::new(at == 0 && shape.level_raised_after.is_some());
             sim.host(host.name.as_str(), move || {
-                node::run(Arc::clone(&on), watched.clone(), founds_earlier.take())
+                node::run(
+                    Arc::clone(&on),
+                    watched.clone(),
+                    founds_earlier.take(),
+                    access.clone(),
+                )
             });
         }
         let names: Vec<String> = hosts[..members as usize]
             .iter()
             .map(|host| host.name.clone())
             .collect();
-        let operator = Operator::new(&names, rng.random(), notes.clone());
+        let token = secure.as_ref().map(|secure| secure.token.clone());
+        let operator = Operator::new(&names, rng.random(), token, notes.clone());
         let op = operator.clone();
         sim.host("operator", move || op.clone().run());
         let addresses: Vec<String> = names
@@ -264,7 +275,14 @@ impl World<'_> {
             .map(|name| format!("{name}:{PUBLIC}"))
             .collect();
         notes.line(format_args!("{members} members, {timing:?}, {shape:?}"));
-        let workload = Workload::begin(&mut sim, &addresses, shape, rng.random(), &notes);
+        let workload = Workload::begin(
+            &mut sim,
+            &addresses,
+            shape,
+            secure.clone(),
+            rng.random(),
+            &notes,
+        );
         let spare = (members as usize..hosts.len()).collect();
         Self {
             sim,
@@ -276,6 +294,7 @@ impl World<'_> {
             gone: BTreeSet::new(),
             workload,
             operator,
+            secure,
             actions: BTreeMap::new(),
             numbered: 0,
             cuts: BTreeMap::new(),
@@ -389,6 +408,11 @@ impl World<'_> {
                 if let Some(status) = RaftStatus::of(host) {
                     self.watch.look(host, status);
                 }
+            }
+            if let Some(secure) = &self.secure
+                && let Some(leader) = self.leader()
+            {
+                secure.saw_leader(leader);
             }
         }
         note_panics(&self.notes);

@@ -1,6 +1,6 @@
 //! Injects the faults of a run, and ends them when their time is over.
 
-use super::{LATENCY_MIN, World};
+use super::{HEAL_AT_MS, LATENCY_MIN, World};
 use crate::faults::{Fault, Way, Who};
 use crate::operator::Job;
 use crate::points::Down;
@@ -101,6 +101,9 @@ impl World<'_> {
             } => {
                 let at = self.pick(who);
                 self.hosts[at].set_clock(offset_ms, drift);
+                if let Some(secure) = &self.secure {
+                    secure.skew(Duration::from_millis(HEAL_AT_MS));
+                }
             }
             Fault::Proposals { ms } => {
                 let at = self.pick(Who::Leader);
