@@ -248,7 +248,9 @@ pub enum Refusal {
         "order {0} was left open for too long and has expired; an operator must finish or abandon it"
     )]
     OrderExpired(MessageId),
-    #[error("item {0:?} already exists with another payload")]
+    #[error(
+        "the order already has an item with the same key and a different payload; list its items"
+    )]
     ConflictingItem(String),
     #[error(
         "the order would have {items} items with {bytes} bytes; the limit is {ORDER_ITEMS_MAX} items with {bytes_max} bytes"

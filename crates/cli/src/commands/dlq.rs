@@ -369,9 +369,7 @@ async fn discard_many(
     };
     let mut answer = admin.discard_dead_letters(request.clone()).await?;
     if dry_run {
-        // The answer does not say whether its keys are withheld.
-        let listed = admin.list_dead_letters(&selection.interface, 0, 1).await?;
-        rows(output, answer.dead_letters, listed.withheld)?;
+        rows(output, answer.dead_letters, answer.withheld)?;
         note_left(answer.more, answer.being_redriven, answer.key_held);
         return Ok(());
     }

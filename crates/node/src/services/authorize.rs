@@ -80,7 +80,10 @@ where
         let call = async move {
             let admitted = admit(&context, &mut caller, rpc, has_credential).await;
             Span::current().record("caller", field::display(caller.name()));
-            remote.saw_call(caller.identity());
+            // A node that sends a caller to the leader may not have looked at its credentials.
+            if caller.identity().is_some() || !has_credential || admitted.is_ok() {
+                remote.saw_call(caller.identity());
+            }
             let permit = match admitted.and_then(|()| caller.begin(remote.id)) {
                 Ok(permit) => permit,
                 Err(failure) => return Ok(failure.to_status().into_http()),

@@ -186,7 +186,7 @@ impl Run {
             ),
             (
                 "producer",
-                &format!("echo @@-changed | ordo order add LAB {OPEN_ORDER} plain=-"),
+                &format!("echo @@-changed | ordo order add LAB {OPEN_ORDER} @@-name=-"),
             ),
             (
                 "viewer",

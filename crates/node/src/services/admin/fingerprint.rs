@@ -52,10 +52,13 @@ impl Call {
                 let mut finished = finished.to_vec();
                 finished.sort_unstable();
                 let mut items = items.iter();
-                let (key, _) = items.find(|(key, payload)| {
+                let place = items.position(|(key, payload)| {
                     finished.binary_search(&of_item(key, *payload)).is_err()
                 })?;
-                Some(format!("it has no item {key:?} with this payload"))
+                Some(format!(
+                    "it has no item with the key and payload of item {} of this request",
+                    place + 1
+                ))
             }
             Self::Finish { items, .. } if *items != finished.len() as u64 => {
                 Some(format!("it has {} items, not {items}", finished.len()))
