@@ -193,7 +193,7 @@ async fn a_call_about_a_finished_order_succeeds_only_if_it_repeats_it_or_follows
     assert_eq!(hand_over("wrong", 1).await.unwrap(), 1);
     let refused = hand_over("right", 1).await.unwrap_err().to_string();
     assert!(
-        refused.contains("it has no item \"one\" with this payload"),
+        refused.contains("it has no item with the key and payload of item 1 of this request"),
         "{refused}"
     );
     let refused = hand_over("wrong", 2).await.unwrap_err().to_string();
