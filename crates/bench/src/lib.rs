@@ -98,7 +98,7 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
             () = signals.arrived() => Err(Interrupted.into()),
         };
         bar.set_message("cleaning up");
-        Ok((measured, target.end(&workload).await))
+        anyhow::Ok((measured, target.end(&workload).await))
     };
     let (measured, ended) = match scenario.tls {
         true => compare(scenario.pairs, &bar, on_a_cluster).await?,

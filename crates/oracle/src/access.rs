@@ -124,7 +124,7 @@ impl AccessHistory {
                     return false;
                 };
                 let near = change.began..=acknowledged + ENDS_WITHIN;
-                let Some(led) = leader_changes.iter().find(|at| near.contains(at)) else {
+                let Some(led) = leader_changes.iter().find(|at| near.contains(*at)) else {
                     return false;
                 };
                 probes().any(|probe| probe.answer == Answer::Served && probe.ended < change.began)

@@ -262,6 +262,7 @@ mod tests {
                 file: Vec::new(),
                 dir: None,
                 no_faults,
+                secure: false,
                 keep: false,
                 seed: 1,
             })

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use ordo_cli_support::nodes::create_interface;
 use ordo_client::{Admin, proto};
-use ordo_gateway::config::{GatewayConfig, KeyField, ListenConfig, OutboundConfig, SendConfig};
+use ordo_gateway::config::{
+    GatewayConfig, KeyField, ListenConfig, OutboundConfig, SendConfig, SendTls,
+};
 use ordo_gateway::gateway::Gateway;
 use ordo_gateway::msh::Msh;
 use ordo_tls::Settings;
@@ -168,7 +170,7 @@ async fn wait_for_consumers(admin: &Admin) -> Result<()> {
 fn gateway_config(labs: &[Vec<Lab>], has_story: bool, mllp: Option<&MllpTls>) -> GatewayConfig {
     let free = SocketAddr::from(([127, 0, 0, 1], 0));
     let mut listen = INTERFACES.map(|(name, _)| ListenConfig {
-        tls: mllp.map(|mllp| mllp.listen.clone()),
+        tls: mllp.map(|mllp| mllp.listen.clone()).unwrap_or_default(),
         ..ListenConfig::new(free, name)
     });
     if has_story {
@@ -181,7 +183,10 @@ fn gateway_config(labs: &[Vec<Lab>], has_story: bool, mllp: Option<&MllpTls>) ->
                 interface: (*interface).to_owned(),
                 destination: (*destination).to_owned(),
                 address: lab.address().to_string(),
-                tls: mllp.map(|mllp| mllp.send[index].clone()),
+                tls: mllp.map(|mllp| SendTls {
+                    settings: mllp.send[index].clone(),
+                    server_name: None,
+                }),
                 ..SendConfig::default()
             });
         }
