@@ -304,6 +304,6 @@ impl Caller {
 
 /// The refusal of a node that may have missed revocations.
 pub(crate) fn not_current() -> Failure {
-    let text = "this node has had no contact with a leader for 5 s, or is still catching up; it serves only status and health";
+    let text = "this node has lost contact with the leader, or is still catching up; it serves only status and health";
     Failure::new(Reason::NotLeader, text)
 }

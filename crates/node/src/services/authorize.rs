@@ -21,7 +21,7 @@ use tonic::body::Body;
 use tower::{Layer, Service};
 use tracing::{Instrument as _, Span, field};
 
-/// Time that a follower waits, before it refuses a caller, to learn of a token or a grant that was just made.
+/// Time that a node waits, before it refuses a caller, to learn of a token or a grant that was just made.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(1);
 
 /// A layer of the public server.
@@ -113,24 +113,42 @@ async fn admit(
         lead(context).await?;
     }
     let leads = context.proposer.run().is_some() && context.proposer.has_quorum();
-    let follows = gate.mode == AccessMode::Required && has_credential && !leads;
-    if follows && !gate.is_current() && !rpc.is_served_without_leader() {
-        let hint = not_leader(context);
-        return Err(match hint.reason {
-            Reason::NotLeader => Failure {
-                leader: hint.leader,
-                ..not_current()
-            },
-            _ => hint,
-        });
+    // Without credentials the answer does not depend on the state.
+    let needs_state = gate.mode == AccessMode::Required && has_credential;
+    let needs_leader = needs_state && !rpc.is_served_without_leader();
+    if needs_leader && !leads && !gate.is_current() {
+        return Err(behind(context));
     }
-    let mut admitted = caller.admit();
-    if follows && admitted.is_err() && !gate.is_limited(caller.address()) {
-        // Without a leader the copy that this node has decides.
-        let _ = timeout(CATCH_UP_WITHIN, gate.confirmed_since(arrived)).await;
-        admitted = caller.admit();
+    let Err(failure) = caller.admit() else {
+        return Ok(());
+    };
+    // Clients give up on a denial, so it must not come from a copy that lacks a new token or grant. They retry a call
+    // that is rate-limited.
+    let is_limited =
+        failure.reason != Reason::PermissionDenied && gate.is_limited(caller.address());
+    if !needs_state || is_limited {
+        return caller.deny(|| failure);
     }
-    admitted.or_else(|failure| caller.deny(|| failure))
+    let caught_up = match leads {
+        true => timeout(CATCH_UP_WITHIN, context.confirmed_since(arrived)).await,
+        false => timeout(CATCH_UP_WITHIN, gate.confirmed_since(arrived)).await,
+    };
+    if needs_leader && caught_up.is_err() {
+        return Err(behind(context));
+    }
+    caller.admit().or_else(|failure| caller.deny(|| failure))
+}
+
+/// The refusal of a node whose copy of the tokens and grants may be out of date, with a hint at the leader.
+fn behind(context: &Context) -> Failure {
+    let hint = not_leader(context);
+    match hint.reason {
+        Reason::NotLeader => Failure {
+            leader: hint.leader,
+            ..not_current()
+        },
+        _ => hint,
+    }
 }
 
 /// The command that stores the admins of the configuration, if the state has none yet and can have them.
