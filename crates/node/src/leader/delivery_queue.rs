@@ -36,6 +36,8 @@ pub(crate) struct DeliveryQueue {
     pub(super) sent_before: Sequence,
     /// The epoch under which sending stopped last, and the last sequence that may have been sent under it.
     pub(super) last_sent: (Epoch, Sequence),
+    /// The stream that was granted last, on which all that is in flight was sent.
+    pub(super) granted_to: Option<Arc<LastSeen>>,
     /// Time at which the holder was last seen, while it has no subscription here.
     pub(super) absent_since: Instant,
     /// A holder that gave the grant back: nobody waits for it to return.
@@ -100,6 +102,7 @@ impl DeliveryQueue {
             active: None,
             sent_before,
             last_sent: Default::default(),
+            granted_to: None,
             absent_since: now,
             given_back: None,
             proposing: false,
@@ -216,6 +219,7 @@ impl DeliveryQueue {
         // A stream that has ended reports that itself.
         let _ = subscriber.push.send(granted);
         let subscription = subscriber.key;
+        self.granted_to = Some(Arc::clone(&subscriber.last_seen));
         self.stop();
         self.active = Some(Active {
             subscription,

@@ -46,6 +46,8 @@ pub(crate) struct Lost {
     pub(crate) reason: String,
     /// True if the worker's lease passed, false if it vanished.
     pub(crate) timed_out: bool,
+    /// True if the worker lost its access.
+    pub(crate) excused: bool,
 }
 
 /// Assigns messages to workers, and watches their leases.
@@ -367,7 +369,10 @@ impl Dispatcher {
                 self.end_leases(state, session, now);
                 continue;
             }
-            let reason = format!("worker {} went away", worker.name);
+            let reason = match worker.excused {
+                true => format!("worker {} lost its access", worker.name),
+                false => format!("worker {} went away", worker.name),
+            };
             for (message, held) in self.held_by(session) {
                 if !held.losing {
                     self.lose(state, message, held, reason.clone(), false);
@@ -435,12 +440,14 @@ impl Dispatcher {
         if let Some(held) = self.held.get_mut(&message) {
             held.losing = true;
         }
+        let worker = self.workers.get(&held.session);
         self.losses.push(Lost {
             message,
             stage: held.stage,
             turn: held.turn,
             reason,
             timed_out,
+            excused: worker.is_some_and(|worker| worker.excused),
         });
     }
 

@@ -47,6 +47,8 @@ pub struct WorkerHello {
     pub session: SessionId,
     /// Its identity.
     pub worker: WorkerId,
+    /// The authenticated caller that it belongs to.
+    pub identity: Option<Arc<str>>,
     /// Name for people.
     pub name: String,
     /// The stages it works on.
@@ -116,6 +118,7 @@ pub struct LastSeen {
     opened: Instant,
     /// Milliseconds after `opened`.
     ms: AtomicU64,
+    is_excused: AtomicBool,
 }
 
 impl LastSeen {
@@ -125,6 +128,7 @@ impl LastSeen {
         Arc::new(Self {
             opened: Instant::now(),
             ms: AtomicU64::new(0),
+            is_excused: AtomicBool::new(false),
         })
     }
 
@@ -133,6 +137,17 @@ impl LastSeen {
         let passed = self.opened.elapsed().as_millis();
         self.ms
             .store(u64::try_from(passed).unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    /// Notes that the consumer will not be seen again on this stream because its access has ended.
+    pub fn excuse(&self) {
+        self.is_excused.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns true if the consumer's access has ended.
+    #[must_use]
+    pub fn is_excused(&self) -> bool {
+        self.is_excused.load(Ordering::Relaxed)
     }
 
     /// The time at which it was last seen.
@@ -309,6 +324,8 @@ pub enum Event {
     WorkerLeft {
         /// Its stream.
         session: SessionId,
+        /// True if the node ended it because the worker's access has ended.
+        excused: bool,
     },
     /// A consumer subscribes.
     Subscribe(SubscribeEvent),

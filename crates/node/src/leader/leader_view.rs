@@ -1,6 +1,7 @@
 //! A read-only view of the state and of the leader's work in flight, at one applied index.
 
 use super::dispatcher::{Dispatcher, Now};
+use super::events::HeldAssignment;
 use super::releaser::Releaser;
 use crate::ids::{DestinationKey, MessageRef};
 use ordo_core::{
@@ -71,6 +72,17 @@ impl LeaderView<'_> {
             worker: worker.name.to_string(),
             worked_on_ms: u64::try_from(worked_on.as_millis()).unwrap_or(u64::MAX),
             lease_extensions: held.extensions,
+        })
+    }
+
+    /// See [`Dispatcher::is_held_by_another`].
+    pub(crate) fn is_held_by_another(
+        &self,
+        claim: &HeldAssignment,
+        identity: Option<&str>,
+    ) -> bool {
+        self.loops.is_some_and(|(dispatcher, _)| {
+            dispatcher.is_held_by_another(self.state, claim, identity)
         })
     }
 

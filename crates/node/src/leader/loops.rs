@@ -174,7 +174,8 @@ impl Loops {
         let (delivered, skipped) = leading.releaser.take_acknowledged();
         self.metrics.delivered.inc_by(delivered);
         self.metrics.skipped.inc_by(skipped);
-        self.metrics.losses.inc_by(losses.len() as u64);
+        let counted = losses.iter().filter(|lost| !lost.excused).count();
+        self.metrics.losses.inc_by(counted as u64);
         self.metrics
             .assignments_outstanding
             .set(i64::try_from(leading.dispatcher.held.len()).unwrap_or(i64::MAX));
@@ -321,7 +322,7 @@ fn command_of(lost: &Lost) -> Command {
         turn: lost.turn,
         reason: lost.reason.clone(),
         timed_out: lost.timed_out,
-        excused: false,
+        excused: lost.excused,
     })
 }
 
@@ -381,7 +382,10 @@ impl Observer for Loops {
             (Event::WorkerFreed { session, freed }, Some(leading)) => {
                 leading.dispatcher.freed(state, session, &freed, now);
             }
-            (Event::WorkerLeft { session }, Some(leading)) => {
+            (Event::WorkerLeft { session, excused }, Some(leading)) => {
+                if excused {
+                    leading.dispatcher.excuse(state, session);
+                }
                 leading.dispatcher.leave(state, session, now);
             }
             (Event::Subscribe(subscribe), Some(leading)) => {

@@ -16,8 +16,8 @@ use crate::ids::{DestinationKey, SessionId, SubscriptionKey};
 use crate::proposer::{Period, ProposeError, Proposed, Tag};
 use ordo_core::limits::DESTINATIONS_MAX;
 use ordo_core::{
-    ClusterTime, Command, Destination, DestinationNumber, Epoch, Grant, GrantEnd, Interface,
-    InterfaceId, MessageId, Refusal, Reply, Sequence, State,
+    ClusterTime, Command, Destination, DestinationNumber, Epoch, FeatureLevel, Grant, GrantEnd,
+    Interface, InterfaceId, MessageId, Refusal, Reply, Sequence, State,
 };
 use ordo_wire::lease::SILENCE_MAX;
 use ordo_wire::status::reason_of;
@@ -297,7 +297,7 @@ impl Releaser {
         queue.count(destination, &mut self.acknowledged);
         queue.follow(interface, destination);
         queue.list(&mut self.changed);
-        self.watch_holder(destination, key, now);
+        self.watch_holder(state, destination, key, now);
         self.grant_next(destination, key);
         self.tell_waiting(destination, key);
         let idle = |queue: &&DeliveryQueue| queue.subscribers.is_empty() && !queue.proposing;
@@ -328,7 +328,13 @@ impl Releaser {
     }
 
     /// Ends the grant of a holder that left or is silent; otherwise sets the time for the next look at it.
-    fn watch_holder(&mut self, destination: &Destination, key: DestinationKey, now: Now) {
+    fn watch_holder(
+        &mut self,
+        state: &State,
+        destination: &Destination,
+        key: DestinationKey,
+        now: Now,
+    ) {
         let Some(queue) = self.queues.get_mut(&key) else {
             return;
         };
@@ -362,9 +368,10 @@ impl Releaser {
         let head = destination.checkpoint.next();
         let (sent_under, sent_through) = queue.last_sent;
         let is_lost = !left && sent_under == destination.epoch && head <= sent_through;
+        let is_excused = queue.granted_to.as_ref().is_some_and(|it| it.is_excused());
         let end = GrantEnd {
             lost: is_lost.then_some(head),
-            excused: false,
+            excused: is_lost && is_excused && state.level() >= FeatureLevel::V3,
             interface: key.interface,
             destination: key.destination,
             epoch: destination.epoch,

@@ -72,6 +72,7 @@ fn greeting(id: u128, stages: &[&str], credits: u32) -> (WorkerHello, TestWorker
     let hello = WorkerHello {
         session,
         worker: WorkerId(Uuid::from_u128(id)),
+        identity: None,
         name: format!("worker-{id}"),
         stages: stages.iter().map(|stage| (*stage).to_owned()).collect(),
         interface_prefix: String::new(),
@@ -218,7 +219,7 @@ impl World {
                     turn: lost.turn,
                     reason: lost.reason.clone(),
                     timed_out: lost.timed_out,
-                    excused: false,
+                    excused: lost.excused,
                 })
             });
             self.apply(commands.collect());

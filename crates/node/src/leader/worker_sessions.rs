@@ -5,7 +5,7 @@ use super::events::{Freed, HeldAssignment, WorkPush, WorkerHello};
 use super::leases::Leases;
 use super::workers::{Held, Worker};
 use crate::ids::{MessageRef, SessionId};
-use ordo_core::{Slot, StageConfig, State, Status};
+use ordo_core::{FeatureLevel, Slot, StageConfig, State, Status};
 use ordo_wire::limits::{BATCH_MAX, CREDITS_MAX, RECONNECT_GRACE_MS};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,6 +33,7 @@ impl Dispatcher {
         }
         let worker = Worker {
             id: hello.worker,
+            identity: hello.identity,
             name: hello.name.into(),
             stages,
             next_stage: 0,
@@ -46,6 +47,7 @@ impl Dispatcher {
             slow: false,
             listed: false,
             draining: false,
+            excused: false,
             silent: hello.silent,
             push: Some(hello.push),
             frame: Vec::new(),
@@ -102,6 +104,26 @@ impl Dispatcher {
         self.held.insert(hold.message, held);
         self.stage_timers.assigned(hold.message, slot);
         self.look_at_leases(session);
+    }
+
+    /// Returns true if a worker that does not belong to `identity` holds the message in the claimed stage, and the
+    /// claimed turn is not over.
+    pub(crate) fn is_held_by_another(
+        &self,
+        state: &State,
+        claim: &HeldAssignment,
+        identity: Option<&str>,
+    ) -> bool {
+        let (Some(held), Some((_, slot, stage))) =
+            (self.held.get(&claim.message), staged(state, claim.message))
+        else {
+            return false;
+        };
+        let holder = self.workers.get(&held.session);
+        held.turn == slot.turn
+            && held.turn <= claim.turn
+            && stage.name == claim.stage
+            && holder.is_some_and(|holder| holder.identity.as_deref() != identity)
     }
 
     /// Sets the time of the next look at a worker's leases, unless an earlier one is set.
@@ -197,6 +219,13 @@ impl Dispatcher {
                     self.work(state, message, now);
                 }
             }
+        }
+    }
+
+    /// Notes that a worker's stream ends with its access. Entries below feature level 3 cannot say so.
+    pub(crate) fn excuse(&mut self, state: &State, session: SessionId) {
+        if let Some(worker) = self.workers.get_mut(&session) {
+            worker.excused = state.level() >= FeatureLevel::V3;
         }
     }
 

@@ -17,6 +17,8 @@ pub(crate) const NEVER: ClusterTime = ClusterTime(u64::MAX);
 #[derive(Debug)]
 pub(crate) struct Worker {
     pub(crate) id: WorkerId,
+    /// The authenticated caller that it belongs to.
+    pub(crate) identity: Option<Arc<str>>,
     pub(crate) name: Arc<str>,
     /// Numbers of its stages' queues; none once the stream has closed.
     pub(crate) stages: Vec<usize>,
@@ -38,6 +40,8 @@ pub(crate) struct Worker {
     /// It is listed, for its stages, among the workers that may have capacity.
     pub(crate) listed: bool,
     pub(crate) draining: bool,
+    /// Its access has ended: unless it comes back, its messages are given up without counting a loss.
+    pub(crate) excused: bool,
     /// It lost a lease and has sent nothing since: it may be frozen, and gets nothing. Its stream clears this.
     pub(crate) silent: Arc<AtomicBool>,
     /// Channel into its stream; `None` once that has closed.

@@ -1,14 +1,19 @@
 //! The Delivery service: sends what the releaser releases and takes answers, one proposal per frame.
 
 mod answer;
+mod audit;
 mod heartbeats;
 
 use super::outstanding::Outstanding;
 use super::response_size::{ResponseSize, Written};
-use super::stream::{ResponseStream, Responses, Stream, end, others_turn, received, spawn};
+use super::stream::session_row::SessionRow;
+use super::stream::{
+    ResponseStream, Responses, Stream, end, others_turn, received, spawn, while_permitted,
+};
 use super::{
     EVENTS_AHEAD, FRAME_ITEMS, ITEM_BYTES, RESULTS, body_bytes, bytes_of, failed, with_body,
 };
+use crate::access::Caller;
 use crate::context::Context;
 use crate::leader::{
     Content, DeliverPush, Delivery, Event, LastSeen, SubscribeEvent, SubscriptionKey,
@@ -18,7 +23,8 @@ use crate::proposer::Proposed;
 use crate::resources::admission::SubscriptionPermits;
 use answer::{Answers, Granted};
 use heartbeats::Heartbeats;
-use ordo_core::{Epoch, Header, InterfaceId, PayloadRow};
+use ordo_core::access::Role;
+use ordo_core::{ConsumerId, Epoch, Header, InterfaceId, PayloadRow};
 use ordo_storage::BodyLocation;
 use ordo_wire::encoded::delivery::write_deliveries;
 use ordo_wire::encoded::{self, Encoded};
@@ -54,11 +60,12 @@ impl DeliveryService for Deliver {
         &self,
         request: Request<Streaming<v1::DeliverRequest>>,
     ) -> Result<Response<Self::DeliverStream>, Status> {
-        let stream = Stream::open(&self.context).await?;
+        let stream = Stream::open(&self.context, Caller::of(&request)).await?;
         let (push, pushes) = mpsc::unbounded_channel();
         let pump = Pump {
             permits: SubscriptionPermits::new(&self.context.admission),
             stream,
+            row: SessionRow::default(),
             push,
             last_seen: LastSeen::now(),
             heartbeats: Heartbeats::default(),
@@ -77,6 +84,7 @@ impl DeliveryService for Deliver {
 /// The task behind one stream.
 struct Pump {
     stream: Stream,
+    row: SessionRow,
     permits: SubscriptionPermits,
     push: mpsc::UnboundedSender<DeliverPush>,
     last_seen: Arc<LastSeen>,
@@ -102,8 +110,15 @@ impl Pump {
     ) {
         let context = Arc::clone(&self.stream.context);
         let _open = context.metrics.stream("delivery");
+        let caller = self.stream.caller.clone();
+        let ended =
+            while_permitted(&caller, self.serve(&mut incoming, &mut pushes, &responses)).await;
+        let ended = ended.unwrap_or_else(|failure| Err(self.stream.excuse(failure)));
+        if self.stream.is_excused {
+            self.last_seen.excuse();
+        }
         // The consumer hears of it first: it may have another leader to find, and the machine may be busy.
-        if let Err(failure) = self.serve(&mut incoming, &mut pushes, &responses).await {
+        if let Err(failure) = ended {
             end(&responses, &failure).await;
         }
         let numbers: Vec<u32> = self.subscriptions.keys().copied().collect();
@@ -130,7 +145,7 @@ impl Pump {
             // Results that the client does not read would pile up without limit if its answers were still read.
             let waits = self.next.results.len() + self.next.states.len() + self.out.len();
             let reads = self.pending.has_capacity() && waits < RESULTS;
-            let may_deliver = context.may_deliver();
+            let may_deliver = self.may_deliver();
             let delivers = self
                 .out
                 .front()
@@ -141,6 +156,7 @@ impl Pump {
             tokio::select! {
                 biased;
                 failure = self.stream.lost() => return Err(failure),
+                committed = self.row.committed(&context) => committed?,
                 (answers, proposed) = self.pending.next() => self.answered(answers, proposed)?,
                 number = self.heartbeats.next(&context) => self.next.heartbeat = number,
                 Some(push) = pushes.recv() => {
@@ -154,7 +170,7 @@ impl Pump {
                     let Ok(permit) = permit else { return Ok(()) };
                     self.stream.renew_patience();
                     self.read_ahead().await;
-                    let response = self.response(context.may_deliver())?;
+                    let response = self.response(self.may_deliver())?;
                     permit.send(Ok(response));
                 }
                 frame = incoming.message(), if reads => {
@@ -166,6 +182,10 @@ impl Pump {
                 () = tokio::time::sleep_until(read_by), if writes => return Err(self.stream.unread()),
             }
         }
+    }
+
+    fn may_deliver(&self) -> bool {
+        !self.row.is_pending() && self.stream.context.may_deliver()
     }
 
     /// Queues a push. Unwritten deliveries under a lower epoch are dropped: they need not be sent any more.
@@ -195,6 +215,10 @@ impl Pump {
         if frame.heartbeat != 0 || !frame.subscribe.is_empty() {
             self.last_seen.touch();
         }
+        // Proposed before the grants, so that deliveries hardly ever wait for it.
+        if self.row.is_due(&self.stream.caller) {
+            self.row = audit::propose_row(&self.stream, &frame.subscribe);
+        }
         for subscribe in frame.subscribe {
             self.subscribe(subscribe).await?;
         }
@@ -220,7 +244,13 @@ impl Pump {
             session: self.stream.session,
             number,
         };
-        let event = check_subscribe(subscribe, key, &self.last_seen, &self.push);
+        let event = check_subscribe(
+            &self.stream.caller,
+            subscribe,
+            key,
+            &self.last_seen,
+            &self.push,
+        );
         let refused = match event {
             Ok(_) if self.subscriptions.contains_key(&number) => Failure::field(
                 "subscription",
@@ -521,6 +551,7 @@ fn encode(to: &mut Encoded, delivery: &Delivery, payload: &[u8], headers: &[Head
 }
 
 fn check_subscribe(
+    caller: &Caller,
     subscribe: v1::Subscribe,
     key: SubscriptionKey,
     last_seen: &Arc<LastSeen>,
@@ -528,11 +559,12 @@ fn check_subscribe(
 ) -> Result<SubscribeEvent, Failure> {
     let credits = subscribe.credits;
     let wanted = subscription_of(subscribe)?;
+    caller.require(Role::Consumer, &wanted.interface, &wanted.destination)?;
     Ok(SubscribeEvent {
         key,
         interface: wanted.interface,
         destination: wanted.destination,
-        consumer: wanted.consumer,
+        consumer: ConsumerId(caller.own_id(wanted.consumer.0)),
         name: wanted.name,
         credits,
         position: wanted.position,

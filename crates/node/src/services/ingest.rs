@@ -6,8 +6,11 @@ mod tests;
 
 use super::outstanding::Outstanding;
 use super::response_size::ResponseSize;
-use super::stream::{ResponseStream, Responses, Stream, broken, end, others_turn, spawn};
+use super::stream::{
+    ResponseStream, Responses, Stream, broken, end, others_turn, spawn, while_permitted,
+};
 use super::{ENDS_WITHIN, RESULTS, failed, run_ended, stopped};
+use crate::access::Caller;
 use crate::context::Context;
 use crate::proposer::{LeadershipStatus, Proposed, RunId};
 use accept::{Acceptor, Frame};
@@ -43,7 +46,7 @@ impl IngestService for Ingest {
         &self,
         request: Request<Streaming<v1::IngestRequest>>,
     ) -> Result<Response<Self::IngestStream>, Status> {
-        let stream = Stream::open(&self.context).await?;
+        let stream = Stream::open(&self.context, Caller::of(&request)).await?;
         let pump = Pump::new(stream);
         Ok(spawn(|responses| pump.run(request.into_inner(), responses)))
     }
@@ -99,6 +102,7 @@ impl Pump {
                 biased;
                 () = context.stop.cancelled(), if !ending => self.end(stopped(&context)),
                 () = run_over(&mut self.stream.leadership, run), if !ending => self.lose(),
+                failure = self.stream.caller.ended(), if !ending => self.end(failure),
                 (frame, proposed) = self.pending.next() => self.answered(frame, proposed),
                 permit = responses.reserve(), if writes => {
                     let Ok(permit) = permit else {
@@ -148,7 +152,9 @@ impl Pump {
     }
 
     async fn accept(&mut self, frame: v1::IngestRequest) -> Result<(), Failure> {
-        let (frame, proposed, bytes) = self.acceptor.accept(frame).await?;
+        let caller = &self.stream.caller;
+        let accepted = self.acceptor.accept(caller, frame);
+        let (frame, proposed, bytes) = while_permitted(caller, accepted).await??;
         self.pending.push(frame, proposed, bytes);
         Ok(())
     }

@@ -1,7 +1,10 @@
 //! Shared parts of the services' streams. Each service has a task per stream that waits for whatever comes first: the
 //! end of the lead, replies, something to write, a frame of the client. What comes before what is its own affair.
 
+pub(super) mod session_row;
+
 use super::{ENDS_WITHIN, EVENTS_AHEAD, FRAMES_WAITING, READ_WITHIN, lead, not_leader, stopped};
+use crate::access::Caller;
 use crate::context::Context;
 use crate::leader::{Event, SessionId};
 use crate::proposer::{LeadershipStatus, RunId};
@@ -13,6 +16,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
+use tracing::Instrument as _;
 
 /// Channel for the responses of one stream.
 pub(super) type Responses<T> = mpsc::Sender<Result<T, Status>>;
@@ -22,6 +26,9 @@ pub(super) type ResponseStream<T> = ReceiverStream<Result<T, Status>>;
 /// State common to all kinds of streams.
 pub(super) struct Stream {
     pub(super) context: Arc<Context>,
+    pub(super) caller: Caller,
+    /// True once the stream has to end for its caller's access. What it holds is then given up without counting a loss.
+    pub(super) is_excused: bool,
     pub(super) session: SessionId,
     pub(super) leadership: watch::Receiver<LeadershipStatus>,
     pub(super) run: RunId,
@@ -37,11 +44,13 @@ pub(super) struct Stream {
 
 impl Stream {
     /// Opens a stream, as soon as this node leads.
-    pub(super) async fn open(context: &Arc<Context>) -> Result<Self, Status> {
+    pub(super) async fn open(context: &Arc<Context>, caller: Caller) -> Result<Self, Status> {
         let leadership = context.proposer.leadership();
         let (run, first_run) = lead(context).await?;
         Ok(Self {
             context: Arc::clone(context),
+            caller,
+            is_excused: false,
             session: SessionId::next(),
             leadership,
             run,
@@ -88,14 +97,42 @@ impl Stream {
         Failure::new(Reason::Superseded, text)
     }
 
-    /// Waits until this node no longer leads, or has begun to lead again: its loops do not know the stream then.
+    /// Waits until this node no longer leads, or has begun to lead again: its loops do not know the stream then. Also
+    /// returns when the caller's access ends, and follows its grants until then.
     pub(super) async fn lost(&mut self) -> Failure {
         let (stop, first) = (self.context.stop.clone(), self.first_run);
         tokio::select! {
             biased;
             () = stop.cancelled() => stopped(&self.context),
             _ = self.leadership.wait_for(|leadership| leadership.first_run() != Some(first)) => not_leader(&self.context),
+            failure = self.caller.ended() => {
+                self.is_excused = true;
+                failure
+            }
         }
+    }
+
+    /// Notes that the stream ends with this failure of its caller's access.
+    pub(super) const fn excuse(&mut self, failure: Failure) -> Failure {
+        self.is_excused = true;
+        failure
+    }
+}
+
+/// Runs `task` until the caller's access ends, whatever it is waiting for then. This follows a copy of the caller: the
+/// task has to refresh the one that it checks against.
+pub(super) async fn while_permitted<T>(
+    caller: &Caller,
+    task: impl Future<Output = T>,
+) -> Result<T, Failure> {
+    if !caller.is_enforced() {
+        return Ok(task.await);
+    }
+    let mut caller = caller.clone();
+    tokio::select! {
+        biased;
+        failure = caller.ended() => Err(failure),
+        done = task => Ok(done),
     }
 }
 
@@ -105,7 +142,7 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     let (responses, receiver) = mpsc::channel(FRAMES_WAITING);
-    tokio::spawn(task(responses));
+    tokio::spawn(task(responses).in_current_span());
     Response::new(ReceiverStream::new(receiver))
 }
 

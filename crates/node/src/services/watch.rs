@@ -1,10 +1,13 @@
 //! The Watch service: tells what became of messages. Apply left that in the store, in the log's order and on every node,
 //! so any node answers, and none has to remember who watches.
 
-use super::stream::{ResponseStream, Responses, end, others_turn, spawn};
+use super::stream::{ResponseStream, Responses, end, others_turn, spawn, while_permitted};
 use super::{FRAME_ITEMS, READ_WITHIN, bytes_of, not_leader, stopped};
+use crate::access::Caller;
 use crate::context::Context;
+use futures_util::FutureExt as _;
 use openraft::async_runtime::WatchReceiver;
+use ordo_core::access::{Role, RoleGrant};
 use ordo_core::limits::{INTERFACE_NAME_BYTES_MAX, NAME_BYTES_MAX, WATCH_EVENTS_MAX};
 use ordo_core::{Status as Outcome, WatchEvent, WatchGroup, WatchKind, WatchRow};
 use ordo_storage::{StateStore, StoreError};
@@ -53,7 +56,9 @@ impl WatchService for Watch {
         &self,
         request: Request<v1::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
+        let caller = Caller::of(&request);
         let v1::WatchRequest { prefix, cursor } = request.into_inner();
+        check_prefix(&caller, &prefix)?;
         let next = match cursor.as_str() {
             "" => Cursor::behind(&self.context),
             cursor => {
@@ -65,11 +70,31 @@ impl WatchService for Watch {
         };
         let reader = Reader {
             context: Arc::clone(&self.context),
+            caller,
             prefix,
             place: Reached::at(next),
         };
         Ok(spawn(|responses| reader.run(responses)))
     }
+}
+
+/// Refuses a prefix under which the caller could never see an interface.
+fn check_prefix(caller: &Caller, prefix: &str) -> Result<(), Failure> {
+    let overlaps = |grant: &RoleGrant| {
+        (grant.role.includes(Role::Producer) || grant.role.includes(Role::Viewer))
+            && (grant.prefix.starts_with(prefix) || prefix.starts_with(&grant.prefix))
+    };
+    if caller.grants().iter().any(overlaps) {
+        return Ok(());
+    }
+    caller.deny(|| {
+        let text = format!(
+            "{} does not have the role producer or viewer on any interface with the prefix {}",
+            caller.name(),
+            quoted(prefix)
+        );
+        Failure::new(Reason::PermissionDenied, text)
+    })
 }
 
 /// A place between two events.
@@ -113,6 +138,7 @@ impl fmt::Display for Cursor {
 /// The task behind one stream.
 struct Reader {
     context: Arc<Context>,
+    caller: Caller,
     /// Beginning of the names of interfaces that are of interest.
     prefix: String,
     place: Reached,
@@ -130,7 +156,9 @@ impl Reader {
     async fn run(mut self, responses: Responses<v1::WatchResponse>) {
         let context = Arc::clone(&self.context);
         let _open = context.metrics.stream("watch");
-        if let Err(failure) = self.serve(&responses).await {
+        let caller = self.caller.clone();
+        let ended = while_permitted(&caller, self.serve(&responses)).await;
+        if let Err(failure) = ended.and_then(|served| served) {
             end(&responses, &failure).await;
         }
     }
@@ -142,6 +170,10 @@ impl Reader {
         loop {
             if stop.is_cancelled() {
                 return Err(stopped(&self.context));
+            }
+            // This refreshes the grants by which events are filtered.
+            if let Some(failure) = self.caller.ended().now_or_never() {
+                return Err(failure);
             }
             let before = self.place.next;
             let (events, more) = self.read().await?;
@@ -218,8 +250,10 @@ impl Reader {
             return Err(Failure::new(Reason::Trimmed, text));
         }
         let (mut events, more) = (Vec::new(), rows.len() == ROWS);
+        let wants =
+            |interface: &str| interface.starts_with(&self.prefix) && self.caller.sees(interface);
         for (index, first, row) in rows {
-            let told = self.place.take(index, first, row, &self.prefix);
+            let told = self.place.take(index, first, row, wants);
             events.extend(told);
             if events.len() >= FRAME_ITEMS {
                 return Ok((events, true));
@@ -240,14 +274,20 @@ impl Reached {
     }
 
     /// Takes the next row, and returns its events that are to be told.
-    fn take(&mut self, index: u64, first: u32, row: WatchRow, prefix: &str) -> Vec<v1::WatchEvent> {
+    fn take(
+        &mut self,
+        index: u64,
+        first: u32,
+        row: WatchRow,
+        wants: impl Fn(&str) -> bool,
+    ) -> Vec<v1::WatchEvent> {
         let mut events = Vec::new();
         let mut at = Cursor {
             index,
             event: first,
         };
         for group in row.groups {
-            let is_wanted = group.interface.starts_with(prefix);
+            let is_wanted = wants(&group.interface);
             for event in &group.events {
                 let is_new = at >= self.next;
                 at.event += 1;
@@ -346,7 +386,7 @@ mod tests {
                     break;
                 }
                 for (index, first, row) in rows {
-                    told.extend(place.take(index, first, row, ""));
+                    told.extend(place.take(index, first, row, |_| true));
                 }
             }
             let told: Vec<u64> = told.iter().map(|event| event.sequence).collect();

@@ -1,16 +1,23 @@
 //! The Work service: sends the dispatcher's assignments and takes reports, one proposal per frame.
 
+mod claims;
+mod hello;
 mod report;
 
 use super::outstanding::Outstanding;
 use super::response_size::{ResponseSize, Written};
-use super::stream::{ResponseStream, Responses, Stream, end, others_turn, received, spawn};
+use super::stream::session_row::SessionRow;
+use super::stream::{
+    ResponseStream, Responses, Stream, end, others_turn, received, spawn, while_permitted,
+};
 use super::{FRAME_ITEMS, HOLDS_PER_EVENT, ITEM_BYTES, RESULTS, body_bytes, failed, with_body};
+use crate::access::Caller;
 use crate::context::Context;
 use crate::leader::{
     Assignment, Event, Freed, HeldAssignment, MessageRef, WorkPush, WorkerHello, WorkerId,
 };
 use crate::proposer::Proposed;
+use claims::{Denied, Sent};
 use ordo_core::{Header, InterfaceId, PayloadRow, Sequence, Turn};
 use ordo_storage::BodyLocation;
 use ordo_wire::encoded::{self, Encoded};
@@ -55,9 +62,12 @@ impl WorkService for Work {
         &self,
         request: Request<Streaming<v1::WorkRequest>>,
     ) -> Result<Response<Self::WorkStream>, Status> {
-        let stream = Stream::open(&self.context).await?;
+        let stream = Stream::open(&self.context, Caller::of(&request)).await?;
         let pump = Pump {
             stream,
+            row: SessionRow::default(),
+            withheld_credits: 0,
+            sent: Sent::default(),
             silent: Arc::default(),
             assignments: VecDeque::new(),
             pending: Outstanding::new(REPORT_FRAMES),
@@ -71,6 +81,11 @@ impl WorkService for Work {
 /// The task behind one stream.
 struct Pump {
     stream: Stream,
+    row: SessionRow,
+    /// Credits that the dispatcher gets once the row is committed. Until then it assigns nothing, so no lease runs.
+    withheld_credits: u32,
+    /// Empty unless the caller is audited: no other caller's claims are checked.
+    sent: Sent,
     /// Set by the dispatcher when this worker loses a lease: it gets nothing more until it sends a frame.
     silent: Arc<AtomicBool>,
     /// Assignments from the dispatcher that are not written yet.
@@ -91,9 +106,12 @@ impl Pump {
     ) {
         let context = Arc::clone(&self.stream.context);
         let _open = context.metrics.stream("work");
-        let ended = self.serve(&mut incoming, &responses).await;
+        let caller = self.stream.caller.clone();
+        let ended = while_permitted(&caller, self.serve(&mut incoming, &responses)).await;
+        let ended = ended.unwrap_or_else(|failure| Err(self.stream.excuse(failure)));
         context.machine.send(Event::WorkerLeft {
             session: self.stream.session,
+            excused: self.stream.is_excused,
         });
         if let Err(failure) = ended {
             end(&responses, &failure).await;
@@ -108,6 +126,7 @@ impl Pump {
     ) -> Result<(), Failure> {
         let (push, mut pushes) = mpsc::unbounded_channel();
         self.greet(incoming, push, responses).await?;
+        let context = Arc::clone(&self.stream.context);
         loop {
             // Results that the client does not read would pile up without limit if its reports were still read.
             let reads = self.pending.has_capacity() && self.next.results.len() < RESULTS;
@@ -122,9 +141,15 @@ impl Pump {
             tokio::select! {
                 biased;
                 failure = self.stream.lost() => return Err(failure),
+                committed = self.row.committed(&context) => {
+                    committed?;
+                    let (session, credits) = (self.stream.session, self.withheld_credits);
+                    self.stream.tell(Event::WorkerCredits { session, credits }, 1).await?;
+                }
                 (reports, proposed) = self.pending.next() => self.reported(reports, proposed)?,
                 push = pushes.recv() => match push {
-                    Some(WorkPush::Welcome { unknown_stages }) => {
+                    Some(WorkPush::Welcome { mut unknown_stages }) => {
+                        unknown_stages.retain(|stage| hello::may_know_of(&self.stream.caller, stage));
                         self.next.welcome = Some(v1::WorkWelcome { unknown_stages });
                     }
                     Some(WorkPush::Assignments(mut assignments)) => self.assignments.extend(assignments.drain(..)),
@@ -172,9 +197,11 @@ impl Pump {
             _ => return Err(no_hello()),
         };
         let hello = frame.hello.take().ok_or_else(no_hello)?;
+        let caller = &self.stream.caller;
         let hello = WorkerHello {
             session: self.stream.session,
-            worker: WorkerId(uuid_of("hello.worker_id", &hello.worker_id)?),
+            worker: WorkerId(caller.own_id(uuid_of("hello.worker_id", &hello.worker_id)?)),
+            identity: caller.identity().cloned(),
             name: name_of("hello.name", hello.name)?,
             stages: stages_of(hello.stages)?,
             interface_prefix: name_of("hello.interface_prefix", hello.interface_prefix)?,
@@ -188,8 +215,26 @@ impl Pump {
             silent: Arc::clone(&self.silent),
             push,
         };
-        self.stream.context.machine.send(Event::WorkerJoined(hello));
+        self.join(hello).await?;
         self.frame(frame, responses).await
+    }
+
+    /// Adds the worker to the dispatcher, if its grants permit that.
+    async fn join(&mut self, mut hello: WorkerHello) -> Result<(), Failure> {
+        let stream = &self.stream;
+        hello::check_stages(&stream.caller, &hello)?;
+        let mut holds = Vec::new();
+        if self.row.is_due(&stream.caller) {
+            self.row = hello::propose_row(stream, &hello);
+            self.withheld_credits = std::mem::take(&mut hello.credits);
+            let named = hello.holds.into_iter().enumerate().collect();
+            (holds, _) = claims::check_scope(stream, named).await?;
+            hello.holds = holds.iter().map(|(_, hold)| hold.clone()).collect();
+        }
+        stream.context.machine.send(Event::WorkerJoined(hello));
+        // The dispatcher leaves a message with its holder, so this only counts denials, and need not delay the join.
+        claims::check_holders(stream, holds).await?;
+        Ok(())
     }
 
     /// Handles one frame of the client.
@@ -209,20 +254,26 @@ impl Pump {
         if self.silent.swap(false, Ordering::Relaxed) {
             self.stream.tell(Event::WorkerSpoke { session }, 1).await?;
         }
-        if frame.credits > 0 {
+        let is_checked = self.stream.caller.is_audited();
+        if frame.credits > 0 && self.row.is_pending() {
+            self.withheld_credits = frame.credits;
+        } else if frame.credits > 0 {
             let credits = frame.credits;
             let event = Event::WorkerCredits { session, credits };
             self.stream.tell(event, 1).await?;
         }
         if !frame.extends.is_empty() {
             let size = 1 + frame.extends.len() / HOLDS_PER_EVENT;
-            let holds = frame
+            let holds: Vec<_> = frame
                 .extends
                 .into_iter()
                 .map(hold_of)
                 .collect::<Result<_, _>>()?;
+            let others = is_checked.then(|| self.sent.others_among(&holds));
             let event = Event::WorkerExtends { session, holds };
             self.stream.tell(event, size).await?;
+            // The dispatcher extends only this stream's leases, and extensions have no results: this counts denials.
+            claims::check(&self.stream, others.unwrap_or_default()).await?;
         }
         if frame.drain {
             self.stream.tell(Event::WorkerDrains { session }, 1).await?;
@@ -233,7 +284,16 @@ impl Pump {
         }
         if !frame.reports.is_empty() {
             self.wait_for_disk(&frame.reports, responses).await?;
-            let (reports, commands) = Reports::check(&self.stream.context, frame.reports).await?;
+            let denied = match is_checked {
+                true => {
+                    self.sent
+                        .check_reports(&self.stream, &frame.reports)
+                        .await?
+                }
+                false => Denied::new(),
+            };
+            let (reports, commands) =
+                Reports::check(&self.stream.context, frame.reports, denied).await?;
             let proposer = &self.stream.context.proposer;
             let proposed = (!commands.is_empty()).then(|| proposer.propose(commands));
             self.pending.push(reports, proposed, bytes);
@@ -304,6 +364,7 @@ impl Pump {
             assignments: Vec::new(),
         };
         let (mut assigned, mut gone) = (0, Vec::new());
+        let is_checked = self.stream.caller.is_audited();
         while !size.is_full() && assigned < FRAME_ITEMS {
             let Some(assignment) = self.assignments.pop_front() else {
                 break;
@@ -325,7 +386,12 @@ impl Pump {
             };
             let written = with_body(&context, message.sequence, body_of(&assignment), write)?;
             match written.unwrap_or(Written::Gone) {
-                Written::Yes => assigned += 1,
+                Written::Yes => {
+                    assigned += 1;
+                    if is_checked {
+                        self.sent.add(assignment);
+                    }
+                }
                 Written::NextFrame => {
                     self.assignments.push_front(assignment);
                     break;

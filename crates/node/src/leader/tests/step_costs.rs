@@ -218,6 +218,7 @@ fn costs(size: Size) -> Vec<Cost> {
     costs.push(
         world.cost("a worker comes back with what it holds", |world| {
             let hello = WorkerHello {
+                identity: None,
                 session: SessionId::next(),
                 worker: id_of,
                 name: "back".into(),

@@ -1,6 +1,7 @@
 //! Turns a frame into a proposal: refuses messages for good or for now, and proposes the others.
 
 use super::super::{failed, run_ended, stopped, view_named};
+use crate::access::Caller;
 use crate::context::Context;
 use crate::proposer::{Pending, RunId, headers_bytes};
 use crate::resources::admission::{AdmissionPermit, InterfaceView, Transient};
@@ -12,6 +13,7 @@ use ordo_wire::status::{Failure, reason_of};
 use ordo_wire::v1::{self, IngestRefused, Reason, ingest_result};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use uuid::Uuid;
 
 /// Size of a message beside its payload and headers, in bytes.
 const MESSAGE_BYTES: usize = 128;
@@ -25,6 +27,8 @@ pub(super) struct Acceptor {
     /// Latest refusal of each interface, until a frame names it. It holds for the name: the interface may be deleted and
     /// made anew in between, and the messages must still come in order.
     refused: BTreeMap<Arc<str>, u64>,
+    /// The producer session that the client named last, and what it is mapped to. A stream normally has only one.
+    session: (u64, u64),
 }
 
 /// A frame whose results are not written yet.
@@ -137,6 +141,7 @@ impl Acceptor {
             run,
             refusals: 0,
             refused: BTreeMap::new(),
+            session: (0, 0),
         }
     }
 
@@ -144,13 +149,20 @@ impl Acceptor {
     /// passed, and the bytes that it takes up until it has its results.
     pub(super) async fn accept(
         &mut self,
+        caller: &Caller,
         frame: v1::IngestRequest,
     ) -> Result<(Frame, Option<Pending>, usize), Failure> {
         let mut accepted = Accepted::default();
         let messages: usize = frame.batches.iter().map(|batch| batch.messages.len()).sum();
         accepted.plan.reserve_exact(messages);
         accepted.commands.reserve_exact(messages);
-        for batch in frame.batches {
+        for mut batch in frame.batches {
+            // As with an unknown interface, the refusal is final and leaves a transient one in force.
+            if let Err(denied) = caller.check(&batch.interface) {
+                accepted.refuse_all(&batch, &permanent(denied.reason, denied.text));
+                continue;
+            }
+            batch.session = self.own_session(caller, batch.session);
             self.accept_batch(batch, &mut accepted).await?;
         }
         let Accepted {
@@ -173,6 +185,18 @@ impl Acceptor {
         Ok((Frame { plan }, proposed, bytes))
     }
 
+    /// Maps a producer session to one that only the caller's identity can have. 0 means none, and stays 0.
+    fn own_session(&mut self, caller: &Caller, session: u64) -> u64 {
+        if session == 0 {
+            return 0;
+        }
+        if self.session.0 != session {
+            let (_, own) = caller.own_id(Uuid::from_u64_pair(0, session)).as_u64_pair();
+            self.session = (session, own);
+        }
+        self.session.1
+    }
+
     async fn accept_batch(
         &mut self,
         batch: v1::IngestBatch,
@@ -183,12 +207,7 @@ impl Acceptor {
                 Reason::UnknownInterface,
                 format!("interface {} is unknown", quoted(&batch.interface)),
             );
-            accepted.plan.extend(
-                batch
-                    .messages
-                    .iter()
-                    .map(|_| Plan::Refused(refused.clone())),
-            );
+            accepted.refuse_all(&batch, &refused);
             return Ok(());
         };
         if let Some(latest) = self.refused.get(&view.name).copied() {
@@ -315,6 +334,12 @@ struct Accepted {
 }
 
 impl Accepted {
+    fn refuse_all(&mut self, batch: &v1::IngestBatch, refused: &IngestRefused) {
+        let messages = batch.messages.iter();
+        self.plan
+            .extend(messages.map(|_| Plan::Refused(refused.clone())));
+    }
+
     fn ingest(&mut self, ingest: Ingest) {
         self.bytes += size_of(&ingest);
         self.commands.push(Command::Ingest(ingest));

@@ -2,6 +2,8 @@
 
 use super::super::tests::{batch, message, node};
 use super::*;
+use crate::access::Credential;
+use crate::access::permissions::Rpc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
@@ -14,7 +16,9 @@ async fn a_client_that_does_not_read_holds_no_room_and_is_let_go() {
         node.create(name, v1::InterfaceConfig::default()).await;
     }
     let context = Arc::clone(node.context());
-    let mut stream = Stream::open(&context).await.unwrap();
+    let rpc = Rpc::of("/ordo.v1.IngestService/Ingest").unwrap();
+    let caller = Caller::new(&context.gate, rpc, Credential::None, None);
+    let mut stream = Stream::open(&context, caller).await.unwrap();
     stream.patience = Duration::from_millis(200);
     let pump = Pump::new(stream);
     // Nobody reads, and the channel is full already.

@@ -1,6 +1,7 @@
 //! Converts a worker's reports to commands, and the replies to results.
 
 use super::super::view_of;
+use super::claims::Denied;
 use crate::context::Context;
 use crate::leader::{Freed, MessageRef};
 use crate::resources::admission::InterfaceView;
@@ -31,15 +32,20 @@ enum Plan {
 }
 
 impl Reports {
-    /// Refuses invalid reports and turns the others into commands, in order.
+    /// Refuses denied and invalid reports and turns the others into commands, in order.
     pub(super) async fn check(
         context: &Context,
         reports: Vec<v1::WorkReport>,
+        mut denied: Denied,
     ) -> Result<(Self, Vec<Command>), Failure> {
         let mut plan = Vec::with_capacity(reports.len());
         let mut commands = Vec::with_capacity(reports.len());
         let mut last: Option<(Arc<InterfaceView>, Arc<InterfaceConfig>)> = None;
-        for report in reports {
+        for (at, report) in reports.into_iter().enumerate() {
+            if let Some(failure) = denied.remove(&at) {
+                plan.push(Plan::Refused(failure));
+                continue;
+            }
             let id = match uuid_of("interface_id", &report.interface_id) {
                 Ok(id) => InterfaceId(id),
                 Err(failure) => {

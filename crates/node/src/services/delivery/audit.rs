@@ -1,0 +1,32 @@
+//! Describes a consumer's session for the audit trail.
+
+use super::super::stream::Stream;
+use super::super::stream::session_row::{SessionRow, grants_for, listed};
+use ordo_core::access::Role;
+use ordo_wire::request::{destination_or_default, quoted};
+use ordo_wire::v1;
+
+/// Proposes the row for the first frame that has a permitted subscription. Later subscriptions leave no row, so it
+/// also names the grants that they are limited to.
+pub(super) fn propose_row(stream: &Stream, subscriptions: &[v1::Subscribe]) -> SessionRow {
+    let caller = &stream.caller;
+    let is_permitted = |it: &&v1::Subscribe| {
+        let destination = destination_or_default(&it.destination);
+        !caller.is_enforced() || caller.has(Role::Consumer, &it.interface, destination)
+    };
+    let permitted: Vec<_> = subscriptions.iter().filter(is_permitted).collect();
+    let Some(first) = permitted.first() else {
+        return SessionRow::Unproposed;
+    };
+    let names = permitted.iter().map(|it| {
+        let destination = destination_or_default(&it.destination);
+        format!("{} to {}", quoted(&it.interface), quoted(destination))
+    });
+    let detail = format!(
+        "first subscriptions: {} {}; grants {}",
+        permitted.len(),
+        listed(names),
+        grants_for(caller, Role::Consumer)
+    );
+    SessionRow::propose(stream, "consume-session", &first.name, &detail)
+}

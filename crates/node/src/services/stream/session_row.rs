@@ -1,0 +1,86 @@
+//! The audit row of a worker's or a consumer's session.
+
+use super::super::failed;
+use super::Stream;
+use crate::access::Caller;
+use crate::context::Context;
+use crate::proposer::Pending;
+use ordo_core::access::Role;
+use ordo_core::{Command, RecordAction};
+use ordo_wire::status::Failure;
+use std::fmt::Display;
+
+/// Items that a list in a row or an error names. The others are counted.
+const LISTED_MAX: usize = 8;
+
+/// The one audit row of a stream. While it is pending the stream sends no payload, but is served otherwise: leases and
+/// grants do not wait for it.
+#[derive(Default)]
+pub(in crate::services) enum SessionRow {
+    #[default]
+    Unproposed,
+    Pending(Pending),
+    Committed,
+}
+
+impl SessionRow {
+    /// Returns true if the caller is audited and the row is not proposed yet.
+    pub(in crate::services) fn is_due(&self, caller: &Caller) -> bool {
+        matches!(self, Self::Unproposed) && caller.is_audited()
+    }
+
+    pub(in crate::services) const fn is_pending(&self) -> bool {
+        matches!(self, Self::Pending(_))
+    }
+
+    /// Proposes the row. `name` is what the client calls itself.
+    pub(in crate::services) fn propose(
+        stream: &Stream,
+        action: &str,
+        name: &str,
+        detail: &str,
+    ) -> Self {
+        let address = stream.caller.address();
+        let address = address.map_or_else(|| "unknown".to_owned(), |it| it.to_string());
+        let name = ordo_wire::request::quoted(name);
+        let row = Command::RecordAction(RecordAction {
+            actor: stream.caller.name(),
+            why: String::new(),
+            action: action.to_owned(),
+            interface: String::new(),
+            detail: format!("address {address}; name {name}; {detail}"),
+        });
+        Self::Pending(stream.context.proposer.propose(vec![row]))
+    }
+
+    /// Waits until a pending row is committed; never returns otherwise. Cancel safe.
+    pub(in crate::services) async fn committed(
+        &mut self,
+        context: &Context,
+    ) -> Result<(), Failure> {
+        let Self::Pending(pending) = self else {
+            return std::future::pending().await;
+        };
+        pending.await.map_err(|error| failed(context, error))?;
+        *self = Self::Committed;
+        Ok(())
+    }
+}
+
+/// The caller's grants that include `role`, as text.
+pub(in crate::services) fn grants_for(caller: &Caller, role: Role) -> String {
+    let grants = caller.grants().iter();
+    listed(grants.filter(|grant| grant.role.includes(role)))
+}
+
+/// The first few items in parentheses, and the number of the others.
+pub(in crate::services) fn listed(mut items: impl Iterator<Item = impl Display>) -> String {
+    let first = items.by_ref().take(LISTED_MAX);
+    let mut first: Vec<_> = first.map(|item| item.to_string()).collect();
+    match items.count() {
+        0 if first.is_empty() => first.push("none".to_owned()),
+        0 => {}
+        more => first.push(format!("{more} more")),
+    }
+    format!("({})", first.join("; "))
+}
