@@ -14,6 +14,7 @@ mod quarantine;
 mod renumber;
 mod response_size;
 mod secure;
+mod secure_streams;
 mod slow_reader;
 mod watch;
 mod work;
