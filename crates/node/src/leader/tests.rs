@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
+mod access;
 mod dispatch;
 mod holds;
 mod level_3;
@@ -72,6 +73,7 @@ fn greeting(id: u128, stages: &[&str], credits: u32) -> (WorkerHello, TestWorker
     let hello = WorkerHello {
         session,
         worker: WorkerId(Uuid::from_u128(id)),
+        identity: None,
         name: format!("worker-{id}"),
         stages: stages.iter().map(|stage| (*stage).to_owned()).collect(),
         interface_prefix: String::new(),
@@ -218,7 +220,7 @@ impl World {
                     turn: lost.turn,
                     reason: lost.reason.clone(),
                     timed_out: lost.timed_out,
-                    excused: false,
+                    excused: lost.excused,
                 })
             });
             self.apply(commands.collect());

@@ -18,6 +18,7 @@ mod renumber;
 mod response_size;
 mod scope;
 mod secure;
+mod secure_streams;
 mod slow_reader;
 mod watch;
 mod work;
