@@ -84,7 +84,8 @@ impl Gate {
 
     /// Records that this node has applied all that was acknowledged before `at`.
     pub(crate) fn confirm(&self, at: Instant) {
-        self.view.send_modify(|view| view.confirmed_at = Some(at));
+        self.view
+            .send_modify(|view| view.confirmed_at = view.confirmed_at.max(Some(at)));
     }
 
     /// Makes open streams check their credentials, which expire without any change of the state.

@@ -112,11 +112,11 @@ async fn admit(
     if has_credential && rpc.permission == Permission::AccessControl {
         lead(context).await?;
     }
-    let leads = context.proposer.run().is_some() && context.proposer.has_quorum();
     // Without credentials the answer does not depend on the state.
     let needs_state = gate.mode == AccessMode::Required && has_credential;
     let needs_leader = needs_state && !rpc.is_served_without_leader();
-    if needs_leader && !leads && !gate.is_current() {
+    // A new leader does not wait for the next periodic confirmation.
+    if needs_leader && !gate.is_current() && !(leads(context) && catch_up(context, arrived).await) {
         return Err(behind(context));
     }
     let Err(failure) = caller.admit() else {
@@ -129,14 +129,26 @@ async fn admit(
     if !needs_state || is_limited {
         return caller.deny(|| failure);
     }
-    let caught_up = match leads {
-        true => timeout(CATCH_UP_WITHIN, context.confirmed_since(arrived)).await,
-        false => timeout(CATCH_UP_WITHIN, gate.confirmed_since(arrived)).await,
-    };
-    if needs_leader && caught_up.is_err() {
+    if !catch_up(context, arrived).await && needs_leader {
         return Err(behind(context));
     }
     caller.admit().or_else(|failure| caller.deny(|| failure))
+}
+
+fn leads(context: &Context) -> bool {
+    context.proposer.run().is_some() && context.proposer.has_quorum()
+}
+
+/// Waits briefly until this node has every change that was acknowledged before `at`. Returns true if it has.
+async fn catch_up(context: &Context, at: Instant) -> bool {
+    let caught_up = async {
+        if leads(context) {
+            context.confirmed_since(at).await;
+            context.gate.confirm(at);
+        }
+        context.gate.confirmed_since(at).await;
+    };
+    timeout(CATCH_UP_WITHIN, caught_up).await.is_ok()
 }
 
 /// The refusal of a node whose copy of the tokens and grants may be out of date, with a hint at the leader.
