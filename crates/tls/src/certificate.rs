@@ -9,8 +9,8 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 use x509_parser::time::ASN1Time;
 
-/// RFC 5280 allows 20 bytes; some CAs use more.
-const SERIAL_DIGITS_MAX: usize = 64;
+/// RFC 5280 allows 20 bytes; some CAs use more. 32 bytes would be a fingerprint, given by mistake.
+const SERIAL_DIGITS_MAX: usize = 62;
 /// The end of the year 9999, the last time that RFC 3339 can express.
 pub(crate) const TIME_MS_MAX: u64 = 253_402_300_799_000;
 
@@ -113,7 +113,8 @@ pub struct Serial(String);
 
 impl Serial {
     /// The values that can be parsed.
-    pub const ALLOWED: &str = "1 to 64 hexadecimal digits, with or without colons";
+    pub const ALLOWED: &str =
+        "1 to 62 hexadecimal digits, with or without colons (a serial number, not a fingerprint)";
 
     fn of_digits(digits: &str) -> Self {
         match digits.trim_start_matches('0') {
@@ -133,9 +134,10 @@ impl FromStr for Serial {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let serial = digits_of(text).map(|digits| Self::of_digits(&digits));
-        let serial = serial.filter(|serial| serial.0.len() <= SERIAL_DIGITS_MAX);
-        serial.ok_or(Self::ALLOWED)
+        let digits = digits_of(text).filter(|digits| digits.len() <= SERIAL_DIGITS_MAX);
+        digits
+            .map(|digits| Self::of_digits(&digits))
+            .ok_or(Self::ALLOWED)
     }
 }
 

@@ -110,7 +110,9 @@ impl File {
         }
         let bytes = std::fs::read(path).map_err(unreadable)?;
         let binary = "is not PEM text; convert DER or PKCS #12 to PEM with openssl";
-        file.text = ordo_wire::text::decode(&bytes).map_err(|_| file.error(binary))?;
+        let text = ordo_wire::text::decode(&bytes).map_err(|_| file.error(binary))?;
+        // In concatenated files a section may follow a byte order mark or a line without an end, and would be skipped.
+        file.text = text.replace("-----BEGIN ", "\n-----BEGIN ");
         Ok(file)
     }
 

@@ -196,7 +196,7 @@ fn serials_and_fingerprints_are_read_as_tools_print_them() {
         assert_eq!(text.parse::<Serial>().unwrap().as_str(), "a1b", "{text:?}");
     }
     assert_eq!("00".parse::<Serial>().unwrap().as_str(), "0");
-    for text in ["", ":", "xyz", "-1", &"1".repeat(65)] {
+    for text in ["", ":", "xyz", "-1", &"01".repeat(32)] {
         assert_eq!(text.parse::<Serial>(), Err(Serial::ALLOWED), "{text:?}");
     }
     let (digits, colons) = ("ab".repeat(32), ["AB"; 32].join(":"));
@@ -239,4 +239,13 @@ async fn a_ca_that_is_opened_again_signs_what_its_certificate_verifies() {
             .unwrap_err();
         assert!(error.to_string().contains(reason), "{error}");
     }
+}
+
+#[test]
+fn concatenated_files_lose_no_certificate() {
+    let site = Site::new();
+    let [a, b, c] = [(); 3].map(|()| site.issue(valid_for(DAY)).certificate_pem);
+    let path = site.path("bundle.crt");
+    fs::write(&path, format!("{}{b}\u{feff}{c}", a.trim_end())).unwrap();
+    assert_eq!(ordo_tls::Certificate::read(&path).unwrap().len(), 3);
 }
