@@ -45,8 +45,13 @@ impl StagedFile {
                 replace,
             })
         };
-        Ok(create()
-            .map_err(|error| UsageError(format!("cannot create {path:?}: {}", error.kind())))?)
+        Ok(create().map_err(|error| {
+            let why = match error.kind() {
+                io::ErrorKind::NotFound => "its directory does not exist".to_owned(),
+                kind => kind.to_string(),
+            };
+            UsageError(format!("cannot create {path:?}: {why}"))
+        })?)
     }
 
     /// Writes one line, and gives the file its name in one step.

@@ -182,10 +182,9 @@ async fn check(admin: &Admin, output: Output, args: Check) -> Result<ExitCode> {
         destination: wanted.destination,
     };
     let answer = admin.check_access(request).await?;
-    let verdict = if answer.allowed { "allowed" } else { "denied" };
     let grant = answer.grant.map(GrantRow::from);
     let printed = output.done(
-        &format!("{verdict}: {}", answer.text),
+        &answer.text,
         &json!({ "allowed": answer.allowed, "text": answer.text, "grant": grant }),
     );
     // A closed pipe must not hide a denial.

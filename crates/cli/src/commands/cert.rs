@@ -15,7 +15,7 @@ use ordo_tls::issue::{self, Authority, IssueError, Issued};
 use self::names::{CA, Leaf};
 use super::now_ms;
 use crate::args::Global;
-use crate::exit::UsageError;
+use crate::exit::{Conflict, UsageError};
 use crate::output::{self, Card, Output};
 use crate::staged_file::ensure_absent;
 use crate::values;
@@ -218,7 +218,12 @@ fn write(directory: &Path, files: Files, force: bool) -> Result<Vec<CertificateC
             bail!(UsageError(format!("{stem:?} is given more than once")));
         }
         for path in paths(directory, stem) {
-            if !force {
+            if !force && stem == CA && path.exists() {
+                bail!(Conflict(format!(
+                    "{path:?} already exists; add to this CA with `ordo cert node`, `client` or `server`. --force \
+                     makes a new CA, which invalidates all certificates of this one"
+                )));
+            } else if !force {
                 ensure_absent(&path)?;
             } else if path.is_dir() {
                 bail!(UsageError(format!("{path:?} is a directory")));

@@ -4,7 +4,7 @@ use anyhow::Result;
 use serde_json::json;
 
 use crate::args::Global;
-use crate::exit::Exit;
+use crate::exit::{Conflict, Exit};
 use crate::output::Output;
 use crate::views::ContextRow;
 
@@ -48,7 +48,7 @@ pub fn run(global: &Global, command: Command) -> Result<()> {
         Command::Add(Add { name, force }) => {
             let added = file.add(&name, global.new_context()?, force);
             let current = added.map_err(|error| match Exit::of(&error) {
-                Exit::Conflict => error.context("use --force to replace a context"),
+                Exit::Conflict => Conflict(format!("{error:#}; use --force to replace it")).into(),
                 _ => error,
             })?;
             let next = match current {

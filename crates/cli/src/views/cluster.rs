@@ -421,8 +421,13 @@ impl Card for Status {
     fn below(&self) -> Option<String> {
         let nodes = (!self.nodes.is_empty()).then(|| table(&self.nodes));
         let problems = (!self.problems.is_empty()).then(|| self.problems.join("\n"));
+        let unreachable = self.nodes.iter().filter_map(|node| {
+            let why = one_line(node.unreachable.as_ref()?);
+            Some(format!("node {} is unreachable: {why}", node.node_id))
+        });
         let parts: Vec<String> = nodes
             .into_iter()
+            .chain(unreachable)
             .chain(self.security.paragraphs(&self.nodes))
             .chain(problems)
             .collect();
@@ -488,7 +493,8 @@ mod tests {
         assert_eq!(json["nodes"][1]["unreachable"], "connection refused");
         assert!(json["nodes"][1].get("applied_index").is_none());
         assert!(
-            text.contains("unreachable") && text.contains("abababababababab"),
+            text.contains("node 2 is unreachable: connection refused")
+                && text.contains("abababababababab"),
             "{text}"
         );
         assert_eq!(status.nodes[0].cells().len(), Member::HEADINGS.len());

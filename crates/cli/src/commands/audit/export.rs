@@ -112,7 +112,11 @@ fn stored_cursor(path: &Path) -> Result<Option<u64>> {
     }
     let bytes = input::file(path, CURSOR_FILE_BYTES_MAX);
     let bytes = bytes.map_err(|error| UsageError(format!("--cursor-file {error:#}")))?;
-    match String::from_utf8_lossy(&bytes).trim().parse() {
+    match ordo_wire::text::decode(&bytes)
+        .unwrap_or_default()
+        .trim()
+        .parse()
+    {
         Ok(cursor) => Ok(Some(cursor)),
         Err(_) => bail!(UsageError(format!(
             "--cursor-file {path:?} does not contain a row number; correct it, or remove it to start at the oldest row"
