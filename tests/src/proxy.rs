@@ -288,7 +288,7 @@ impl Direction {
     }
 }
 
-/// Finds out who connects from an address to a proxy's: this process, or the one started with a node's configuration.
+/// Finds out who connects from an address to a proxy's: the process started with a node's configuration, or else a client.
 fn caller(from: SocketAddr, to: SocketAddr, configs: &[PathBuf]) -> Option<End> {
     let socket = format!("socket:[{}]", inode_of(from, to)?);
     if holds(Path::new("/proc/self"), &socket) {
@@ -304,6 +304,15 @@ fn caller(from: SocketAddr, to: SocketAddr, configs: &[PathBuf]) -> Option<End> 
             && holds(&process.path(), &socket)
         {
             return Some(End::Node(place));
+        }
+        if place.is_none()
+            && said
+                .split('\0')
+                .next()
+                .is_some_and(|it| it.ends_with("ordo"))
+            && holds(&process.path(), &socket)
+        {
+            return Some(End::Clients);
         }
     }
     None
