@@ -51,14 +51,15 @@ pub fn identity_of(field: &str, text: &str) -> Result<String, Failure> {
     let name = text.strip_prefix(CERTIFICATE_PREFIX);
     let problem = if text.len() > IDENTITY_BYTES_MAX {
         format!("has {} bytes", text.len())
-    } else if name.is_none_or(str::is_empty) || !is_printable(text) {
+    } else if name.is_none_or(|name| name.is_empty() || name != name.trim()) || !is_printable(text)
+    {
         format!("is {text:?}")
     } else {
         return Ok(text.to_owned());
     };
     let allowed = format!(
         "{TOKEN_PREFIX}NAME or {CERTIFICATE_PREFIX}COMMON-NAME, in at most {IDENTITY_BYTES_MAX} bytes of printable \
-         characters"
+         characters, without white space around the name"
     );
     Err(invalid(field, &problem, &allowed))
 }

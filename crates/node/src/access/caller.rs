@@ -252,23 +252,31 @@ impl Caller {
         loop {
             // The gate has the sender.
             let _ = self.view.changed().await;
-            let before = Arc::clone(&self.grants);
-            let admitted = self.admit();
-            if !self.is_enforced() {
-                continue;
-            }
-            if let Err(failure) = admitted {
+            if let Err(failure) = self.recheck() {
                 tracing::info!("ending a stream: {}", failure.text);
                 return failure;
             }
-            let is_kept = |grant: &RoleGrant| self.grants.contains(grant);
-            if before != self.grants && !before.iter().all(is_kept) {
-                let text = format!("a role of {} was revoked: reconnect", self.name());
-                return Failure::new(Reason::Superseded, text);
-            }
-            if !self.gate.is_current() {
-                return not_current();
-            }
+        }
+    }
+
+    /// Refreshes the grants. Fails if the call may no longer act on those that it was admitted with.
+    pub(crate) fn recheck(&mut self) -> Result<(), Failure> {
+        let before = Arc::clone(&self.grants);
+        let admitted = self.admit();
+        if !self.is_enforced() {
+            return Ok(());
+        }
+        admitted?;
+        let is_kept = |grant: &RoleGrant| self.grants.contains(grant);
+        if before != self.grants && !before.iter().all(is_kept) {
+            let text = format!("a role of {} was revoked: reconnect", self.name());
+            return Err(Failure::new(Reason::Superseded, text));
+        }
+        let must_be_current =
+            self.gate.mode == AccessMode::Required && !self.rpc.is_served_without_leader();
+        match must_be_current && !self.gate.is_current() {
+            true => Err(not_current()),
+            false => Ok(()),
         }
     }
 

@@ -186,15 +186,18 @@ impl Gate {
     pub(super) fn refuse(&self, caller: &Caller, failure: Failure, is_enforced: bool) -> Failure {
         let (name, rpc) = (caller.name(), caller.rpc.name());
         self.metrics.access.refused(failure.reason, is_enforced);
-        if lock(&self.denials).add(&name, &format!("{rpc}: {}", failure.text)) {
+        // The rows of the log-only mode are otherwise about calls that were served.
+        let mark = match is_enforced && self.mode == AccessMode::Log {
+            true => " (refused)",
+            false => "",
+        };
+        if lock(&self.denials).add(&name, &format!("{rpc}{mark}: {}", failure.text)) {
             let outcome = if is_enforced { "was" } else { "would be" };
             tracing::warn!(caller = %name, rpc, "a request {outcome} denied: {}", failure.text);
         }
-        let is_authentication = matches!(
-            failure.reason,
-            Reason::Unauthenticated | Reason::CredentialsExpired | Reason::CredentialsRevoked
-        );
-        if is_enforced && is_authentication && lock(&self.failures).add(caller.address) {
+        // The holder of an expired or revoked credential is always told so.
+        let is_unknown = failure.reason == Reason::Unauthenticated;
+        if is_enforced && is_unknown && lock(&self.failures).add(caller.address) {
             self.metrics.access.rate_limited.inc();
             let text = format!(
                 "too many failed authentications from this address: {}",

@@ -39,9 +39,9 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/grpc.reflection.v1.ServerReflection/ServerReflectionInfo", ANY_ROLE),
     ("/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo", ANY_ROLE),
 
-    ("/ordo.v1.IngestService/Ingest", PRODUCER),
-    ("/ordo.v1.WorkService/Work", Permission::Interfaces(&[Worker])),
-    ("/ordo.v1.DeliveryService/Deliver", Permission::Interfaces(&[Consumer])),
+    (INGEST, PRODUCER),
+    (WORK, Permission::Interfaces(&[Worker])),
+    (DELIVER, Permission::Interfaces(&[Consumer])),
     ("/ordo.v1.WatchService/Watch", PRODUCER_OR_VIEWER),
 
     ("/ordo.v1.OrderService/BeginOrder", PRODUCER),
@@ -103,6 +103,9 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AccessService/SetAuditRetention", Permission::AccessControl),
 ];
 
+const INGEST: &str = "/ordo.v1.IngestService/Ingest";
+const WORK: &str = "/ordo.v1.WorkService/Work";
+const DELIVER: &str = "/ordo.v1.DeliveryService/Deliver";
 const STATUS: &str = "/ordo.v1.AdminService/GetClusterStatus";
 const INIT: &str = "/ordo.v1.AdminService/InitCluster";
 
@@ -116,6 +119,11 @@ impl Rpc {
     /// The method's name.
     pub(crate) fn name(self) -> &'static str {
         self.path.rsplit('/').next().unwrap_or(self.path)
+    }
+
+    /// Returns true if its service keeps checking the caller for as long as requests arrive.
+    pub(crate) fn rechecks_itself(self) -> bool {
+        matches!(self.path, INGEST | WORK | DELIVER)
     }
 
     /// Returns true if a node serves it although it may have missed revocations. `InitCluster` does something only

@@ -128,6 +128,7 @@ impl AccessConfig {
 fn is_name(name: &str) -> bool {
     (1..=NAME_CHARS_MAX).contains(&name.chars().count())
         && !name.contains(char::is_control)
+        && name == name.trim()
         && !name.starts_with(ordo_core::access::CERTIFICATE_PREFIX)
 }
 

@@ -163,7 +163,7 @@ fn serve_clients(
         .http2_keepalive_interval(Some(CLIENT_KEEP_ALIVE))
         .http2_keepalive_timeout(Some(CLIENT_KEEP_ALIVE))
         .layer(limiter)
-        .layer(services::Authorize(Arc::clone(&context)))
+        .layer(services::Authorize::new(Arc::clone(&context)))
         .add_routes(services::router(Arc::clone(&context)))
         .add_service(HealthServer::new(readiness))
         .add_service(reflection().build_v1().expect(OWN_DESCRIPTORS))

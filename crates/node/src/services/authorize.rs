@@ -1,5 +1,7 @@
 //! The layer in front of all public services: admits a call, and attaches its [`Caller`] and its tracing span.
 
+mod rechecked;
+
 use super::{lead, not_leader};
 use crate::access::permissions::{Permission, Rpc};
 use crate::access::{Caller, Credential, not_current};
@@ -12,9 +14,11 @@ use http_body_util::BodyExt as _;
 use ordo_core::{AccessChange, ChangeAccess, Command, FeatureLevel, Operate};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
+use rechecked::Rechecked;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
+use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 use tonic::body::Body;
@@ -23,10 +27,28 @@ use tracing::{Instrument as _, Span, field};
 
 /// Time that a node waits, before it refuses a caller, to learn of a token or a grant that was just made.
 const CATCH_UP_WITHIN: Duration = Duration::from_secs(1);
+/// Calls at once that need no credentials, where roles are required. Strangers could otherwise take all of the node's.
+const OPEN_CALLS_MAX: usize = 1_024;
 
 /// A layer of the public server.
 #[derive(Clone)]
-pub(crate) struct Authorize(pub(crate) Arc<Context>);
+pub(crate) struct Authorize {
+    context: Arc<Context>,
+    open_calls: Arc<Semaphore>,
+}
+
+impl Authorize {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
+        let open_calls = match context.gate.mode {
+            AccessMode::Required => OPEN_CALLS_MAX,
+            _ => Semaphore::MAX_PERMITS,
+        };
+        Self {
+            context,
+            open_calls: Arc::new(Semaphore::new(open_calls)),
+        }
+    }
+}
 
 impl<S> Layer<S> for Authorize {
     type Service = Authorized<S>;
@@ -34,7 +56,7 @@ impl<S> Layer<S> for Authorize {
     fn layer(&self, inner: S) -> Authorized<S> {
         Authorized {
             inner,
-            context: Arc::clone(&self.0),
+            layer: self.clone(),
         }
     }
 }
@@ -43,7 +65,7 @@ impl<S> Layer<S> for Authorize {
 #[derive(Clone)]
 pub(crate) struct Authorized<S> {
     inner: S,
-    context: Arc<Context>,
+    layer: Authorize,
 }
 
 impl<S> Service<Request<Body>> for Authorized<S>
@@ -64,12 +86,18 @@ where
             return Box::pin(async { Ok(Status::unimplemented("").into_http()) });
         };
         if rpc.permission == Permission::Open {
-            return Box::pin(self.inner.call(request));
+            let Ok(permit) = Arc::clone(&self.layer.open_calls).try_acquire_owned() else {
+                let text = format!("the node already serves {OPEN_CALLS_MAX} health checks");
+                let refused = Failure::new(Reason::NodeFull, text).to_status();
+                return Box::pin(async { Ok(refused.into_http()) });
+            };
+            let response = self.inner.call(request);
+            return Box::pin(async { Ok(holding(response.await?, permit)) });
         }
         // The service that is ready goes with the call.
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
-        let context = Arc::clone(&self.context);
+        let context = Arc::clone(&self.layer.context);
         let remote = request.extensions().get::<Remote>().cloned();
         let remote = remote.expect("every connection has one");
         let credential = Credential::of(request.headers(), remote.session.certificate.clone());
@@ -88,17 +116,23 @@ where
                 Ok(permit) => permit,
                 Err(failure) => return Ok(failure.to_status().into_http()),
             };
+            if caller.is_enforced() && !rpc.rechecks_itself() {
+                request = request.map(|body| Body::new(Rechecked::new(body, caller.clone())));
+            }
             request.extensions_mut().insert(caller);
-            let response = inner.call(request).await?;
-            // The call is open until its response is dropped.
-            let keep_permit = move |status| {
-                let _kept = &permit;
-                status
-            };
-            Ok(response.map(|body| Body::new(body.map_err(keep_permit))))
+            Ok(holding(inner.call(request).await?, permit))
         };
         Box::pin(call.instrument(span))
     }
+}
+
+/// Keeps `permit` until the response is dropped, which is when its call ends.
+fn holding(response: Response<Body>, permit: impl Send + 'static) -> Response<Body> {
+    let hold = move |status| {
+        let _held = &permit;
+        status
+    };
+    response.map(|body| Body::new(body.map_err(hold)))
 }
 
 /// Decides by tokens and grants that are recent enough for the RPC.
@@ -124,8 +158,7 @@ async fn admit(
     };
     // Clients give up on a denial, so it must not come from a copy that lacks a new token or grant. They retry a call
     // that is rate-limited.
-    let is_limited =
-        failure.reason != Reason::PermissionDenied && gate.is_limited(caller.address());
+    let is_limited = failure.reason == Reason::Unauthenticated && gate.is_limited(caller.address());
     if !needs_state || is_limited {
         return caller.deny(|| failure);
     }

@@ -115,11 +115,11 @@ mod tests {
             (add("a", one), None),
             (
                 add("a", two),
-                Some("it has no item with the key and payload of item 1 of this request"),
+                Some("it has no item with the key and payload of item 2 of this request"),
             ),
             (
                 add("c", one),
-                Some("it has no item with the key and payload of item 1 of this request"),
+                Some("it has no item with the key and payload of item 2 of this request"),
             ),
             (finish(2, &[], &[]), None),
             (finish(2, &[7; 32], &[]), None),

@@ -291,3 +291,58 @@ async fn an_admin_cannot_deny_the_certificate_that_makes_the_call() {
     );
     secure.stop().await;
 }
+
+#[tokio::test]
+async fn a_call_that_is_kept_open_across_a_revocation_is_refused() {
+    for mode in [AccessMode::Off, AccessMode::Required] {
+        let secure = SecureNode::in_mode(mode).await;
+        let user = secure.user("leaver", &[grant(Admin, "")]).await;
+        let (requests, receiver) = tokio::sync::mpsc::channel(1);
+        let mut client = tonic::client::Grpc::new(user.channel.clone());
+        let call = tokio::spawn(async move {
+            client.ready().await.unwrap();
+            let path = "/ordo.v1.AccessService/CreateToken".parse().unwrap();
+            let codec = ordo_wire::codec::FrameCodec::<_, v1::CreateTokenResponse>::default();
+            let requests = tokio_stream::wrappers::ReceiverStream::new(receiver);
+            client
+                .client_streaming(tonic::Request::new(requests), path, codec)
+                .await
+        });
+        let request = v1::CreateTokenRequest {
+            name: "back-door".to_owned(),
+            valid_for_ms: 60_000,
+        };
+        requests.send(request).await.unwrap();
+        // The message is taken, and a later call on the same connection is answered: this one has been admitted.
+        drop(requests.reserve().await.unwrap());
+        let list = v1::ListTokensRequest::default();
+        user.access().list_tokens(list).await.unwrap();
+        secure.revoke("leaver").await;
+        drop(requests);
+        assert_eq!(
+            failure(call.await.unwrap()).reason,
+            Reason::CredentialsRevoked
+        );
+        assert_eq!(secure.audit_rows("token-create").await.len(), 1);
+        secure.stop().await;
+    }
+}
+
+#[tokio::test]
+async fn health_checks_cannot_take_the_place_of_other_calls() {
+    use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
+    let secure = SecureNode::start().await;
+    let strangers = [(); 2].map(|()| secure.with_secret(None).channel);
+    let watch = async |number: usize| {
+        let mut client = HealthClient::new(strangers[number % 2].clone());
+        client.watch(HealthCheckRequest::default()).await
+    };
+    let mut open = Vec::new();
+    for number in 0..1_024 {
+        open.push(watch(number).await.unwrap());
+    }
+    assert_eq!(failure(watch(0).await).reason, Reason::NodeFull);
+    secure.user("served", &[]).await;
+    drop(open);
+    secure.stop().await;
+}
