@@ -1,19 +1,14 @@
 //! The identities under which producers, workers and consumers call the cluster.
 
-use std::time::Duration;
-
 use anyhow::{Context, Result};
 use ordo_cli_support::nodes::{Nodes, Security};
 use ordo_client::proto::{Role, RoleGrant};
-use ordo_client::{Admin, CallError, Cluster, Credentials};
+use ordo_client::{Admin, Cluster};
 
 use super::workload::Workload;
 
-const VALID_FOR: Duration = Duration::from_secs(365 * 86_400);
 /// The only destination of the benchmark's interfaces.
 const DESTINATION: &str = "default";
-/// Attempts to create a token.
-const ATTEMPTS: u32 = 5;
 
 /// A client of the cluster for each role.
 pub struct Identities {
@@ -43,15 +38,15 @@ impl Identities {
     ) -> Result<Self> {
         let client = async |role: Role, stage: String, destination: &str| {
             let grant = RoleGrant {
-                identity: String::new(),
+                identity: format!("token:bench-{:016x}", rand::random::<u64>()),
                 role: role.into(),
                 interface_prefix: workload.prefix(),
                 stage,
                 destination: destination.to_owned(),
             };
-            let credentials = token_with(admin, grant).await;
+            let credentials = security.token_with(admin, grant).await;
             let credentials = credentials.context("creating the benchmark's tokens")?;
-            nodes.connect_with(credentials.ca(security.ca()))
+            nodes.connect_with(credentials)
         };
         let mut workers = Vec::new();
         for number in 1..=stages {
@@ -62,23 +57,5 @@ impl Identities {
             workers,
             consumer: client(Role::Consumer, String::new(), DESTINATION).await?,
         })
-    }
-}
-
-/// Creates a token that has only this grant.
-async fn token_with(admin: &Admin, mut grant: RoleGrant) -> Result<Credentials, CallError> {
-    let mut attempt = 1;
-    loop {
-        // A new name for each attempt: after a leader change the token may exist with a secret that nobody has.
-        let name = format!("bench-{:016x}", rand::random::<u64>());
-        match admin.create_token(&name, VALID_FOR).await {
-            Err(CallError::OutcomeUnknown(_)) if attempt < ATTEMPTS => attempt += 1,
-            created => {
-                let secret = created?.secret;
-                grant.identity = format!("token:{name}");
-                admin.grant_role(grant, false).await?;
-                return Ok(Credentials::new().token(secret));
-            }
-        }
     }
 }

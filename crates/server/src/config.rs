@@ -9,7 +9,7 @@ mod tls;
 pub use figment::value::{Dict, Value};
 pub use ordo_wire::config_errors::{ConfigErrors, Problem};
 pub use table::{Table, render};
-pub use tls::{TlsKey, TlsTable, file_problem};
+pub use tls::{TlsKey, TlsTable, file_problem, is_token};
 
 use std::cell::RefCell;
 use std::path::Path;

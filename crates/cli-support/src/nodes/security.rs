@@ -1,15 +1,18 @@
-//! The certificates of a local cluster, and the part of its configuration that requires TLS and roles.
+//! The certificates and tokens of a local cluster, and the part of its configuration that requires TLS and roles.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use ordo_client::Credentials;
+use ordo_client::proto::RoleGrant;
+use ordo_client::{Admin, CallError, Credentials, Reason};
 use ordo_tls::issue::{Authority, Issued, Subject, valid_for};
 
 /// Common name of the first admin's certificate.
 const ADMIN: &str = "admin";
 const VALID_FOR: Duration = Duration::from_secs(365 * 86_400);
+/// Attempts to create a token.
+const ATTEMPTS: u32 = 5;
 
 /// A CA whose files are in the nodes' folder, under the names that `ordo cert` uses.
 pub struct Security {
@@ -72,6 +75,30 @@ impl Security {
             hosts: hosts.iter().map(|&host| host.to_owned()).collect(),
         };
         self.issue(&subject, name)
+    }
+
+    /// Creates the token whose identity `grant` names, with that grant, also if the leader changes meanwhile.
+    pub async fn token_with(
+        &self,
+        admin: &Admin,
+        grant: RoleGrant,
+    ) -> Result<Credentials, CallError> {
+        let name = grant.identity.trim_start_matches("token:");
+        let mut attempt = 1;
+        let secret = loop {
+            match admin.create_token(name, VALID_FOR).await {
+                Err(CallError::OutcomeUnknown(_)) if attempt < ATTEMPTS => attempt += 1,
+                created => break created?.secret,
+            }
+            // It may exist with a secret that nobody has.
+            if let Err(error) = admin.revoke_token(name).await
+                && error.refusal().reason != Reason::UnknownIdentity
+            {
+                return Err(error);
+            }
+        };
+        admin.grant_role(grant, false).await?;
+        Ok(Credentials::new().ca(self.ca()).token(secret))
     }
 
     /// Issues a node's certificate, and returns the tables for its configuration.

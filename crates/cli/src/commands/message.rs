@@ -1,6 +1,6 @@
 //! `ordo message`.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::Result;
 use ordo_client::proto::{self, FindMessagesRequest};
@@ -143,9 +143,7 @@ async fn found(
 
 impl Find {
     fn request(self) -> FindMessagesRequest {
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
+        let now = super::now();
         let id = self.id.map(|id| Bytes::copy_from_slice(id.as_bytes()));
         FindMessagesRequest {
             interface: self.interface,

@@ -38,10 +38,16 @@ pub mod work;
 /// Time without an answer after which a person is told the reason.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Milliseconds since 1970, by this machine's clock.
+/// Time since 1970, by this machine's clock.
+fn now() -> Duration {
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+}
+
+/// The same in milliseconds.
 pub fn now_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(now().as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The error for an action that needs contents which a node has withheld.

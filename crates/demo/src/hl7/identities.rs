@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use ordo_cli_support::nodes::{CertificateFiles, Nodes, Security};
 use ordo_client::proto::{Role, RoleGrant};
-use ordo_client::{Admin, CallError, Cluster, Credentials, Reason};
+use ordo_client::{Admin, Cluster};
 use ordo_tls::issue::{Issued, Subject, valid_for};
 use ordo_tls::{Mode, Settings};
 
@@ -25,8 +25,6 @@ const GATEWAY: &str = "cert:gateway";
 pub const GATEWAY_HOST: &str = "127.0.0.1";
 
 const VALID_FOR: Duration = Duration::from_secs(365 * 86_400);
-/// Attempts to create a token.
-const ATTEMPTS: u32 = 5;
 
 /// A client of the cluster for each participant.
 pub struct Identities {
@@ -66,11 +64,8 @@ impl Identities {
                 mllp: None,
             });
         };
-        let with_token = async |grant: RoleGrant| {
-            let token = create_token(admin, name_of(&grant.identity)).await?;
-            admin.grant_role(grant, false).await?;
-            nodes.connect_with(token.ca(security.ca()))
-        };
+        let with_token =
+            async |grant: RoleGrant| nodes.connect_with(security.token_with(admin, grant).await?);
         let mut workers = Vec::new();
         for stage in DEMO_STAGES {
             let mut of_stage = Vec::new();
@@ -169,21 +164,4 @@ fn grant(identity: &str, role: Role, prefix: &str) -> RoleGrant {
 /// An identity without its `token:` or `cert:`.
 fn name_of(identity: &str) -> &str {
     identity.split_once(':').map_or(identity, |(_, name)| name)
-}
-
-/// Creates a token, also where the leader changes before it has answered.
-async fn create_token(admin: &Admin, name: &str) -> Result<Credentials, CallError> {
-    let mut attempt = 1;
-    loop {
-        match admin.create_token(name, VALID_FOR).await {
-            Err(CallError::OutcomeUnknown(_)) if attempt < ATTEMPTS => attempt += 1,
-            created => return Ok(Credentials::new().token(created?.secret)),
-        }
-        // It may exist with a secret that nobody has.
-        if let Err(error) = admin.revoke_token(name).await
-            && error.refusal().reason != Reason::UnknownIdentity
-        {
-            return Err(error);
-        }
-    }
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use ordo_client::Credentials;
-use ordo_server::config::{Table, TlsKey, TlsTable};
+use ordo_server::config::{Table, TlsKey, TlsTable, is_token};
 use ordo_tls::{Connector, Mode, Settings, is_host};
 
 use super::check::is_loopback;
@@ -199,11 +199,7 @@ pub(super) fn read_credentials(mut table: Table<'_>) -> CredentialsConfig {
     let server_name = read_server_name(&mut table);
     let mut token_file = table.path("token_file", TOKEN_FILE);
     // The error about a missing file would quote it.
-    let is_token = |path: &mut PathBuf| {
-        let text = path.to_string_lossy();
-        !text.contains(['/', '.']) && text.parse::<ordo_client::Secret>().is_ok()
-    };
-    if token_file.take_if(is_token).is_some() {
+    if token_file.take_if(|path| is_token(path)).is_some() {
         table.invalid("token_file", "a token instead of its path", TOKEN_FILE);
     }
     let tls_keys = ["ca", "certificate", "key", "server_name"];

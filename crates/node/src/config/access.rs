@@ -1,11 +1,11 @@
 //! The table `[access]`.
 
 use super::{Problem, TlsConfig};
-use ordo_server::config::Table;
+use ordo_server::config::{Table, is_token};
 use ordo_tls::Mode;
 use ordo_wire::token::Secret;
 use serde::Deserialize;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 const TOKEN_FILE: &str = "a file with a token, as `ordo token generate` writes it";
 /// RFC 5280's limit for a common name.
@@ -130,10 +130,4 @@ fn is_name(name: &str) -> bool {
         && !name.contains(char::is_control)
         && name == name.trim()
         && !name.starts_with(ordo_core::access::CERTIFICATE_PREFIX)
-}
-
-/// Returns true if `path` looks like a secret, which an error must not repeat.
-fn is_token(path: &Path) -> bool {
-    let text = path.to_string_lossy();
-    !text.contains(['/', '.']) && text.parse::<Secret>().is_ok()
 }

@@ -1,9 +1,10 @@
 //! The TLS tables of a configuration.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
 use ordo_tls::{Fingerprint, LoadError, Mode, Serial, Settings};
+use ordo_wire::token::Secret;
 
 use super::{Problem, Table, render};
 
@@ -126,6 +127,13 @@ impl TlsTable {
     pub fn lacks_certificate(&self) -> bool {
         self.mode.is_none() && self.certificate.is_none() && *self != Self::default()
     }
+}
+
+/// Returns true if the path of a token file looks like the token itself, which an error must not repeat.
+#[must_use]
+pub fn is_token(path: &Path) -> bool {
+    let text = path.to_string_lossy();
+    !text.contains(['/', '.']) && text.parse::<Secret>().is_ok()
 }
 
 /// Describes a file that cannot be used as a problem of `table`, such as `tls.peer` or `listen[0].tls`.

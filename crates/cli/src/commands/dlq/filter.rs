@@ -1,6 +1,6 @@
 //! Which dead letters a command is about.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use anyhow::Result;
 use bytes::Bytes;
@@ -8,7 +8,7 @@ use clap::ValueEnum;
 use ordo_client::proto::{DeadLetter, DeadLetterCause, DeadLetterFilter, ListDeadLettersRequest};
 use ordo_client::{Admin, proto};
 
-use crate::commands::needs_reader;
+use crate::commands::{needs_reader, now};
 use crate::exit::UsageError;
 use crate::values;
 
@@ -90,8 +90,7 @@ impl Filter {
 
     /// The filter for a node, by this machine's clock.
     pub fn to_proto(&self) -> DeadLetterFilter {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        self.at(now.unwrap_or_default())
+        self.at(now())
     }
 
     fn at(&self, now: Duration) -> DeadLetterFilter {
