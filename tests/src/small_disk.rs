@@ -64,6 +64,16 @@ impl SmallDisk {
         all - free
     }
 
+    /// The paths and sizes of all files, one on each line.
+    #[must_use]
+    pub fn files(&self) -> String {
+        let listed = Command::new("du").arg("-ak").arg(&self.0).output();
+        listed.map_or_else(
+            |error| error.to_string(),
+            |listed| String::from_utf8_lossy(&listed.stdout).into_owned(),
+        )
+    }
+
     fn measure(&self) -> (u64, u64) {
         let stat = rustix::fs::statvfs(&self.0).expect("the disk is mounted");
         (stat.f_blocks * stat.f_frsize, stat.f_bavail * stat.f_frsize)

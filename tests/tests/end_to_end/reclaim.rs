@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ordo_client::{Message, OnRefusal, Outcome};
 use ordo_tests::load::{consume, staged};
 use ordo_tests::small_disk::SmallDisk;
-use ordo_tests::{Node, Nodes, eventually, eventually_within, get};
+use ordo_tests::{Node, Nodes, eventually, eventually_within, get, within};
 use std::time::Duration;
 
 const MIB: u64 = 1 << 20;
@@ -75,11 +75,10 @@ fn assert_running(nodes: &mut Nodes) {
 }
 
 async fn space_comes_back(disks: &[SmallDisk]) {
-    eventually("the disks to be empty again", async || {
-        let is_empty = |disk: &SmallDisk| disk.used_bytes() <= EMPTY_BYTES;
-        disks.iter().all(is_empty).then_some(())
-    })
-    .await;
+    let is_empty = |disk: &SmallDisk| disk.used_bytes() <= EMPTY_BYTES;
+    let emptied = within(LONG, async || disks.iter().all(is_empty).then_some(())).await;
+    let files: String = disks.iter().map(SmallDisk::files).collect();
+    assert!(emptied.is_some(), "the disks are not empty again:\n{files}");
 }
 
 async fn deliver(nodes: &Nodes, count: usize) {

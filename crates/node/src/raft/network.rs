@@ -408,7 +408,12 @@ impl Session {
         };
         let answer = match answer {
             Ok(Some(answer)) => answer,
-            Ok(None) => return None,
+            Ok(None) if self.unanswered.is_empty() => return None,
+            // After a clean end openraft would go on reserving the unanswered entries, and never purge them.
+            Ok(None) => {
+                let text = format!("node {} did not accept entries", self.to.node_id);
+                return Some(Err(RPCError::Network(NetworkError::from_string(text))));
+            }
             Err(status) => {
                 let text = format!(
                     "node {} at {}: {}",

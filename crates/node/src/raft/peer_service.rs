@@ -16,6 +16,7 @@ use crate::log_throttle::LogThrottle;
 use crate::resources::cluster::ClusterResources;
 use crate::transport::net::Remote;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use openraft::async_runtime::WatchReceiver;
 use ordo_storage::{Snapshot, StateStore};
 use ordo_wire::internal::v1 as proto;
 use prost::Message;
@@ -186,17 +187,24 @@ impl proto::peer_service_server::PeerService for PeerService {
             fence,
             self.succession.appends_from(from.node_id),
             Arc::clone(&self.resources),
+            Some(self.raft.metrics().borrow_watched().last_log_index),
         );
         // A broken or malformed request ends the stream that openraft reads; requests taken before are still answered.
         let requests = stream::unfold(requests, move |state| async move {
-            let (mut requests, fence, mut appends, resources) = state;
-            let request = match requests.message().await {
+            // The end of the log is known for the stream's first request only.
+            let (mut requests, fence, mut appends, resources, log_end) = state;
+            let mut request = match requests.message().await {
                 Ok(request) => request?,
                 Err(status) => {
                     tracing::debug!(%status, "a leader's stream ended");
                     return None;
                 }
             };
+            // Entries beyond the end of the log get a conflict and are not written. Refusing them for lack of space
+            // would keep a new leader from learning that this node needs a snapshot.
+            if log_end.is_some_and(|last| request.previous.map(|id| id.index) > last) {
+                request.entries.clear();
+            }
             // A follower falls behind rather than fill its disk.
             let bytes: usize = request.entries.iter().map(Message::encoded_len).sum();
             if !resources.disk.takes_entries(bytes as u64) {
@@ -209,7 +217,7 @@ impl proto::peer_service_server::PeerService for PeerService {
                 Ok(request) => {
                     fence.has(request.vote.leader_id, synced);
                     appends.received();
-                    Some((request, (requests, fence, appends, resources)))
+                    Some((request, (requests, fence, appends, resources, None)))
                 }
                 Err(error) => {
                     tracing::warn!(error = error.message(), "a leader sent a malformed request");

@@ -25,8 +25,8 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 const PEERS_WITHIN: Duration = Duration::from_secs(5);
 /// Time to wait for consensus to take a snapshot.
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(600);
-/// Longest pause between two compactions of everything for a writer that is held back.
-const HELD_BACK_PAUSE_MAX: Duration = Duration::from_secs(3_600);
+/// Longest pause between two compactions that free little.
+const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 /// Reclaimable bytes from which a busy node with enough space compacts, if they are most of its state.
 const BUSY_BYTES_MIN: u64 = 1 << 30;
 /// Bytes between two ranges from which they are compacted apart: the size of a table file, which both might rewrite.
@@ -47,7 +47,7 @@ pub(super) async fn run(context: Arc<Context>, log: Log, stop: CancellationToken
         log,
         reader: Arc::new(Semaphore::new(1)),
         estimate: None,
-        misjudged_bytes: 0,
+        misjudged: None,
         held_back: None,
     };
     let work = async {
@@ -75,10 +75,11 @@ struct Reclaimer {
     log: Log,
     reader: Arc<Semaphore>,
     estimate: Option<Estimate>,
-    /// Bytes that an estimate promised and a compaction did not free. Only what is promised beyond them counts.
-    misjudged_bytes: u64,
+    /// Bytes that an estimate promised and this compaction did not free. Only what is promised beyond them counts, until
+    /// another attempt is due: RocksDB may have freed them first, and the same promise may now be about other rows.
+    misjudged: Option<(u64, Attempt)>,
     /// The last compaction of everything for a writer that was held back.
-    held_back: Option<HeldBack>,
+    held_back: Option<Attempt>,
 }
 
 struct Estimate {
@@ -89,10 +90,27 @@ struct Estimate {
     took: Duration,
 }
 
-struct HeldBack {
+/// A compaction that is not repeated before the state has changed and a pause has passed.
+struct Attempt {
+    /// The applied index when it began.
     applied_index: u64,
     at: Instant,
     pause: Duration,
+}
+
+impl Attempt {
+    /// One that has just ended. The pause doubles with each one that freed little.
+    fn ended(applied_index: u64, futile_after: Option<&Self>) -> Self {
+        Self {
+            applied_index,
+            at: Instant::now(),
+            pause: futile_after.map_or(EVERY, |it| (it.pause * 2).min(PAUSE_MAX)),
+        }
+    }
+
+    fn may_repeat(&self, applied_index: u64) -> bool {
+        self.applied_index != applied_index && self.at.elapsed() >= self.pause
+    }
 }
 
 impl Reclaimer {
@@ -117,13 +135,21 @@ impl Reclaimer {
         let space = self.space().await?;
         let ranges = self.estimate.as_ref().map_or(&[][..], |it| &it.ranges);
         let (ranges, gain) = worth_compacting(ranges, &space, is_quiet);
-        self.misjudged_bytes = self.misjudged_bytes.min(gain);
+        let misjudged_bytes = match &mut self.misjudged {
+            Some((bytes, attempt)) if !attempt.may_repeat(version.0) => {
+                *bytes = gain.min(*bytes);
+                *bytes
+            }
+            _ => 0,
+        };
         let gain_min = space.limits.segment / 4;
         let pinned = space.store.pinned_bytes;
         let fits = space.free + pinned >= space.compaction_needs();
-        if fits && is_current && gain >= self.misjudged_bytes + gain_min {
+        if fits && is_current && gain >= misjudged_bytes + gain_min {
             let freed = self.compact(ranges).await?;
-            self.misjudged_bytes = if freed < gain / 4 { gain } else { 0 };
+            let last = self.misjudged.take().map(|(_, attempt)| attempt);
+            self.misjudged =
+                (freed < gain / 4).then(|| (gain, Attempt::ended(version.0, last.as_ref())));
             self.help_followers().await?;
         } else if pinned >= gain_min && (is_quiet || is_held_back || space.is_tight()) {
             self.renew_snapshot().await?;
@@ -138,19 +164,12 @@ impl Reclaimer {
     async fn compact_for_writer(&mut self, gain_min: u64) -> Result<(), Failure> {
         let applied_index = self.applied_index();
         let last = self.held_back.as_ref();
-        if last.is_some_and(|it| it.applied_index == applied_index || it.at.elapsed() < it.pause) {
+        if last.is_some_and(|it| !it.may_repeat(applied_index)) {
             return Ok(());
         }
-        let longer = last.map_or(EVERY, |it| it.pause) * 2;
         let freed = self.compact(vec![everything()]).await?;
-        self.held_back = Some(HeldBack {
-            applied_index,
-            at: Instant::now(),
-            pause: match freed >= gain_min {
-                true => EVERY,
-                false => longer.min(HELD_BACK_PAUSE_MAX),
-            },
-        });
+        let futile_after = self.held_back.as_ref().filter(|_| freed < gain_min);
+        self.held_back = Some(Attempt::ended(applied_index, futile_after));
         Ok(())
     }
 
@@ -368,7 +387,7 @@ fn failed(error: impl std::fmt::Display) -> Failure {
 
 #[cfg(test)]
 mod tests {
-    use super::{KeyRange, worth_compacting};
+    use super::{Attempt, EVERY, KeyRange, worth_compacting};
     use crate::resources::disk_space::{DiskLimits, Space};
     use ordo_storage::{RangeEstimate, StoreUsage};
 
@@ -399,6 +418,15 @@ mod tests {
         };
         let (ranges, gain) = worth_compacting(&ranges.collect::<Vec<_>>(), &space, is_quiet);
         (ranges, gain / MIB)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_futile_compaction_is_repeated_after_a_change_and_a_growing_pause() {
+        let second = Attempt::ended(7, Some(&Attempt::ended(5, None)));
+        tokio::time::advance(EVERY).await;
+        assert!(!second.may_repeat(8));
+        tokio::time::advance(EVERY).await;
+        assert!(second.may_repeat(8) && !second.may_repeat(7));
     }
 
     #[test]
