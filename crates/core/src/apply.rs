@@ -22,12 +22,14 @@ mod level;
 mod orders;
 mod producer;
 mod quarantine;
+mod received;
 mod redrive;
 mod release;
 mod remember;
 mod remove_destination;
 mod report;
 mod resolve;
+mod restore;
 mod stage;
 mod steps;
 mod terms;
@@ -63,6 +65,9 @@ impl CommandContext<'_> {
             Command::SkipDelivery(command) => self.skip_delivery(&command),
             Command::ResumeDelivery(command) => self.resume_delivery(&command),
             Command::NoteDelivery(command) => self.note_delivery(command),
+            Command::Restore(command) => self.restore(command),
+            Command::ReleaseInterfaces(command) => self.release_interfaces(&command),
+            Command::MarkReceived(command) => self.mark_received(command),
             Command::SetProducerSequence(command) => self.set_producer_sequence(command),
             Command::ProbeStage(command) => self.probe_stage(&command),
             Command::ExpireDeadline(command) => self.expire_deadline(&command),

@@ -7,6 +7,7 @@ mod delivery;
 mod interface;
 mod order;
 mod producer;
+mod restore;
 mod stage;
 
 pub use access::{AccessChange, ChangeAccess};
@@ -24,6 +25,7 @@ pub use interface::{
 };
 pub use order::{AbandonOrder, AddItems, BeginOrder, ExpireOrder, FinishOrder, NewItem};
 pub use producer::{Ingest, RefuseIngest, SetProducerSequence};
+pub use restore::{MarkReceived, ReleaseInterfaces, Restore};
 pub use stage::{ExpireDeadline, Loss, Outcome, ProbeStage, Report};
 
 use crate::ids::{ClusterTime, InterfaceId, WallTime};
@@ -99,6 +101,9 @@ pub enum Command {
     SkipDelivery(SkipDelivery),
     ResumeDelivery(ResumeDelivery),
     NoteDelivery(NoteDelivery),
+    Restore(Restore),
+    ReleaseInterfaces(ReleaseInterfaces),
+    MarkReceived(MarkReceived),
     SetProducerSequence(SetProducerSequence),
     ProbeStage(ProbeStage),
     ExpireDeadline(ExpireDeadline),
@@ -143,6 +148,8 @@ impl Command {
             Self::SkipDelivery(command) => command.interface,
             Self::ResumeDelivery(command) => command.interface,
             Self::NoteDelivery(command) => command.interface,
+            Self::MarkReceived(command) => command.interface,
+            Self::Restore(_) | Self::ReleaseInterfaces(_) => InterfaceId(Uuid::nil()),
             Self::SetProducerSequence(command) => command.interface,
             Self::ProbeStage(command) => command.interface,
             Self::ExpireDeadline(command) => command.interface,

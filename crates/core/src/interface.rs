@@ -12,6 +12,7 @@ mod known;
 mod letter_ids;
 mod orders;
 mod reentered;
+mod restored;
 mod slot;
 mod slot_history;
 mod slot_row;
@@ -29,6 +30,7 @@ pub use extras::InterfaceExtras;
 pub use held_keys::HeldKey;
 pub use kept_bodies::KeptBody;
 pub use orders::{Order, OrderItem, OrderRow};
+pub use restored::{Branch, Receiver, ReceiverAhead, Restored};
 pub use slot::{FailCause, Slot, Status};
 pub use slot_history::Setbacks;
 pub use stage::{Outage, StageState, Stopwatch};
@@ -66,7 +68,7 @@ const _: () = assert!(
     "there are millions of them, and 39 take 4 KiB"
 );
 const _: () = assert!(
-    offset_of!(Interface, incarnation) <= 160 && offset_of!(Interface, ids) <= 272,
+    offset_of!(Interface, incarnation) <= 168 && offset_of!(Interface, ids) <= 280,
     "what is looked at most takes few cache lines"
 );
 
@@ -96,6 +98,8 @@ pub struct Interface {
     pub destinations: Vec<Destination>,
     /// Slots of `finished_through + 1 ..= last_sequence`.
     pub(crate) slots: Slots,
+    /// Set from its first restore on. It is not among the extras, which every interface of the cluster would have then.
+    pub(crate) restored: Option<Box<Restored>>,
 
     /// Raised by a restore from a backup.
     pub incarnation: Incarnation,
@@ -118,7 +122,7 @@ pub struct Interface {
     pub(crate) sessions: Vec<Session>,
     /// The last finished messages, for deduplication.
     pub(crate) remembered: Remembered,
-    /// Runs while the interface is not paused.
+    /// Runs while the interface is not paused and its delivery is not held.
     pub clock: Stopwatch,
     /// Sequences released as FAILED so far.
     pub failed: u64,
@@ -196,7 +200,8 @@ impl Interface {
         Self {
             id,
             name: name.into(),
-            incarnation: Incarnation(1),
+            incarnation: Incarnation::FIRST,
+            restored: None,
             config_version: 1,
             config: Arc::new(config),
             last_sequence: Sequence::ZERO,

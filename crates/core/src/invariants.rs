@@ -5,7 +5,7 @@
 //! before a quarantine is lifted, and after every apply batch in tests and simulations.
 
 use crate::ids::Sequence;
-use crate::interface::{Interface, LetterSummary, Slot, Status};
+use crate::interface::{Branch, Interface, LetterSummary, Slot, Status};
 use crate::state::State;
 use smallvec::SmallVec;
 
@@ -214,6 +214,43 @@ invariants![
                         .is_some_and(|slot| is_in(slot) && slot.turn == turn)
                 })
             })
+        }),
+    },
+    Invariant {
+        name: "branches_are_in_order",
+        sentence: "each branch point belongs to an earlier incarnation, and is not beyond the later ones or the watermark",
+        holds: Predicate::Sum(|i| {
+            let current = Branch {
+                incarnation: i.incarnation,
+                watermark: i.watermark,
+                last_sequence: i.last_sequence,
+            };
+            i.branches().iter().chain([&current]).is_sorted_by(|a, b| {
+                a.incarnation < b.incarnation
+                    && a.watermark <= a.last_sequence.min(b.watermark)
+                    && a.last_sequence <= b.last_sequence
+            })
+        }),
+    },
+    Invariant {
+        name: "held_stands_still",
+        sentence: "an interface's clock is stopped while its delivery is held",
+        holds: Predicate::Sum(|i| !i.is_delivery_held() || i.clock.is_stopped()),
+    },
+    Invariant {
+        name: "receiver_ahead_is_held",
+        sentence: "a destination whose receiver is ahead is held until an operator decides",
+        holds: Predicate::Sum(|i| {
+            let mut destinations = i.destinations.iter();
+            destinations.all(|it| it.ahead().is_none() || it.is_held())
+        }),
+    },
+    Invariant {
+        name: "received_at_most_last",
+        sentence: "no destination has marked a sequence beyond the last one as received",
+        holds: Predicate::Sum(|i| {
+            let mut marks = i.destinations.iter().filter_map(|it| it.received_through());
+            marks.all(|through| through <= i.last_sequence)
         }),
     },
     Invariant {

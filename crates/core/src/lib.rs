@@ -17,6 +17,7 @@ mod effect;
 mod hours;
 mod id_index;
 mod ids;
+mod incarnation;
 mod interface;
 mod interfaces;
 pub mod invariants;
@@ -42,10 +43,11 @@ pub use command::{
     AbandonOrder, AccessChange, AddItems, Answer, AnswerKind, BeginOrder, Cancel, ChangeAccess,
     Command, Continue, CreateInterface, Decision, DeleteInterface, DiscardDeadLetter,
     DiscardDeadLetters, Edit, Entry, ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished,
-    Grant, GrantEnd, Header, Ingest, Loss, NewItem, NoteDelivery, Operate, Outcome, ProbeStage,
-    QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter, RedriveDeadLetters,
-    RefuseIngest, RepairInterface, Report, Resend, ResendMessage, Resolve, ResolveKey,
-    ResumeDelivery, RunPosition, SetProducerSequence, SkipDelivery, UpdateInterface,
+    Grant, GrantEnd, Header, Ingest, Loss, MarkReceived, NewItem, NoteDelivery, Operate, Outcome,
+    ProbeStage, QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter,
+    RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairInterface, Report, Resend,
+    ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, RunPosition, SetProducerSequence,
+    SkipDelivery, UpdateInterface,
 };
 pub use config::{
     ConfigError, DestinationConfig, InterfaceConfig, OnFailure, StageConfig,
@@ -58,11 +60,13 @@ pub use ids::{
     Epoch, Incarnation, InterfaceId, MessageId, MessageKey, ProducerSession, Sequence, StageNumber,
     Turn, WallTime,
 };
+pub use incarnation::RestorePoint;
 pub use interface::{
-    Contents, DeadLetter, DeadLetters, Destination, DestinationDetails, DestinationExtension,
-    Details, FailCause, GivenUp, HeldKey, Holder, Interface, InterfaceExtras, KeptBody,
-    LetterSummary, Order, OrderItem, OrderRow, Outage, Producer, Quarantine, Refused, Renumbered,
-    Setbacks, Slot, StageState, Status, Stopwatch, Try, TryKind, Wait,
+    Branch, Contents, DeadLetter, DeadLetters, Destination, DestinationDetails,
+    DestinationExtension, Details, FailCause, GivenUp, HeldKey, Holder, Interface, InterfaceExtras,
+    KeptBody, LetterSummary, Order, OrderItem, OrderRow, Outage, Producer, Quarantine, Receiver,
+    ReceiverAhead, Refused, Renumbered, Restored, Setbacks, Slot, StageState, Status, Stopwatch,
+    Try, TryKind, Wait,
 };
 pub use letter_store::{DeadLetterStore, NoStore};
 pub use level::FeatureLevel;
@@ -74,7 +78,7 @@ pub use mutation::{
 pub use reply::{Refusal, Reply};
 pub use rules::{Production, Rules};
 pub use session::Unheard;
-pub use state::State;
+pub use state::{HeldInterfaces, State};
 pub use terms::IndexKey;
 pub use variants::Variant;
 pub use watch::{WatchEvent, WatchGroup, WatchKind, WatchRow};

@@ -128,6 +128,13 @@ pub const PASSED_AT_ONCE: u64 = 10_000;
 pub const SCREENED_AHEAD: u64 = 1_024;
 /// Earlier numbers that a destination remembers, to read the records of what it received under them.
 pub const RENUMBERINGS_MAX: usize = 64;
+/// Restores in the history of one cluster.
+pub const RESTORES_MAX: usize = 1_000;
+/// Interfaces in one [`ReleaseInterfaces`](crate::ReleaseInterfaces).
+pub const RELEASED_AT_ONCE: usize = 1_000;
+/// Milliseconds of cluster time after the release of a restored interface's ingest in which deduplication forgets nothing
+/// for its age.
+pub const RESEND_MS: u64 = DEDUP_HOURS * 60 * 60 * 1_000;
 /// Failed attempts of a stage or a delivery, by default.
 pub const ATTEMPTS_DEFAULT: u32 = 3;
 /// Most failed attempts that a configuration may allow.

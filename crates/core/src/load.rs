@@ -59,6 +59,7 @@ impl State {
         let now = loader.state.clock.cluster_time;
         for interface in loader.state.interfaces.values_mut() {
             interface.index_ids();
+            loader.state.totals.held.add(interface);
             if interface.config.keep_payload_hours == 0 && !interface.has_work_left {
                 // A version that kept no payloads did not say so.
                 interface.bodies_forgotten_through = interface.finished_through();
@@ -87,6 +88,11 @@ impl Loader {
             (Key::Clock, Row::Clock(clock)) => self.state.clock = clock,
             (Key::Level, Row::Level(level)) => self.state.level = supported(level)?,
             (Key::Config(id), Row::Config(row)) => self.interface(id, row)?,
+            (Key::Restores, Row::Restores(row)) => self.state.restores = row,
+            (Key::Restored(id), Row::Restored(row)) => self.get(id)?.restored = Some(Box::new(row)),
+            (Key::LaterEdits(id, origin), Row::LaterEdits(row)) => {
+                self.get(id)?.rare.later_edits.insert(origin, row);
+            }
             (Key::Counters(id), Row::Counters(row)) => {
                 self.known_from.insert(id, row.known_from);
                 self.finished

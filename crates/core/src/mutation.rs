@@ -9,9 +9,10 @@ use crate::ids::{
     BodyId, ClusterTime, DeadLetterKey, DestinationNumber, DestinationSet, Digest, Incarnation,
     InterfaceId, MessageId, MessageKey, ProducerSession, Sequence, StageNumber, WallTime,
 };
+use crate::incarnation::RestorePoint;
 use crate::interface::{
     DeadLetter, Destination, Details, HeldKey, KeptBody, OrderItem, OrderRow, Producer, Quarantine,
-    Slot, StageState, Status, Stopwatch,
+    Restored, Slot, StageState, Status, Stopwatch,
 };
 use crate::level::FeatureLevel;
 use crate::session::Unheard;
@@ -29,6 +30,7 @@ pub enum Key {
     Clock,
     Level,
     WatchHours,
+    Restores,
     AuditChain,
     AuditHead,
     /// By identity.
@@ -37,6 +39,7 @@ pub enum Key {
     Grants(String),
     DeniedSerial(String),
     Config(InterfaceId),
+    Restored(InterfaceId),
     Quarantine(InterfaceId),
     Counters(InterfaceId),
     Hours(InterfaceId),
@@ -55,6 +58,8 @@ pub enum Key {
     Slot(InterfaceId, Sequence),
     Unheard(InterfaceId, Sequence),
     Variant(InterfaceId, Sequence),
+    /// By origin.
+    LaterEdits(InterfaceId, Sequence),
     /// Number of edits of an origin.
     Edits(InterfaceId, Sequence),
     /// By origin.
@@ -84,6 +89,7 @@ impl Key {
             Self::Clock
             | Self::Level
             | Self::WatchHours
+            | Self::Restores
             | Self::AuditChain
             | Self::AuditHead
             | Self::Token(_)
@@ -92,6 +98,7 @@ impl Key {
             | Self::Watch(..)
             | Self::Audit(_) => None,
             Self::Config(id)
+            | Self::Restored(id)
             | Self::Quarantine(id)
             | Self::Counters(id)
             | Self::Hours(id)
@@ -108,6 +115,7 @@ impl Key {
             | Self::Unheard(id, _)
             | Self::Variant(id, _)
             | Self::Edits(id, _)
+            | Self::LaterEdits(id, _)
             | Self::KeptBody(id, _)
             | Self::DestinationHold(id, _, _)
             | Self::Fingerprint(id, _)
@@ -129,6 +137,12 @@ pub enum Row {
     Level(FeatureLevel),
     /// An interface's name and configuration.
     Config(ConfigRow),
+    /// The restores from which the cluster descends, oldest first. Since feature level 3, like the next two.
+    Restores(Vec<RestorePoint>),
+    /// The branch points and holds of a restored interface.
+    Restored(Restored),
+    /// The first edit of an origin in each later incarnation than its own, oldest first.
+    LaterEdits(Vec<(u16, Incarnation)>),
     /// Quarantine of an interface.
     Quarantine(Quarantine),
     /// An interface's counters.

@@ -1,10 +1,10 @@
 //! Answers of the state machine.
 
-use crate::ids::{DeadLetterKey, Epoch, InterfaceId, MessageId, Sequence, Turn};
+use crate::ids::{DeadLetterKey, Epoch, Incarnation, InterfaceId, MessageId, Sequence, Turn};
 use crate::level::FeatureLevel;
 use crate::limits::{
     AUDIT_DAYS_MAX, DENIED_SERIALS_MAX, GRANTS_PER_IDENTITY_MAX, HEADER_BYTES_MAX, HEADERS_MAX,
-    IDENTITIES_MAX, ORDER_ITEMS_MAX, TOKENS_MAX,
+    IDENTITIES_MAX, ORDER_ITEMS_MAX, RESTORES_MAX, TOKENS_MAX,
 };
 use serde::{Deserialize, Serialize};
 
@@ -106,6 +106,20 @@ pub enum Reply {
     AuditRetention {
         /// The retention until now.
         previous_days: u32,
+    },
+    /// Answers `ReleaseInterfaces`.
+    Released {
+        /// Number of interfaces of which a hold ended.
+        interfaces: u64,
+    },
+    /// Answers `MarkReceived`.
+    Received {
+        /// The destination's checkpoint, which is below the mark while messages are not released.
+        checkpoint: Sequence,
+        /// The destination's turn.
+        turn: Turn,
+        /// False if it was already so.
+        changed: bool,
     },
 }
 
@@ -322,4 +336,11 @@ pub enum Refusal {
     DeniedSerialsFull,
     #[error("the audit retention is {0} days; allowed: 1 to {AUDIT_DAYS_MAX}")]
     AuditRetention(u32),
+    #[error("incarnation {given} is not above the cluster's, which is {current}")]
+    OldIncarnation {
+        given: Incarnation,
+        current: Incarnation,
+    },
+    #[error("the cluster was restored {RESTORES_MAX} times, which is the limit")]
+    RestoresFull,
 }

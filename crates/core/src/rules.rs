@@ -244,6 +244,13 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
         checkpoint.max(through)
     }
 
+    /// The sequence through which a `position` of an earlier incarnation counts as an acknowledgment: beyond that
+    /// incarnation's `branch_point` its sequences may stand for other messages or outcomes (guarantee 7).
+    #[must_use]
+    fn old_position_counts(&self, branch_point: Sequence, position: Sequence) -> Sequence {
+        position.min(branch_point)
+    }
+
     /// The log entry from which a watch goes on at this node: the one that its cursor names, whoever told that. `behind` is
     /// the first one that this node has not applied.
     #[must_use]

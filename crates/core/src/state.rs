@@ -5,7 +5,8 @@ use crate::audit::AuditChain;
 use crate::command::RunPosition;
 use crate::effect::Effect;
 use crate::hours::Hours;
-use crate::ids::{ClusterTime, DeadLetterKey, InterfaceId, Sequence, WallTime};
+use crate::ids::{ClusterTime, DeadLetterKey, Incarnation, InterfaceId, Sequence, WallTime};
+use crate::incarnation::RestorePoint;
 use crate::interface::{DeadLetter, Interface};
 use crate::interfaces::Interfaces;
 use crate::letter_store::{DeadLetterStore, LetterCache};
@@ -21,6 +22,8 @@ use std::sync::Arc;
 pub struct State {
     pub(crate) clock: ClockRow,
     pub(crate) level: FeatureLevel,
+    /// Oldest first.
+    pub(crate) restores: Vec<RestorePoint>,
     pub(crate) interfaces: Interfaces,
     pub(crate) names: BTreeMap<Arc<str>, InterfaceId>,
     pub(crate) totals: Totals,
@@ -49,6 +52,32 @@ pub(crate) struct Totals {
     pub(crate) dead_letters: u64,
     /// Messages that are known because they were discarded.
     pub(crate) discarded: u64,
+    pub(crate) held: HeldInterfaces,
+}
+
+/// Numbers of interfaces that are held since a restore.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HeldInterfaces {
+    /// Those whose ingest is held.
+    pub ingest: u64,
+    /// Those whose delivery is held.
+    pub delivery: u64,
+    /// Those with either hold.
+    pub any: u64,
+}
+
+impl HeldInterfaces {
+    pub(crate) fn add(&mut self, interface: &Interface) {
+        self.ingest += u64::from(interface.is_ingest_held());
+        self.delivery += u64::from(interface.is_delivery_held());
+        self.any += u64::from(interface.is_held());
+    }
+
+    pub(crate) fn remove(&mut self, interface: &Interface) {
+        self.ingest -= u64::from(interface.is_ingest_held());
+        self.delivery -= u64::from(interface.is_delivery_held());
+        self.any -= u64::from(interface.is_held());
+    }
 }
 
 impl Totals {
@@ -66,6 +95,32 @@ impl State {
     #[must_use]
     pub const fn level(&self) -> FeatureLevel {
         self.level
+    }
+
+    /// The cluster's incarnation, which all of its interfaces share.
+    #[must_use]
+    pub fn incarnation(&self) -> Incarnation {
+        let last = self.restores.last();
+        last.map_or(Incarnation::FIRST, |restore| restore.incarnation)
+    }
+
+    /// The restores from which the cluster descends, oldest first.
+    #[must_use]
+    pub fn restores(&self) -> &[RestorePoint] {
+        &self.restores
+    }
+
+    /// The restore that ended an incarnation; `None` if that is not an ancestor of the current one.
+    #[must_use]
+    pub fn restore_after(&self, incarnation: Incarnation) -> Option<&RestorePoint> {
+        let mut restores = self.restores.iter();
+        restores.find(|restore| restore.previous == incarnation)
+    }
+
+    /// Numbers of interfaces that are held since a restore.
+    #[must_use]
+    pub const fn held_interfaces(&self) -> HeldInterfaces {
+        self.totals.held
     }
 
     /// Number of dead letters of all interfaces, parked messages included.
@@ -170,11 +225,18 @@ impl State {
     /// is anything to forget. Read from memory alone.
     #[must_use]
     pub fn forgettable(&self, interface: &Interface, now: ClusterTime) -> Option<Sequence> {
+        if interface.is_held() {
+            return None;
+        }
         let last = interface.finished_through();
-        let through =
+        let mut through =
             interface
                 .hours
                 .over_through(interface.config.keep_record_hours.into(), now, last);
+        if interface.awaits_resends(now).is_some() {
+            // Known messages keep their records, however old they are.
+            through = through.min(Sequence(interface.known_from().0.saturating_sub(1)));
+        }
         let share = self.totals.share(self.interfaces.len());
         let forgets = through > interface.forgotten_through
             || interface.bodies_over_through(now) > interface.bodies_forgotten_through

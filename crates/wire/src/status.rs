@@ -73,7 +73,8 @@ pub const fn reason_of(refusal: &Refusal) -> Reason {
         | Refusal::IdentitiesFull
         | Refusal::GrantsFull(_)
         | Refusal::DeniedSerialsFull => Reason::CapReached,
-        Refusal::AuditRetention(_) => Reason::InvalidField,
+        Refusal::AuditRetention(_) | Refusal::OldIncarnation { .. } => Reason::InvalidField,
+        Refusal::RestoresFull => Reason::CapReached,
     }
 }
 

@@ -23,13 +23,8 @@ const TIME_MS_MAX: u64 = 253_402_300_799_000;
 
 impl CommandContext<'_> {
     pub(super) fn change_access(&mut self, command: ChangeAccess) -> Result<Reply, Refusal> {
-        if self.level < FeatureLevel::V3 {
-            return Err(Refusal::FeatureLevel {
-                feature: "changing tokens, roles or the audit retention".to_owned(),
-                needed: FeatureLevel::V3,
-                level: self.level,
-            });
-        }
+        let feature = "changing tokens, roles or the audit retention";
+        self.check_level(FeatureLevel::V3, feature)?;
         let now = command.now;
         let changed = match command.change {
             AccessChange::CreateToken {

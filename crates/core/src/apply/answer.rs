@@ -200,7 +200,7 @@ impl InterfaceContext<'_> {
         let until = self.clock.cluster_time.after_ms(after_ms);
         let at = self.clock.wall_time;
         let destination = self.destination(number);
-        destination.suspended_until = until;
+        destination.suspend_until(until);
         destination.repeats = destination
             .repeats
             .saturating_add(u32::from(kind == TryKind::Sent));

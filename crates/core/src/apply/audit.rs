@@ -16,7 +16,7 @@ const CHANGES_MAX: usize = 20;
 
 impl CommandContext<'_> {
     /// Applies an operator's command. One that is refused leaves no row, unless it has broken an invariant first;
-    /// nor does a change of access that changed nothing.
+    /// nor does one whose reply says that it changed nothing.
     pub(super) fn operate(&mut self, operated: Operate) -> Reply {
         let id = operated.command.interface();
         let is_quarantined = |state: &State| {
@@ -33,7 +33,8 @@ impl CommandContext<'_> {
         let broke_it = !was_quarantined && is_quarantined(self.state);
         let changed = match reply {
             Reply::Refused(_) => broke_it,
-            Reply::AccessChanged { changed } => changed,
+            Reply::AccessChanged { changed } | Reply::Received { changed, .. } => changed,
+            Reply::Released { interfaces } => interfaces > 0,
             Reply::AuditRetention { previous_days } => {
                 previous_days != self.state.audit.retention_days
             }
@@ -79,7 +80,7 @@ impl CommandContext<'_> {
         Ok(Reply::AuditRetention { previous_days })
     }
 
-    fn add_audit_row(&mut self, mut row: AuditRow) {
+    pub(super) fn add_audit_row(&mut self, mut row: AuditRow) {
         let state = &mut *self.state;
         row.at = state.clock.wall_time;
         let begins_day = state.audit.add(&mut row, state.clock.cluster_time);
@@ -174,6 +175,11 @@ impl CommandContext<'_> {
             Command::ResumeDelivery(c) => {
                 ("resume", format!("deliveries to {}", name(c.destination)))
             }
+            Command::MarkReceived(c) => {
+                let detail = format!("through {}", at(c.through, Some(c.destination)));
+                ("received", detail)
+            }
+            Command::ReleaseInterfaces(c) => return c.audit_row(self.state),
             Command::SetProducerSequence(c) => {
                 let detail = format!("producer {} from {} to {}", c.producer, c.from, c.to);
                 ("renumber", detail)

@@ -29,6 +29,14 @@ impl InterfaceContext<'_> {
         self.interface.rare.edits.insert(origin, edits);
         self.put(Key::Edits(id, origin), Row::Edits(edits));
         let body = BodyId::of(origin).edited(edits);
+        let incarnation = self.interface.incarnation;
+        if self.interface.incarnation_of(body) != incarnation {
+            // A lost history may have used this number for other contents.
+            let later = self.interface.rare.later_edits.entry(origin).or_default();
+            later.push((edits, incarnation));
+            let row = Row::LaterEdits(later.clone());
+            self.put(Key::LaterEdits(id, origin), row);
+        }
         let contents = Contents {
             body,
             payload_bytes: u32::try_from(edit.payload.len())
@@ -97,10 +105,18 @@ impl InterfaceContext<'_> {
         let Some(edits) = interface.edits.get(&origin).copied() else {
             return self.delete_body(BodyId::of(origin), header_rows);
         };
-        self.interface.rare.edits.remove(&origin);
-        self.delete(Key::Edits(self.interface.id, origin));
+        self.forget_edits(origin);
         for edits in 0..=edits {
             self.delete_body(BodyId::of(origin).edited(edits), ALL_ROWS);
+        }
+    }
+
+    fn forget_edits(&mut self, origin: Sequence) {
+        let id = self.interface.id;
+        self.interface.rare.edits.remove(&origin);
+        self.delete(Key::Edits(id, origin));
+        if self.interface.rare.later_edits.remove(&origin).is_some() {
+            self.delete(Key::LaterEdits(id, origin));
         }
     }
 
@@ -184,8 +200,7 @@ impl InterfaceContext<'_> {
             .map(|(origin, _)| *origin);
         let unneeded = edited.filter(|origin| needed.binary_search(origin).is_err());
         for origin in unneeded.collect::<Vec<_>>() {
-            self.interface.rare.edits.remove(&origin);
-            self.delete(Key::Edits(self.interface.id, origin));
+            self.forget_edits(origin);
         }
         for needed in needed.into_iter().chain([through.next()]) {
             if from < needed {

@@ -125,7 +125,7 @@ impl InterfaceContext<'_> {
             // The skip marker in its place has not been tried yet.
             let now = self.clock.cluster_time;
             let destination = self.destination(number);
-            destination.suspended_until = destination.suspended_until.min(now);
+            destination.end_suspension(now);
             destination.head_is_done();
         }
         self.begin_epoch(number);

@@ -20,7 +20,7 @@ impl InterfaceContext<'_> {
         let now = self.clock.cluster_time;
         let destination = self.destination(number);
         destination.checkpoint = through;
-        destination.suspended_until = destination.suspended_until.min(now);
+        destination.end_suspension(now);
         destination.head_is_done();
         self.pass_over_up_to(number, PASSED_AT_ONCE);
         self.pass_over(number);

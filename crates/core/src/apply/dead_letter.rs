@@ -112,7 +112,8 @@ impl InterfaceContext<'_> {
     pub(super) fn derived_id(&mut self, old: MessageId) -> Result<MessageId, Refusal> {
         for _ in 0..DERIVED_IDS_TRIED {
             self.interface.rare.redrives += 1;
-            let message_id = old.derived(self.interface.redrives);
+            let offset = self.interface.incarnation.derived_id_offset();
+            let message_id = old.derived(offset.wrapping_add(self.interface.redrives));
             let known = match self.level == FeatureLevel::V1 {
                 true => self.interface.sequence_of(message_id),
                 false => self.interface.newest_of(message_id),

@@ -29,6 +29,7 @@ impl CommandContext<'_> {
         let number = command.destination;
         context.check_turn(number, command.turn)?;
         let now = context.clock.cluster_time;
+        context.end_ahead_hold(number);
         if context.destination(number).suspended_until > now {
             context.deliver_again(number);
         }
@@ -42,7 +43,7 @@ impl CommandContext<'_> {
         let (number, sequence) = (command.destination, command.sequence);
         let destination = context.known_destination(number)?;
         let (checkpoint, current) = (destination.checkpoint, destination.epoch);
-        if command.epoch > current {
+        if command.epoch > current || context.interface.is_lost_delivery(command.epoch, sequence) {
             let given = command.epoch;
             return Err(Refusal::WrongEpoch { given, current });
         }

@@ -92,7 +92,7 @@ impl InterfaceContext<'_> {
 
     /// Stops keeping the ids that were given up too long ago; some at a time.
     pub(super) fn release_old_ids(&mut self) {
-        let now = self.clock.cluster_time;
+        let now = self.interface.dedup_time(self.clock.cluster_time);
         for _ in 0..FORGOTTEN_AT_ONCE {
             match self.interface.variants.oldest_retained() {
                 Some((since, _)) if is_over(hour_of(since), DEDUP_HOURS, now) => {

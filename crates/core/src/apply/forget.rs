@@ -11,6 +11,9 @@ impl CommandContext<'_> {
     /// forgotten by several commands: see [`State::forgettable`](crate::State::forgettable).
     pub(super) fn forget_finished(&mut self, command: &ForgetFinished) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
+        if context.interface.is_held() {
+            return Ok(Reply::Done);
+        }
         context.forget_known();
         let (interface, now) = (&*context.interface, context.clock.cluster_time);
         let old = interface.bodies_over_through(now);

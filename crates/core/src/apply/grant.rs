@@ -12,11 +12,17 @@ impl CommandContext<'_> {
         let mut context = self.interface(command.interface)?;
         let number = command.destination;
         let checkpoint = context.known_destination(number)?.checkpoint;
-        if let Some((incarnation, sequence)) = command.position {
-            context.check_position(incarnation, sequence)?;
-            if sequence > checkpoint {
-                context.acknowledge(number, sequence);
+        match command.position {
+            Some((incarnation, sequence)) if context.is_earlier(incarnation) => {
+                context.present_earlier_position(number, incarnation, sequence);
             }
+            Some((incarnation, sequence)) => {
+                context.check_position(incarnation, sequence)?;
+                if sequence > checkpoint {
+                    context.acknowledge(number, sequence);
+                }
+            }
+            None => {}
         }
         let destination = &mut context.interface.destinations[usize::from(number.0)];
         destination.epoch = context.rules.next_epoch(destination.epoch);
@@ -96,6 +102,13 @@ impl InterfaceContext<'_> {
             // At the dead letters' cap it stays the head, and the next loss tries again.
             let _ = self.refuse_delivery(number, head, failure, attempts);
         }
+    }
+
+    /// True if the interface can have had this incarnation before its current one.
+    fn is_earlier(&self, incarnation: Incarnation) -> bool {
+        let first = self.interface.branches().first();
+        first.is_some_and(|first| first.incarnation <= incarnation)
+            && incarnation < self.interface.incarnation
     }
 
     fn check_position(&self, incarnation: Incarnation, sequence: Sequence) -> Result<(), Refusal> {

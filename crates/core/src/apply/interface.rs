@@ -23,6 +23,10 @@ impl CommandContext<'_> {
             return Err(Refusal::InterfaceExists(there.name.to_string()));
         }
         let mut interface = Interface::new(id, command.name, command.config);
+        interface.incarnation = self.state.incarnation();
+        for destination in &mut interface.destinations {
+            destination.epoch = interface.incarnation.first_epoch();
+        }
         if interface.config.paused && self.level >= FeatureLevel::V2 {
             interface.clock.stop(self.state.clock.cluster_time.0);
         }
@@ -142,6 +146,7 @@ impl CommandContext<'_> {
             let totals = &mut self.state.totals;
             totals.dedup_messages -= u64::from(interface.config.dedup_messages);
             totals.unheard -= unheard;
+            totals.held.remove(&interface);
             totals.dead_letters -= dead_letters;
             totals.discarded -= interface.variants.retained();
             self.state.letters.0.retain(|(of, _), _| *of != id);
@@ -210,10 +215,10 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Stops the interface's clock while it is paused.
-    fn set_paused(&mut self, paused: bool) {
+    /// Stops the interface's clock while it is paused or its delivery is held.
+    pub(super) fn set_paused(&mut self, paused: bool) {
         let now = self.clock.cluster_time.0;
-        match paused {
+        match paused || self.interface.is_delivery_held() {
             true if self.level == FeatureLevel::V1 => {}
             true => self.interface.clock.stop(now),
             false => self.interface.clock.start(now),

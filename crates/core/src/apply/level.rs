@@ -2,8 +2,9 @@
 
 use super::CommandContext;
 use crate::command::RaiseLevel;
+use crate::level::FeatureLevel;
 use crate::mutation::{Key, Mutation, Row};
-use crate::reply::Reply;
+use crate::reply::{Refusal, Reply};
 
 impl CommandContext<'_> {
     /// The commands after this one are applied at the new level. A level never decreases.
@@ -15,5 +16,17 @@ impl CommandContext<'_> {
             self.state.mutations.push(Mutation::Put(Key::Level, row));
         }
         Reply::Done
+    }
+
+    /// Refuses a feature below the level that it needs.
+    pub(super) fn check_level(&self, needed: FeatureLevel, feature: &str) -> Result<(), Refusal> {
+        match self.level >= needed {
+            true => Ok(()),
+            false => Err(Refusal::FeatureLevel {
+                feature: feature.to_owned(),
+                needed,
+                level: self.level,
+            }),
+        }
     }
 }

@@ -7,7 +7,7 @@
 use super::{CommandContext, InterfaceContext};
 use crate::command::{AbandonOrder, AddItems, BeginOrder, ExpireOrder, FinishOrder, Ingest};
 use crate::effect::Effect;
-use crate::ids::{MessageId, Sequence};
+use crate::ids::{ClusterTime, MessageId, Sequence};
 use crate::interface::{Order, OrderItem, OrderRow, Sent};
 use crate::level::FeatureLevel;
 use crate::limits::{ORDER_ITEMS_MAX, ORDERS_MAX};
@@ -34,7 +34,7 @@ impl CommandContext<'_> {
         }
         let row = OrderRow {
             begun_at: context.clock.wall_time,
-            expires: context.clock.cluster_time.after_ms(command.ttl_ms),
+            expires: context.order_time().after_ms(command.ttl_ms),
             expired_at: None,
             key: command.key,
         };
@@ -165,10 +165,10 @@ impl CommandContext<'_> {
     /// Keeps an order that was left open for too long for a person.
     pub(super) fn expire_order(&mut self, command: &ExpireOrder) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
-        let (id, clock) = (command.order, context.clock);
+        let (id, clock, now) = (command.order, context.clock, context.order_time());
         let order = context.interface.rare.orders.get_mut(&id);
         let order = order.filter(|order| order.row.expired_at.is_none());
-        let Some(order) = order.filter(|order| order.row.expires <= clock.cluster_time) else {
+        let Some(order) = order.filter(|order| order.row.expires <= now) else {
             return Err(Refusal::UnknownOrder(id));
         };
         order.row.expired_at = Some(clock.wall_time);
@@ -180,6 +180,10 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
+    fn order_time(&self) -> ClusterTime {
+        self.interface.order_time(self.clock.cluster_time)
+    }
+
     /// The sequence that an order has, unless it is open again to be corrected.
     fn finished_as(&self, id: MessageId) -> Option<Sequence> {
         let sequence = self.interface.newest_of(id);
@@ -190,8 +194,7 @@ impl InterfaceContext<'_> {
     fn open_order(&self, id: MessageId, by_hand: bool) -> Result<&Order, Refusal> {
         let order = self.interface.orders.get(&id);
         let order = order.ok_or(Refusal::UnknownOrder(id))?;
-        let is_over =
-            order.row.expired_at.is_some() || order.row.expires <= self.clock.cluster_time;
+        let is_over = order.row.expired_at.is_some() || order.row.expires <= self.order_time();
         match is_over && !by_hand {
             true => Err(Refusal::OrderExpired(id)),
             false => Ok(order),

@@ -26,7 +26,8 @@ impl InterfaceContext<'_> {
                 self.finish();
             }
             // What is moved to the tail for a destination is to be released there.
-            if !self.screen_destinations() {
+            let has_screened = self.screen_destinations();
+            if !self.acknowledge_received() && !has_screened {
                 break;
             }
         }

@@ -21,11 +21,16 @@ use std::collections::VecDeque;
 impl InterfaceContext<'_> {
     /// Most finished messages that this interface may remember.
     fn kept_max(&self) -> usize {
-        self.interface.kept_max(self.totals.share(self.interfaces))
+        let share = self.totals.share(self.interfaces);
+        self.interface.kept_max(share, self.clock.cluster_time)
     }
 
     /// Notes that a session sent a new message, under `sequence`, and has heard the answers through `heard`.
     pub(super) fn hear(&mut self, id: ProducerSession, heard: Sequence, sequence: Sequence) {
+        let heard = match self.was_heard_before_restore(id, heard, sequence) {
+            true => Sequence::ZERO,
+            false => heard,
+        };
         let sessions = &mut self.interface.sessions;
         let mut session = match sessions.iter().position(|there| there.id == id) {
             Some(at) => sessions.remove(at),
@@ -148,7 +153,7 @@ impl InterfaceContext<'_> {
 
     /// Forgets messages that finished too long ago, or exceed what the interface may remember now; some at a time.
     pub(super) fn forget_known(&mut self) {
-        let now = self.clock.cluster_time;
+        let now = self.interface.dedup_time(self.clock.cluster_time);
         let kept_max = self.kept_max();
         for _ in 0..FORGOTTEN_AT_ONCE {
             let interface = &mut *self.interface;

@@ -229,7 +229,7 @@ impl InterfaceContext<'_> {
     pub(super) fn deliver_again(&mut self, number: DestinationNumber) {
         let now = self.clock.cluster_time;
         let destination = self.destination(number);
-        destination.suspended_until = destination.suspended_until.min(now);
+        destination.end_suspension(now);
         if destination.refused.is_some() {
             destination.change_details(|details| {
                 details.refused = None;

@@ -1,6 +1,6 @@
 //! A destination: its checkpoint, its grant, and what is known about its head.
 
-use super::{Contents, FailCause};
+use super::{Contents, FailCause, Receiver};
 use crate::ids::{ClusterTime, ConsumerId, DestinationNumber, Epoch, Sequence, Turn, WallTime};
 use crate::limits::{RENUMBERINGS_MAX, TRIES_MAX, TRY_REASON_BYTES_MAX};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -67,6 +67,9 @@ pub struct DestinationExtension {
     pub screened_through: Sequence,
     /// The numbers that it had before its current one, oldest first.
     pub earlier_numbers: Vec<Renumbered>,
+    /// What the receiver has beyond the checkpoint. A row has it only where it is not the default.
+    #[serde(skip)]
+    pub receiver: Receiver,
 }
 
 /// The number by which the records of some sequences name a destination.
@@ -92,6 +95,10 @@ static NONE: DestinationDetails = DestinationDetails {
         reported_through: None,
         screened_through: Sequence::ZERO,
         earlier_numbers: Vec::new(),
+        receiver: Receiver {
+            received_through: Sequence::ZERO,
+            ahead: None,
+        },
     },
 };
 

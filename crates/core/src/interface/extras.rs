@@ -4,7 +4,7 @@ use super::held_keys::ParkedByKey;
 use super::kept_bodies::KeptBodies;
 use super::reentered::Reentered;
 use super::{DeadLetters, HeldKey, Interface, Order, Producer, Quarantine, StageState};
-use crate::ids::{DestinationNumber, MessageId, MessageKey, Sequence, StageNumber};
+use crate::ids::{DestinationNumber, Incarnation, MessageId, MessageKey, Sequence, StageNumber};
 use crate::variants::Variants;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -42,6 +42,8 @@ pub struct InterfaceExtras {
     pub(crate) redelivered: BTreeSet<Reentered<DestinationNumber>>,
     /// Number of edits of each origin that has any.
     pub(crate) edits: BTreeMap<Sequence, u16>,
+    /// For origins that were edited in later incarnations than their own: the first edit of each, oldest first.
+    pub(crate) later_edits: BTreeMap<Sequence, Vec<(u16, Incarnation)>>,
     /// Keys whose messages are parked.
     pub held_keys: BTreeMap<MessageKey, HeldKey>,
     /// Keys whose messages are parked for one destination. Destinations without any are not here.
@@ -75,6 +77,7 @@ static NONE: InterfaceExtras = InterfaceExtras {
     bodies: BTreeMap::new(),
     made: BTreeSet::new(),
     edits: BTreeMap::new(),
+    later_edits: BTreeMap::new(),
     held_keys: BTreeMap::new(),
     parked: BTreeMap::new(),
     destination_holds: BTreeMap::new(),

@@ -268,14 +268,17 @@ impl Interface {
     }
 
     /// Most finished messages that it may remember, if no interface may remember more than `share`.
-    pub(crate) fn kept_max(&self, share: u64) -> usize {
-        let kept_max = u64::from(self.config.dedup_messages).min(share);
+    pub(crate) fn kept_max(&self, share: u64, now: ClusterTime) -> usize {
+        let restored = self.awaits_resends(now).map_or(0, |it| it.known_messages);
+        let kept_max = u64::from(self.config.dedup_messages)
+            .min(share)
+            .max(restored);
         usize::try_from(kept_max).unwrap_or(usize::MAX).max(1)
     }
 
     /// Returns true if deduplication remembers messages that are too old, or too many.
     pub(crate) fn knows_too_much(&self, share: u64, now: ClusterTime) -> bool {
-        let old = |hour: u32| is_over(hour, DEDUP_HOURS, now);
+        let old = |hour: u32| is_over(hour, DEDUP_HOURS, self.dedup_time(now));
         let oldest = match self.remembered.is_empty() {
             true => None,
             false => self.hours.of(self.known_from()),
@@ -285,7 +288,7 @@ impl Interface {
             oldest.is_some_and(|(_, unheard)| old(unheard.hour))
         };
         let discarded = self.variants.oldest_retained();
-        self.remembered.counted() > self.kept_max(share)
+        self.remembered.counted() > self.kept_max(share, now)
             || oldest.is_some_and(old)
             || discarded.is_some_and(|(since, _)| old(hour_of(since)))
             || self.sessions.iter().any(unheard)

@@ -21,7 +21,7 @@ pub struct Order {
 pub struct OrderRow {
     /// Time at which it was begun, for people.
     pub begun_at: WallTime,
-    /// Time after which it can't be finished by its producer.
+    /// Time after which it can't be finished by its producer, by [`Interface::order_time`].
     pub expires: ClusterTime,
     /// Time at which it was found to have been left open, for people: it is kept for a person since.
     pub expired_at: Option<WallTime>,

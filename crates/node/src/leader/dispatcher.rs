@@ -595,7 +595,7 @@ impl Dispatcher {
             worker.frame.push(Assignment {
                 message,
                 interface: Arc::clone(&interface.name),
-                incarnation: interface.incarnation,
+                incarnation: interface.incarnation_of(slot.body),
                 stage: Arc::clone(&self.queues[queue].name),
                 stage_number: slot.stage,
                 turn: slot.turn,

@@ -88,7 +88,7 @@ pub struct Assignment {
     pub message: MessageRef,
     /// The interface's name.
     pub interface: Arc<str>,
-    /// The interface's incarnation.
+    /// The incarnation in which the message's origin was accepted, or its contents were last edited.
     pub incarnation: Incarnation,
     /// The stage.
     pub stage: Arc<str>,

@@ -95,10 +95,14 @@ impl Holds {
 /// interface's clock stands still.
 fn end_of(state: &State, (id, period): Place) -> Option<ClusterTime> {
     let interface = state.interface(id)?;
-    let stands_still = interface.clock.is_stopped() && !matches!(period, Period::Order(_));
+    let stands_still = match period {
+        Period::Order(_) => interface.is_ingest_held(),
+        Period::Message | Period::Delivery(_) => interface.clock.is_stopped(),
+    };
     if interface.quarantined().is_some() || stands_still {
         return None;
     }
+    let now = state.cluster_time();
     let until_ms = match period {
         Period::Message => {
             let head = interface.slot(interface.watermark.next())?;
@@ -113,10 +117,11 @@ fn end_of(state: &State, (id, period): Place) -> Option<ClusterTime> {
         }
         Period::Order(order) => {
             let row = &interface.orders.get(&order)?.row;
-            return row.expired_at.is_none().then_some(row.expires);
+            let held_ms = now.0 - interface.order_time(now).0;
+            let expires = row.expires.after_ms(held_ms);
+            return row.expired_at.is_none().then_some(expires);
         }
     };
-    let now = state.cluster_time();
     let left_ms = until_ms.saturating_sub(interface.time_ms(now));
     Some(now.after_ms(left_ms))
 }

@@ -208,7 +208,7 @@ impl Dispatcher {
     ) -> Option<ClusterTime> {
         let outage = interface.outage(stage)?;
         let name = interface.stage_name(stage);
-        if interface.config.paused || interface.probe(stage).is_some() {
+        if interface.is_work_stopped() || interface.probe(stage).is_some() {
             return None;
         }
         if outage.until > now.cluster {

@@ -509,7 +509,7 @@ impl Assignable {
 
 /// What may be assigned of an interface's messages in this stage.
 pub(crate) fn assignable(interface: &Interface, stage: &str) -> Assignable {
-    if interface.config.paused || interface.quarantined().is_some() {
+    if interface.is_work_stopped() || interface.quarantined().is_some() {
         return Assignable::Nothing;
     }
     if interface.stages.is_empty() {

@@ -85,7 +85,7 @@ impl Releaser {
                 releaser.follow_suspension(state, key, now);
                 if destination.holder.is_some() {
                     let queue = releaser.queue(interface, key, now);
-                    if destination.is_open(now.cluster) {
+                    if interface.sends_to(destination, now.cluster) {
                         // The leader before may have sent it.
                         queue.last_sent = (destination.epoch, interface.sendable_through(number));
                     }
@@ -535,7 +535,7 @@ impl Releaser {
                 };
                 queue.is_changed = false;
                 if let Some((interface, destination)) = find(state, *key)
-                    && destination.is_open(now.cluster)
+                    && interface.sends_to(destination, now.cluster)
                     && interface.quarantined().is_none()
                 {
                     queue.pump(interface, destination);

@@ -14,7 +14,7 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
 use std::collections::HashMap;
 use std::hint::black_box;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 /// Subscriptions of all consumers at once: some 250 MB of memory. One stream may have half of them, which is five
@@ -57,6 +57,8 @@ pub struct InterfaceView {
     config: RwLock<Arc<InterfaceConfig>>,
     /// Reason to accept nothing, while the interface is quarantined.
     quarantined: RwLock<Option<Arc<str>>>,
+    /// True from a restore until an operator releases its ingest.
+    is_ingest_held: AtomicBool,
     last: AtomicU64,
     watermark: AtomicU64,
     finished: AtomicU64,
@@ -162,6 +164,7 @@ impl Admission {
             name: Arc::clone(&interface.name),
             config: RwLock::new(Arc::clone(&interface.config)),
             quarantined: RwLock::new(interface.quarantine_text().map(Arc::from)),
+            is_ingest_held: AtomicBool::new(interface.is_ingest_held()),
             last: AtomicU64::new(interface.last_sequence.0),
             watermark: AtomicU64::new(interface.watermark.0),
             finished: AtomicU64::new(interface.finished_through().0),
@@ -233,7 +236,12 @@ impl Admission {
             bytes: 0,
         };
         let wanted = bytes.len() as u64;
-        let refusal = if config.paused {
+        let refusal = if view.is_ingest_held.load(Ordering::Relaxed) {
+            Some(view.paused(
+                "held after a restore: it accepts no new messages until an operator runs `ordo interface release` \
+                 with --ingest",
+            ))
+        } else if config.paused {
             Some(view.paused("paused"))
         } else if config.draining {
             Some(view.paused("draining: it accepts no new messages and finishes those it has"))
@@ -321,8 +329,10 @@ impl InterfaceView {
             .store(interface.dead_letters.len() as u64, Ordering::Relaxed);
     }
 
-    /// Takes over how the interface is configured, and if it is quarantined.
+    /// Takes over how the interface is configured, and if it is quarantined or held.
     fn configure(&self, interface: &Interface) {
+        self.is_ingest_held
+            .store(interface.is_ingest_held(), Ordering::Relaxed);
         let quarantined = self.quarantined.write();
         *quarantined.unwrap_or_else(PoisonError::into_inner) =
             interface.quarantine_text().map(Arc::from);

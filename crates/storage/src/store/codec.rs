@@ -143,6 +143,7 @@ mod tests {
     fn of_interface(id: InterfaceId) -> Vec<Key> {
         let mut keys = vec![
             Key::Config(id),
+            Key::Restored(id),
             Key::Quarantine(id),
             Key::Counters(id),
             Key::Hours(id),
@@ -178,6 +179,7 @@ mod tests {
                 Key::Unheard(id, at),
                 Key::Variant(id, at),
                 Key::Edits(id, at),
+                Key::LaterEdits(id, at),
                 Key::KeptBody(id, at),
                 Key::Fingerprint(id, at),
                 Key::Record(id, at),

@@ -12,12 +12,14 @@
 //! | `10` | clock | |
 //! | `11` | feature level | |
 //! | `12` | watch hours | |
+//! | `13` | restores | |
 //! | `14` | audit chain | |
 //! | `15` | audit head | |
 //! | `18` | token | identity |
 //! | `19` | grants | identity |
 //! | `1a` | denied serial | serial number |
 //! | `20` | config | interface 16 |
+//! | `22` | restored | interface 16 |
 //! | `24` | quarantine | interface 16 |
 //! | `28` | counters | interface 16 |
 //! | `2c` | hours | interface 16 |
@@ -33,6 +35,7 @@
 //! | `50` | slot | interface 16, sequence 8 |
 //! | `58` | unheard | interface 16, sequence 8 |
 //! | `5c` | variant | interface 16, sequence 8 |
+//! | `5d` | later edits | interface 16, sequence 8 |
 //! | `5e` | edits | interface 16, sequence 8 |
 //! | `5f` | kept body | interface 16, sequence 8 |
 //! | `60` | payload | interface 16, sequence 8; of an edit then its number 2 |
@@ -64,12 +67,14 @@ pub(crate) const STATE_TO: &[u8] = &[0xff];
 pub(crate) const CLOCK: u8 = 0x10;
 pub(crate) const LEVEL: u8 = 0x11;
 pub(crate) const WATCH_HOURS: u8 = 0x12;
+pub(crate) const RESTORES: u8 = 0x13;
 pub(crate) const AUDIT_CHAIN: u8 = 0x14;
 pub(crate) const AUDIT_HEAD: u8 = 0x15;
 pub(crate) const TOKEN: u8 = 0x18;
 pub(crate) const GRANTS: u8 = 0x19;
 pub(crate) const DENIED_SERIAL: u8 = 0x1a;
 pub(crate) const CONFIG: u8 = 0x20;
+pub(crate) const RESTORED: u8 = 0x22;
 pub(crate) const QUARANTINE: u8 = 0x24;
 pub(crate) const COUNTERS: u8 = 0x28;
 pub(crate) const HOURS: u8 = 0x2c;
@@ -85,6 +90,7 @@ pub(crate) const DEAD_LETTER: u8 = 0x40;
 pub(crate) const SLOT: u8 = 0x50;
 pub(crate) const UNHEARD: u8 = 0x58;
 pub(crate) const VARIANT: u8 = 0x5c;
+pub(crate) const LATER_EDITS: u8 = 0x5d;
 pub(crate) const EDITS: u8 = 0x5e;
 pub(crate) const KEPT_BODY: u8 = 0x5f;
 pub(crate) const PAYLOAD: u8 = 0x60;
@@ -100,6 +106,7 @@ pub(crate) const AUDIT: u8 = 0x88;
 /// The kinds of rows that an interface has.
 pub(crate) const OF_INTERFACES: &[u8] = &[
     CONFIG,
+    RESTORED,
     QUARANTINE,
     COUNTERS,
     HOURS,
@@ -115,6 +122,7 @@ pub(crate) const OF_INTERFACES: &[u8] = &[
     SLOT,
     UNHEARD,
     VARIANT,
+    LATER_EDITS,
     EDITS,
     KEPT_BODY,
     PAYLOAD,
@@ -167,12 +175,14 @@ pub fn encode(key: &Key, out: &mut Vec<u8>) {
         Key::Clock => out.push(CLOCK),
         Key::Level => out.push(LEVEL),
         Key::WatchHours => out.push(WATCH_HOURS),
+        Key::Restores => out.push(RESTORES),
         Key::AuditChain => out.push(AUDIT_CHAIN),
         Key::AuditHead => out.push(AUDIT_HEAD),
         Key::Token(identity) => named(out, TOKEN, identity),
         Key::Grants(identity) => named(out, GRANTS, identity),
         Key::DeniedSerial(serial) => named(out, DENIED_SERIAL, serial),
         Key::Config(id) => interface(out, CONFIG, *id),
+        Key::Restored(id) => interface(out, RESTORED, *id),
         Key::Quarantine(id) => interface(out, QUARANTINE, *id),
         Key::Counters(id) => interface(out, COUNTERS, *id),
         Key::Hours(id) => interface(out, HOURS, *id),
@@ -208,6 +218,7 @@ pub fn encode(key: &Key, out: &mut Vec<u8>) {
         Key::Slot(id, at) => sequence(out, SLOT, *id, *at),
         Key::Unheard(id, at) => sequence(out, UNHEARD, *id, *at),
         Key::Variant(id, at) => sequence(out, VARIANT, *id, *at),
+        Key::LaterEdits(id, at) => sequence(out, LATER_EDITS, *id, *at),
         Key::Edits(id, at) => sequence(out, EDITS, *id, *at),
         Key::KeptBody(id, at) => sequence(out, KEPT_BODY, *id, *at),
         Key::Fingerprint(id, at) => sequence(out, FINGERPRINT, *id, *at),
@@ -299,6 +310,7 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
         CLOCK => return Some(Key::Clock),
         LEVEL => return Some(Key::Level),
         WATCH_HOURS => return Some(Key::WatchHours),
+        RESTORES => return Some(Key::Restores),
         AUDIT_CHAIN => return Some(Key::AuditChain),
         AUDIT_HEAD => return Some(Key::AuditHead),
         TOKEN => return rest.text().map(Key::Token),
@@ -311,6 +323,7 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
     let id = InterfaceId(Uuid::from_bytes(rest.array()?));
     Some(match kind {
         CONFIG => Key::Config(id),
+        RESTORED => Key::Restored(id),
         QUARANTINE => Key::Quarantine(id),
         COUNTERS => Key::Counters(id),
         HOURS => Key::Hours(id),
@@ -344,6 +357,7 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
         ORDER => Key::Order(id, rest.message()?),
         ORDER_ITEM => Key::OrderItem(id, rest.message()?, rest.number()?),
         ORDER_PART => Key::OrderPart(id, rest.message()?, rest.number()?),
+        LATER_EDITS => Key::LaterEdits(id, rest.sequence()?),
         EDITS => Key::Edits(id, rest.sequence()?),
         KEPT_BODY => Key::KeptBody(id, rest.sequence()?),
         FINGERPRINT => Key::Fingerprint(id, rest.sequence()?),
@@ -494,6 +508,9 @@ pub(crate) mod tests {
         prop_oneof![
             Just(Key::Clock),
             Just(Key::WatchHours),
+            Just(Key::Restores),
+            ids().prop_map(Key::Restored),
+            (ids(), sequences()).prop_map(|(id, at)| Key::LaterEdits(id, at)),
             Just(Key::AuditChain),
             Just(Key::AuditHead),
             "token:[a-c]{1,4}".prop_map(Key::Token),
@@ -686,6 +703,9 @@ pub(crate) mod tests {
             format!("7a{i}00000009{term}{at}")
         );
         assert_eq!(hex(&Key::WatchHours), "12");
+        assert_eq!(hex(&Key::Restores), "13");
+        assert_eq!(hex(&Key::Restored(id)), format!("22{i}"));
+        assert_eq!(hex(&Key::LaterEdits(id, Sequence(7))), format!("5d{i}{at}"));
         assert_eq!(hex(&Key::Watch(9, 2)), "80000000000000000900000002");
         assert_eq!(hex(&Key::AuditChain), "14");
         assert_eq!(hex(&Key::AuditHead), "15");

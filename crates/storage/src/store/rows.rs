@@ -11,8 +11,8 @@
 //! byte) and [`MARK`]; an ingested payload that happens to end in the mark is followed by 0 and the mark.
 
 use ordo_core::{
-    ConfigRow, CountersRow, Destination, DestinationDetails, DestinationSet, Details, Key,
-    PayloadRow, Record, Row, Slot, Variant,
+    ConfigRow, CountersRow, Destination, DestinationDetails, DestinationExtension, DestinationSet,
+    Details, Key, PayloadRow, Receiver, Record, Row, Slot, Variant,
 };
 use ordo_wire::convert::{interface_config_from_entry, interface_config_to_proto};
 use ordo_wire::v1;
@@ -40,6 +40,8 @@ const DEAD_LETTER: Grew = &[&[0, 0, 0]];
 const CONFIG_AS_PROTO: u8 = 3;
 /// Version of the configurations before, which had the time limits for work behind their other fields.
 const CONFIG_WITH_WORK: u8 = 2;
+/// Version of a destination whose extension is followed by what its receiver has beyond the checkpoint.
+const DESTINATION_WITH_RECEIVER: u8 = 5;
 /// The highest version of any kind.
 const HIGHEST: u8 = 5;
 /// Marks the end of a payload that is followed by a row number. Random bytes, drawn once.
@@ -65,11 +67,14 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
         Row::Clock(row) => encode_fields(row, out),
         Row::Level(row) => encode_fields(row, out),
         Row::Config(row) => encode_config(row, out),
+        Row::Restores(row) => encode_fields(row, out),
+        Row::Restored(row) => encode_fields(row, out),
+        Row::LaterEdits(row) => encode_fields(row, out),
         Row::Quarantine(row) => encode_fields(row, out),
         Row::Counters(row) => encode_extended(row, COUNTERS, &row.work_left_after, out),
         Row::Hours(row) => encode_fields(row, out),
         Row::Stage(row) => encode_fields(row, out),
-        Row::Destination(row) => encode_extended(row, DESTINATION, &row.extension, out),
+        Row::Destination(row) => encode_destination(row, out),
         Row::Producer(row) => encode_fields(row, out),
         Row::HeldKey(row) => encode_fields(row, out),
         Row::Order(row) => encode_fields(row, out),
@@ -114,6 +119,9 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
         Key::Clock => Row::Clock(decode_fields(bytes)?),
         Key::Level => Row::Level(decode_fields(bytes)?),
         Key::Config(..) => Row::Config(decode_config(bytes)?),
+        Key::Restores => Row::Restores(decode_fields(bytes)?),
+        Key::Restored(..) => Row::Restored(decode_fields(bytes)?),
+        Key::LaterEdits(..) => Row::LaterEdits(decode_fields(bytes)?),
         Key::Quarantine(..) => Row::Quarantine(decode_fields(bytes)?),
         Key::Counters(..) => Row::Counters(decode_extended(
             bytes,
@@ -122,18 +130,7 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
         )?),
         Key::Hours(..) | Key::TermHours(..) | Key::WatchHours => Row::Hours(decode_fields(bytes)?),
         Key::Stage(..) => Row::Stage(decode_fields(bytes)?),
-        Key::Destination(..) => Row::Destination(decode_extended(
-            bytes,
-            DESTINATION,
-            |row: &mut Destination, extension| {
-                let details = row.details.take().unwrap_or_default();
-                row.details = DestinationDetails {
-                    extension,
-                    ..*details
-                }
-                .boxed();
-            },
-        )?),
+        Key::Destination(..) => Row::Destination(decode_destination(bytes)?),
         Key::Producer(..) => Row::Producer(decode_fields(bytes)?),
         Key::HeldKey(..) | Key::DestinationHold(..) => Row::HeldKey(decode_fields(bytes)?),
         Key::Order(..) => Row::Order(decode_fields(bytes)?),
@@ -226,6 +223,42 @@ fn decode_config(bytes: &[u8]) -> Result<ConfigRow, RowError> {
         }
         _ => decode_fields(bytes),
     }
+}
+
+fn encode_destination(row: &Destination, out: &mut Vec<u8>) {
+    let receiver = &row.extension.receiver;
+    if *receiver == Receiver::default() {
+        return encode_extended(row, DESTINATION, &row.extension, out);
+    }
+    encode_fields(&(row, &row.extension, receiver), out);
+    out[0] = DESTINATION_WITH_RECEIVER;
+}
+
+fn decode_destination(bytes: &[u8]) -> Result<Destination, RowError> {
+    let extend = |row: &mut Destination, extension| {
+        let details = row.details.take().unwrap_or_default();
+        row.details = DestinationDetails {
+            extension,
+            ..*details
+        }
+        .boxed();
+    };
+    let Some(fields) = bytes.strip_prefix(&[DESTINATION_WITH_RECEIVER]) else {
+        return decode_extended(bytes, DESTINATION, extend);
+    };
+    let (mut row, extension, receiver): (Destination, DestinationExtension, Receiver) =
+        read(fields, bytes.len())?;
+    if receiver == Receiver::default() {
+        return Err(RowError::Unreadable(bytes.len()));
+    }
+    extend(
+        &mut row,
+        DestinationExtension {
+            receiver,
+            ..extension
+        },
+    );
+    Ok(row)
 }
 
 /// Replaces the contents of `out` by a version byte and the encoded `fields`.

@@ -125,6 +125,9 @@ impl Model {
             | Command::ChangeAccess(_)
             | Command::RecordAction(_) => unreachable!("answered above"),
             Command::RepairInterface(_) => Reply::Done,
+            Command::Restore(_) | Command::ReleaseInterfaces(_) | Command::MarkReceived(_) => {
+                unreachable!("the model has feature level 2")
+            }
             Command::QuarantineInterface(_) | Command::RaiseLevel(_) | Command::Continue(_) => {
                 unreachable!("no choice is it")
             }

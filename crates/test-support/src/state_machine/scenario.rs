@@ -26,6 +26,7 @@
 //! raise | steps N | continue                     at level 3: delivery_on_failure=hold:key delivery_losses=
 //!                                               delivery_halt_after=, update .. discard, end .. lost=SEQUENCE,
 //!                                               resolve_key .. for=his, held for=his, lose|timeout|end .. excused
+//! restore INCARNATION | release [ingest] [delivery] | received DESTINATION SEQUENCE      at level 3
 //! watch [all] (since the last time) | find id=a|id_of=SEQUENCE|key=..|header=k:v|origin=SEQUENCE
 //! ```
 
@@ -52,6 +53,12 @@ pub fn run(text: &str) {
 /// The same, to look at what it leaves behind.
 pub fn play(text: &str) -> Scenario {
     let mut scenario = Scenario::default();
+    play_on(&mut scenario, text);
+    scenario
+}
+
+/// Runs further lines of a scenario.
+pub fn play_on(scenario: &mut Scenario, text: &str) {
     for line in text.lines().map(str::trim).filter(|line| !line.is_empty()) {
         if line.starts_with('#') {
             continue;
@@ -62,7 +69,6 @@ pub fn play(text: &str) -> Scenario {
         let expected = expected.split_whitespace().collect::<Vec<_>>().join(" ");
         assert_eq!(answer, expected, "to: {line}");
     }
-    scenario
 }
 
 #[derive(Default)]
@@ -281,6 +287,9 @@ impl Scenario {
             Reply::Ordered { sequence } => format!("ordered as {sequence}"),
             Reply::AccessChanged { changed } => format!("changed {changed}"),
             Reply::AuditRetention { previous_days } => format!("previously {previous_days} days"),
+            Reply::Released { interfaces } => format!("released {interfaces}"),
+            Reply::Received { changed: false, .. } => "unchanged".to_owned(),
+            Reply::Received { checkpoint, .. } => format!("checkpoint {checkpoint}"),
             Reply::Refused(refusal) => format!("refused: {refusal}"),
         }
     }
@@ -347,6 +356,24 @@ impl Scenario {
             }),
             "continue" => Command::Continue(ordo_core::Continue {
                 interface: self.id(words),
+            }),
+            "restore" => Command::Restore(ordo_core::Restore {
+                incarnation: Incarnation(words.at(1).parse().expect("an incarnation")),
+                previous_cluster: Uuid::nil(),
+                log_index: self.bench.index,
+                restored_to: self.bench.state.wall_time(),
+                actor: "operator".to_owned(),
+                why: String::new(),
+            }),
+            "release" => Command::ReleaseInterfaces(ordo_core::ReleaseInterfaces {
+                interfaces: self.bench.state.interfaces().map(|it| it.id).collect(),
+                ingest: words.has("ingest"),
+                delivery: words.has("delivery"),
+            }),
+            "received" => Command::MarkReceived(ordo_core::MarkReceived {
+                interface: self.id(words),
+                destination: self.destination(words.at(1)),
+                through: Sequence(words.number(2)),
             }),
             "ack" | "again" | "refused" | "unavailable" => self.answer(words),
             "skip" => Command::SkipDelivery(SkipDelivery {

@@ -8,11 +8,11 @@ use ordo_core::{
     Continue, CreateInterface, DeadLetterKey, Decision, DeleteInterface, DestinationNumber, Digest,
     DiscardDeadLetter, DiscardDeadLetters, Edit, Epoch, ExpireDeadline, ExpireOrder, FeatureLevel,
     FinishOrder, ForgetFinished, Grant, GrantEnd, Header, Incarnation, Ingest, InterfaceId, Loss,
-    MessageId, MessageKey, NewItem, NoteDelivery, Operate, Outcome, ProbeStage, ProducerSession,
-    QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter, RedriveDeadLetters,
-    RefuseIngest, RepairInterface, Report, Resend, ResendMessage, Resolve, ResolveKey,
-    ResumeDelivery, Sequence, SetProducerSequence, SkipDelivery, StageNumber, Turn,
-    UpdateInterface, WallTime,
+    MarkReceived, MessageId, MessageKey, NewItem, NoteDelivery, Operate, Outcome, ProbeStage,
+    ProducerSession, QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter,
+    RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairInterface, Report, Resend,
+    ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, Sequence, SetProducerSequence,
+    SkipDelivery, StageNumber, Turn, UpdateInterface, WallTime,
 };
 use std::num::NonZeroU64;
 use uuid::Uuid;
@@ -111,6 +111,28 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 epoch: Epoch(c.epoch),
                 code: c.code,
                 text: c.text,
+            }),
+            From::Restore(c) => Command::Restore(Restore {
+                incarnation: Incarnation(c.incarnation),
+                previous_cluster: uuid(&c.previous_cluster_id, "previous_cluster_id")?,
+                log_index: c.log_index,
+                restored_to: WallTime(c.restored_to_ms),
+                actor: c.actor,
+                why: c.why,
+            }),
+            From::ReleaseInterfaces(c) => Command::ReleaseInterfaces(ReleaseInterfaces {
+                interfaces: c
+                    .interface_ids
+                    .iter()
+                    .map(|id| interface(id))
+                    .collect::<Result<_, _>>()?,
+                ingest: c.ingest,
+                delivery: c.delivery,
+            }),
+            From::MarkReceived(c) => Command::MarkReceived(MarkReceived {
+                interface: interface(&c.interface_id)?,
+                destination: destination(c.destination)?,
+                through: Sequence(c.through),
             }),
             From::SetProducerSequence(c) => Command::SetProducerSequence(SetProducerSequence {
                 interface: interface(&c.interface_id)?,

@@ -104,6 +104,24 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             code: c.code.clone(),
             text: c.text.clone(),
         }),
+        Command::Restore(c) => To::Restore(proto::Restore {
+            incarnation: c.incarnation.0,
+            previous_cluster_id: id(c.previous_cluster),
+            log_index: c.log_index,
+            restored_to_ms: c.restored_to.0,
+            actor: c.actor.clone(),
+            why: c.why.clone(),
+        }),
+        Command::ReleaseInterfaces(c) => To::ReleaseInterfaces(proto::ReleaseInterfaces {
+            interface_ids: c.interfaces.iter().map(|it| id(it.0)).collect(),
+            ingest: c.ingest,
+            delivery: c.delivery,
+        }),
+        Command::MarkReceived(c) => To::MarkReceived(proto::MarkReceived {
+            interface_id: id(c.interface.0),
+            destination: c.destination.0.into(),
+            through: c.through.0,
+        }),
         Command::SetProducerSequence(c) => To::SetProducerSequence(proto::SetProducerSequence {
             interface_id: id(c.interface.0),
             producer: c.producer.clone(),

@@ -393,7 +393,7 @@ impl Producer {
         };
         let expired = request.expired;
         let list = move |interface: &Interface, view: &LeaderView<'_>| {
-            let now = view.cluster_time().0;
+            let now = interface.order_time(view.cluster_time()).0;
             let later = interface.orders.range((Excluded(after), Unbounded));
             let wanted = later.filter(|(_, order)| !expired || order.row.expired_at.is_some());
             let orders = wanted.take(limit + 1).map(|(id, order)| v1::OpenOrder {

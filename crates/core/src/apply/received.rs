@@ -1,0 +1,127 @@
+//! What a receiver already has: its position from an earlier incarnation, and `MarkReceived`.
+//!
+//! Both set a mark, and the checkpoint follows it as far as messages could be sent. So a message below the mark still
+//! passes its stages, and one whose key is held for the destination is parked: the receiver cannot have got that one.
+
+use super::{CommandContext, InterfaceContext};
+use crate::command::MarkReceived;
+use crate::ids::{ClusterTime, DestinationNumber, Incarnation, Sequence};
+use crate::interface::{Receiver, ReceiverAhead, destination_number};
+use crate::level::FeatureLevel;
+use crate::reply::{Refusal, Reply};
+
+impl CommandContext<'_> {
+    pub(super) fn mark_received(&mut self, command: MarkReceived) -> Result<Reply, Refusal> {
+        self.check_level(FeatureLevel::V3, "marking messages as received")?;
+        let mut context = self.interface(command.interface)?;
+        let (number, through) = (command.destination, command.through);
+        let destination = context.known_destination(number)?;
+        let last = context.interface.last_sequence;
+        if through > last {
+            return Err(Refusal::UnknownSequence(through, last));
+        }
+        let mark = Some(through).filter(|through| *through > destination.checkpoint);
+        let changed = mark != destination.received_through() || destination.ahead().is_some();
+        if changed {
+            context.end_ahead_hold(number);
+            // The consumer drops the deliveries that it has not begun.
+            context.begin_epoch(number);
+            context.set_received_through(number, through);
+        }
+        let destination = context.destination(number);
+        Ok(Reply::Received {
+            checkpoint: destination.checkpoint,
+            turn: destination.turn,
+            changed,
+        })
+    }
+}
+
+impl InterfaceContext<'_> {
+    /// Takes a position of an earlier incarnation as an acknowledgment up to that incarnation's branch point, and holds
+    /// the destination if it is beyond.
+    pub(super) fn present_earlier_position(
+        &mut self,
+        number: DestinationNumber,
+        incarnation: Incarnation,
+        sequence: Sequence,
+    ) {
+        let mut branches = self.interface.branches().iter().copied();
+        let branch = branches.find(|branch| branch.incarnation == incarnation);
+        let counted = branch.map_or(Sequence::ZERO, |branch| {
+            self.rules.old_position_counts(branch.watermark, sequence)
+        });
+        let through = counted.min(self.interface.last_sequence);
+        let destination = self.destination(number);
+        let before = destination.extension.receiver;
+        if through > destination.checkpoint.max(before.received_through) {
+            self.set_received_through(number, through);
+        }
+        let covers =
+            |old: ReceiverAhead| old.incarnation == incarnation && sequence <= old.sequence;
+        if sequence <= counted || before.ahead.is_some_and(covers) {
+            return;
+        }
+        let ahead = ReceiverAhead {
+            incarnation,
+            sequence,
+            branch,
+            is_decided: false,
+        };
+        self.change_receiver(number, |receiver| receiver.ahead = Some(ahead));
+        let destination = self.destination(number);
+        destination.suspended_until = ClusterTime::NEVER;
+        destination.turn = destination.turn.next();
+    }
+
+    /// Ends the hold of a receiver that is ahead. Its position is kept, so that it does not hold the destination again.
+    pub(super) fn end_ahead_hold(&mut self, number: DestinationNumber) {
+        let Some(mut ahead) = self.destination(number).ahead().copied() else {
+            return;
+        };
+        ahead.is_decided = true;
+        self.change_receiver(number, |receiver| receiver.ahead = Some(ahead));
+        self.deliver_again(number);
+    }
+
+    fn set_received_through(&mut self, number: DestinationNumber, through: Sequence) {
+        self.change_receiver(number, |receiver| receiver.received_through = through);
+        self.release();
+    }
+
+    /// Moves each checkpoint toward its mark. Returns true if one moved.
+    #[inline]
+    pub(super) fn acknowledge_received(&mut self) -> bool {
+        let mut moved = false;
+        for index in 0..self.interface.destinations.len() {
+            let destination = &self.interface.destinations[index];
+            let mark = destination.extension.receiver.received_through;
+            if mark != Sequence::ZERO {
+                moved |= self.follow_mark(destination_number(index), mark);
+            }
+        }
+        moved
+    }
+
+    #[cold]
+    fn follow_mark(&mut self, number: DestinationNumber, mark: Sequence) -> bool {
+        let through = mark.min(self.interface.sendable_through(number));
+        let before = self.destination(number).checkpoint;
+        if through > before {
+            self.acknowledge(number, through);
+        }
+        let checkpoint = self.destination(number).checkpoint;
+        if checkpoint >= mark {
+            self.change_receiver(number, |receiver| {
+                receiver.received_through = Sequence::ZERO;
+            });
+        }
+        checkpoint != before
+    }
+
+    fn change_receiver(&mut self, number: DestinationNumber, change: impl FnOnce(&mut Receiver)) {
+        self.destination(number)
+            .change_details(|details| change(&mut details.extension.receiver));
+        self.destination_changed(number);
+    }
+}

@@ -1,0 +1,199 @@
+//! `Restore` and `ReleaseInterfaces`: a new incarnation begins with every interface held, until an operator releases it.
+
+use super::{CommandContext, InterfaceContext};
+use crate::audit::AuditRow;
+use crate::command::{ReleaseInterfaces, Restore, RunPosition};
+use crate::effect::Effect;
+use crate::ids::{ClusterTime, Incarnation, InterfaceId, ProducerSession, Sequence};
+use crate::incarnation::RestorePoint;
+use crate::interface::{Branch, Interface, Restored, destination_number};
+use crate::level::FeatureLevel;
+use crate::limits::{RESEND_MS, RESTORES_MAX, SESSIONS_MAX};
+use crate::mutation::{Key, Mutation, Row};
+use crate::reply::{Refusal, Reply};
+use crate::state::State;
+
+impl CommandContext<'_> {
+    pub(super) fn restore(&mut self, command: Restore) -> Result<Reply, Refusal> {
+        self.check_level(FeatureLevel::V3, "a restore")?;
+        let (given, current) = (command.incarnation, self.state.incarnation());
+        if given <= current {
+            return Err(Refusal::OldIncarnation { given, current });
+        }
+        if self.state.restores.len() >= RESTORES_MAX {
+            return Err(Refusal::RestoresFull);
+        }
+        let ids: Vec<InterfaceId> = self.state.interfaces().map(|it| it.id).collect();
+        for id in &ids {
+            self.any_interface(*id)?.branch(given);
+        }
+        let state = &mut *self.state;
+        state.restores.push(RestorePoint {
+            incarnation: given,
+            previous: current,
+            previous_cluster: command.previous_cluster,
+            log_index: command.log_index,
+            audit_number: state.audit.last,
+            restored_to: command.restored_to,
+            at: state.clock.wall_time,
+        });
+        let row = Row::Restores(state.restores.clone());
+        state.mutations.push(Mutation::Put(Key::Restores, row));
+        // The new cluster's terms need not be above those of the old one.
+        state.clock.position = RunPosition::default();
+        let detail = format!(
+            "cluster {} through log entry {}, from incarnation {current} to {given}; interfaces held: {}",
+            command.previous_cluster,
+            command.log_index,
+            ids.len()
+        );
+        self.add_audit_row(AuditRow {
+            actor: command.actor,
+            why: command.why,
+            action: "restore".to_owned(),
+            detail,
+            ..AuditRow::default()
+        });
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn release_interfaces(
+        &mut self,
+        command: &ReleaseInterfaces,
+    ) -> Result<Reply, Refusal> {
+        self.check_level(FeatureLevel::V3, "releasing interfaces")?;
+        let mut interfaces = 0;
+        for id in &command.interfaces {
+            if self
+                .state
+                .interface(*id)
+                .is_some_and(|it| command.changes(it))
+            {
+                self.any_interface(*id)?.end_holds(command);
+                interfaces += 1;
+            }
+        }
+        Ok(Reply::Released { interfaces })
+    }
+}
+
+impl ReleaseInterfaces {
+    /// True if an interface has a hold of a kind that this command ends.
+    #[must_use]
+    pub fn changes(&self, interface: &Interface) -> bool {
+        self.ingest && interface.is_ingest_held() || self.delivery && interface.is_delivery_held()
+    }
+
+    /// Its audit row: one for the whole batch.
+    pub(super) fn audit_row(&self, state: &State) -> AuditRow {
+        let interfaces = self.interfaces.iter().filter_map(|id| state.interface(*id));
+        let changed = interfaces.filter(|interface| self.changes(interface));
+        let mut names: Vec<&str> = changed.map(|interface| &*interface.name).collect();
+        names.sort_unstable();
+        names.dedup();
+        let holds = match (self.ingest, self.delivery) {
+            (true, true) => "ingest and delivery",
+            (true, false) => "ingest",
+            (false, _) => "delivery",
+        };
+        let (interface, detail) = match names[..] {
+            [] => ("", holds.to_owned()),
+            [name] => (name, holds.to_owned()),
+            [first, .., last] => {
+                let count = names.len();
+                let detail = format!("{holds} of {count} interfaces, from {first} to {last}");
+                ("", detail)
+            }
+        };
+        AuditRow {
+            action: "release".to_owned(),
+            interface: interface.to_owned(),
+            detail,
+            ..AuditRow::default()
+        }
+    }
+}
+
+impl InterfaceContext<'_> {
+    /// Ends the interface's incarnation, and holds the new one.
+    fn branch(&mut self, incarnation: Incarnation) {
+        let (interface, now) = (&mut *self.interface, self.clock.cluster_time);
+        let branch = Branch {
+            incarnation: std::mem::replace(&mut interface.incarnation, incarnation),
+            watermark: interface.watermark,
+            last_sequence: interface.last_sequence,
+        };
+        let known_messages = (interface.remembered.counted() + interface.slots.len()) as u64;
+        interface.touch_config();
+        self.change_holds(|restored| {
+            restored.branches.push(branch);
+            restored.delivery_held = true;
+            restored.ingest_clock.stop(now.0);
+            restored.resends_until = ClusterTime::NEVER;
+            restored.known_messages = known_messages;
+            restored.heard_before.clear();
+        });
+        for number in (0..self.interface.destinations.len()).map(destination_number) {
+            self.begin_epoch(number);
+            let destination = self.destination(number);
+            destination.epoch = destination.epoch.max(incarnation.first_epoch());
+            destination.holder = None;
+        }
+    }
+
+    fn end_holds(&mut self, command: &ReleaseInterfaces) {
+        let now = self.clock.cluster_time;
+        self.change_holds(|restored| {
+            restored.delivery_held &= !command.delivery;
+            if command.ingest && restored.ingest_clock.is_stopped() {
+                restored.ingest_clock.start(now.0);
+                restored.resends_until = now.after_ms(RESEND_MS);
+            }
+        });
+    }
+
+    /// Changes the holds, and with them the totals and the interface's clock.
+    fn change_holds(&mut self, change: impl FnOnce(&mut Restored)) {
+        self.totals.held.remove(self.interface);
+        self.change_restored(change);
+        self.totals.held.add(self.interface);
+        self.set_paused(self.interface.config.paused);
+        let interface = self.interface.id;
+        self.effect(Effect::Interface { interface });
+    }
+
+    fn change_restored(&mut self, change: impl FnOnce(&mut Restored)) {
+        let restored = self.interface.restored.get_or_insert_default();
+        change(restored);
+        let row = Row::Restored(Restored::clone(restored));
+        self.put(Key::Restored(self.interface.id), row);
+    }
+
+    /// Returns true if a session that sends the message with `sequence` heard the answer `heard` in a lost history.
+    ///
+    /// A surviving producer names that answer until it gets a new one. It shows when it is beyond the message's own
+    /// sequence, and is noted then, because the new history may reach it while the producer has still heard nothing.
+    pub(super) fn was_heard_before_restore(
+        &mut self,
+        session: ProducerSession,
+        heard: Sequence,
+        sequence: Sequence,
+    ) -> bool {
+        let Some(restored) = self.interface.restored.as_deref() else {
+            return false;
+        };
+        if restored.heard_before.contains(&(session, heard)) {
+            return true;
+        }
+        if heard >= sequence {
+            self.change_restored(|Restored { heard_before, .. }| {
+                heard_before.retain(|(other, _)| *other != session);
+                if heard_before.len() == SESSIONS_MAX {
+                    heard_before.remove(0);
+                }
+                heard_before.push((session, heard));
+            });
+        }
+        heard >= sequence
+    }
+}

@@ -1,0 +1,209 @@
+//! What restores leave in an interface: branch points, holds, and receivers that are ahead.
+
+use super::{Destination, Interface, Stopwatch};
+use crate::ids::{BodyId, ClusterTime, Epoch, Incarnation, MessageId, ProducerSession, Sequence};
+use crate::limits::STEPS_PER_ENTRY;
+use crate::remembered::DERIVED;
+use serde::{Deserialize, Serialize};
+
+/// The state of an interface that has been restored at least once.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restored {
+    /// One for each earlier incarnation of the interface, oldest first.
+    pub branches: Vec<Branch>,
+    /// True while stages and deliveries are held.
+    pub delivery_held: bool,
+    /// Runs while ingest is not held. Orders expire by it.
+    pub ingest_clock: Stopwatch,
+    /// Until this time senders may resend what the last restore lost, so deduplication forgets nothing for its age.
+    pub resends_until: ClusterTime,
+    /// Number of messages that were known at the last restore. Until `resends_until` at least so many are remembered.
+    pub known_messages: u64,
+    /// Sequences of the lost history that surviving sessions name as heard; one for each of the last few sessions.
+    pub heard_before: Vec<(ProducerSession, Sequence)>,
+}
+
+/// Where an interface stood when a restore ended one of its incarnations.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Branch {
+    /// The incarnation that ended.
+    pub incarnation: Incarnation,
+    /// The release watermark, which is the branch point: both histories have the same outcomes through it.
+    pub watermark: Sequence,
+    /// The last sequence: both histories have the same messages through it.
+    pub last_sequence: Sequence,
+}
+
+/// What a destination's receiver has beyond the checkpoint. Since feature level 3.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receiver {
+    /// Messages through this sequence count as acknowledged without being sent; 0 once the checkpoint is there.
+    pub received_through: Sequence,
+    /// The last position that held the destination.
+    pub ahead: Option<ReceiverAhead>,
+}
+
+/// A position from a history that the cluster has lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReceiverAhead {
+    /// The position's incarnation.
+    pub incarnation: Incarnation,
+    /// The position's sequence.
+    pub sequence: Sequence,
+    /// Where that incarnation ended; `None` if it is not an ancestor, and so nothing is known about it.
+    pub branch: Option<Branch>,
+    /// True once an operator has ended the hold.
+    pub is_decided: bool,
+}
+
+impl ReceiverAhead {
+    /// Number of sequences that the receiver has seen beyond the branch point; 0 without a branch.
+    #[must_use]
+    pub fn beyond(&self) -> u64 {
+        let beyond = |branch: Branch| self.sequence.0.saturating_sub(branch.watermark.0);
+        self.branch.map_or(0, beyond)
+    }
+
+    /// Number of those that the cluster still has, as the same messages under the same sequences.
+    #[must_use]
+    pub fn kept(&self) -> u64 {
+        self.beyond().saturating_sub(self.lost())
+    }
+
+    /// Number of those that the cluster has lost.
+    #[must_use]
+    pub fn lost(&self) -> u64 {
+        let lost = |branch: Branch| self.sequence.0.saturating_sub(branch.last_sequence.0);
+        self.branch.map_or(0, lost)
+    }
+}
+
+impl Destination {
+    /// The position for which the destination is held, until an operator decides.
+    #[must_use]
+    pub fn ahead(&self) -> Option<&ReceiverAhead> {
+        let ahead = self.extension.receiver.ahead.as_ref();
+        ahead.filter(|ahead| !ahead.is_decided)
+    }
+
+    /// The sequence through which the receiver has everything, while that is beyond the checkpoint.
+    #[must_use]
+    pub fn received_through(&self) -> Option<Sequence> {
+        let through = self.extension.receiver.received_through;
+        (through > self.checkpoint).then_some(through)
+    }
+
+    /// Sets the time before which nothing is sent. The hold of a receiver that is ahead stays.
+    pub(crate) fn suspend_until(&mut self, until: ClusterTime) {
+        if self.ahead().is_none() {
+            self.suspended_until = until;
+        }
+    }
+
+    /// Ends a pause or a hold, except that of a receiver that is ahead.
+    #[inline]
+    pub(crate) fn end_suspension(&mut self, now: ClusterTime) {
+        if self.suspended_until > now {
+            self.suspend_until(now);
+        }
+    }
+}
+
+impl Interface {
+    /// Where each of its earlier incarnations ended, oldest first.
+    #[must_use]
+    pub fn branches(&self) -> &[Branch] {
+        self.restored.as_ref().map_or(&[], |it| &it.branches)
+    }
+
+    /// True from a restore until an operator lets it accept new messages and orders.
+    #[must_use]
+    pub fn is_ingest_held(&self) -> bool {
+        let restored = self.restored.as_deref();
+        restored.is_some_and(|it| it.ingest_clock.is_stopped())
+    }
+
+    /// True from a restore until an operator lets its stages and deliveries go on.
+    #[must_use]
+    pub fn is_delivery_held(&self) -> bool {
+        self.restored.as_deref().is_some_and(|it| it.delivery_held)
+    }
+
+    /// True while its ingest or its delivery is held.
+    #[must_use]
+    pub fn is_held(&self) -> bool {
+        self.is_ingest_held() || self.is_delivery_held()
+    }
+
+    /// True while nothing is assigned because it is paused or held.
+    #[must_use]
+    pub fn is_work_stopped(&self) -> bool {
+        self.config.paused || self.is_delivery_held()
+    }
+
+    /// True if deliveries may be sent to one of its destinations at `now`.
+    #[must_use]
+    pub fn sends_to(&self, destination: &Destination, now: ClusterTime) -> bool {
+        destination.is_open(now)
+            && !self.is_delivery_held()
+            && destination.received_through().is_none()
+    }
+
+    /// The time by which its orders expire: cluster time, less the time for which its ingest was held.
+    #[must_use]
+    pub fn order_time(&self, now: ClusterTime) -> ClusterTime {
+        let restored = self.restored.as_deref();
+        restored.map_or(now, |it| ClusterTime(it.ingest_clock.at(now.0)))
+    }
+
+    /// The incarnation in which a body was accepted, or made by an edit. Idempotency keys are derived from it, so a
+    /// restore changes none of them, and no key of a lost history is used for other contents.
+    #[must_use]
+    pub fn incarnation_of(&self, body: BodyId) -> Incarnation {
+        let mut branches = self.branches().iter();
+        let Some(accepted) = branches.find(|branch| body.origin() <= branch.last_sequence) else {
+            return self.incarnation;
+        };
+        let later = self.later_edits.get(&body.origin()).into_iter().flatten();
+        let edited = later.rev().find(|(first, _)| *first <= body.edits());
+        edited.map_or(accepted.incarnation, |(_, incarnation)| *incarnation)
+    }
+
+    /// The last message that a producer sent, with the id under which it was sent. `None` if deduplication no longer
+    /// knows it: then only the records in the store do.
+    #[must_use]
+    pub fn last_message(&self) -> Option<(Sequence, MessageId)> {
+        let sent = |sequence: Sequence| {
+            let message_id = match self.slot(sequence) {
+                Some(slot) => (slot.origin() == sequence).then_some(slot.message_id),
+                None => {
+                    let finished = self.remembered.get(sequence)?;
+                    (finished.tag != DERIVED).then_some(finished.message_id)
+                }
+            }?;
+            let variant = self.variants.get(sequence);
+            Some((sequence, variant.map_or(message_id, |it| it.sent_as)))
+        };
+        let known = (self.known_from().0..=self.last_sequence.0).rev();
+        let known = known.take(STEPS_PER_ENTRY as usize);
+        known.map(Sequence).find_map(sent)
+    }
+
+    /// True if the message that was delivered under this epoch and sequence belongs to a lost history.
+    pub(crate) fn is_lost_delivery(&self, epoch: Epoch, sequence: Sequence) -> bool {
+        let mut branches = self.branches().iter();
+        let branch = branches.rfind(|branch| branch.incarnation.first_epoch() <= epoch);
+        epoch < self.incarnation.first_epoch()
+            && branch.is_some_and(|branch| sequence > branch.last_sequence)
+    }
+
+    /// The restore after which senders may still resend.
+    pub(crate) fn awaits_resends(&self, now: ClusterTime) -> Option<&Restored> {
+        self.restored.as_deref().filter(|it| now < it.resends_until)
+    }
+
+    /// The time by which deduplication measures ages. While senders may resend, nothing is old.
+    pub(crate) fn dedup_time(&self, now: ClusterTime) -> ClusterTime {
+        self.awaits_resends(now).map_or(now, |_| ClusterTime(0))
+    }
+}
