@@ -226,6 +226,7 @@ fn backlog(measured: &mut Measured) {
             "ack b 1",
             "refused b 1",
             &format!("grant b position={}", messages()),
+            &format!("restore 2; received b {}", messages()),
             "end b lost=1",
             "skip b 1",
             "resolve 1/b skip",
@@ -237,6 +238,8 @@ fn backlog(measured: &mut Measured) {
             "renumber p 0 5",
             "ingest new by=p:1; refuse new by=p:1",
             "raise",
+            "restore 2",
+            "restore 2; release ingest delivery",
         ],
     );
     let command = Box::new(large.command("ack b 1"));
@@ -263,6 +266,7 @@ fn window(measured: &mut Measured) {
     let halted = "update version=1 stages=check on_failure=halt; reject 1 check";
     measured.lines(&large, &[
         "complete 1 check",
+        &format!("received default {}; complete 1 check", messages()),
         "lose 1 check",
         "defer 1 check; later; expire 1 check",
         "outage 1 check; later; probe 1 check",
@@ -435,6 +439,7 @@ kinds!(
     ForgetFinished QuarantineInterface RepairInterface SkipDelivery ResumeDelivery NoteDelivery SetProducerSequence ProbeStage
     ExpireDeadline Resolve Cancel DeleteInterface ResolveKey RedriveDeadLetters Resend BeginOrder AddItems FinishOrder
     AbandonOrder ExpireOrder DiscardDeadLetters Operate RecordAction RaiseLevel Continue ChangeAccess
+    Restore ReleaseInterfaces MarkReceived
 );
 
 #[test]

@@ -7,11 +7,12 @@ use ordo_core::{
     ChangeAccess, ClusterTime, Command, ConsumerId, CreateInterface, DeadLetterKey, Decision,
     DeleteInterface, DestinationConfig, DestinationNumber, Digest, DiscardDeadLetter, Edit, Entry,
     Epoch, ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished, Grant, GrantEnd, Header,
-    Incarnation, Ingest, InterfaceConfig, InterfaceId, Loss, MessageId, MessageKey, NewItem,
-    NoteDelivery, OnFailure, Operate, Outcome, ProbeStage, ProducerSession, QuarantineInterface,
-    RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, RepairInterface, Report,
-    Resend, ResendMessage, Resolve, ResolveKey, ResumeDelivery, RunPosition, Sequence,
-    SetProducerSequence, SkipDelivery, StageConfig, StageNumber, Turn, UpdateInterface, WallTime,
+    Incarnation, Ingest, InterfaceConfig, InterfaceId, Loss, MarkReceived, MessageId, MessageKey,
+    NewItem, NoteDelivery, OnFailure, Operate, Outcome, ProbeStage, ProducerSession,
+    QuarantineInterface, RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest,
+    ReleaseInterfaces, RepairInterface, Report, Resend, ResendMessage, Resolve, ResolveKey,
+    Restore, ResumeDelivery, RunPosition, Sequence, SetProducerSequence, SkipDelivery, StageConfig,
+    StageNumber, Turn, UpdateInterface, WallTime,
 };
 use ordo_test_support::by_prost;
 use ordo_test_support::damage::damage;
@@ -576,6 +577,38 @@ fn delivery_command() -> impl Strategy<Value = Command> {
     ]
 }
 
+fn restores() -> impl Strategy<Value = Command> {
+    let restore = (any::<(u32, u64, u64)>(), uuid(), ".{0,8}", ".{0,8}").prop_map(
+        |((incarnation, log_index, restored_to), previous_cluster, actor, why)| {
+            Command::Restore(Restore {
+                incarnation: Incarnation(incarnation),
+                previous_cluster,
+                log_index,
+                restored_to: WallTime(restored_to),
+                actor,
+                why,
+            })
+        },
+    );
+    let interfaces = prop::collection::vec(interface(), 0..4);
+    let release = (interfaces, any::<[bool; 2]>()).prop_map(|(interfaces, [ingest, delivery])| {
+        Command::ReleaseInterfaces(ReleaseInterfaces {
+            interfaces,
+            ingest,
+            delivery,
+        })
+    });
+    let received =
+        (interface(), destination(), sequence()).prop_map(|(interface, destination, through)| {
+            Command::MarkReceived(MarkReceived {
+                interface,
+                destination,
+                through,
+            })
+        });
+    prop_oneof![restore, release, received]
+}
+
 fn entry() -> impl Strategy<Value = Entry> {
     let command = prop_oneof![
         ingests(),
@@ -584,6 +617,7 @@ fn entry() -> impl Strategy<Value = Entry> {
         changes(),
         decisions(),
         orders(),
+        restores(),
         operated()
     ];
     let commands = prop::collection::vec(command, 0..6);

@@ -8,6 +8,7 @@ mod holds;
 mod level_3;
 mod outages;
 mod release;
+mod restore;
 mod step_costs;
 
 use super::dispatcher::{Dispatcher, Now};
@@ -148,7 +149,7 @@ impl World {
             position: RunPosition {
                 term: 1,
                 run: 1,
-                n: self.index,
+                n: self.state.position().n + 1,
             },
             commands,
             level: ordo_core::FeatureLevel::BASE,

@@ -684,6 +684,38 @@ pub(crate) mod tests {
     }
 
     #[test]
+    fn a_restored_interface_accepts_nothing_until_its_ingest_is_released() {
+        use crate::test_state::{TestState, id};
+        let mut test = TestState::default();
+        test.create("a", InterfaceConfig::default());
+        let level = ordo_core::FeatureLevel::V3;
+        test.done(Command::RaiseLevel(ordo_core::RaiseLevel { level }));
+        test.done(Command::Restore(ordo_core::Restore {
+            incarnation: ordo_core::Incarnation(2),
+            previous_cluster: Uuid::nil(),
+            log_index: 1,
+            restored_to: WallTime(0),
+            actor: String::new(),
+            why: String::new(),
+        }));
+        let admission = Admission::new(1_000);
+        let view = admission.learn(test.state.interface(id("a")).unwrap());
+        for (ingest, delivery) in [(false, true), (true, false)] {
+            let (_, taken, refusal) = admission.acquire(&view, &view.config(), &[1]);
+            let refusal = refusal.unwrap();
+            assert_eq!((taken, refusal.reason), (0, Reason::Paused));
+            assert!(refusal.text.contains("ordo interface release"));
+            test.done(Command::ReleaseInterfaces(ordo_core::ReleaseInterfaces {
+                interfaces: vec![id("a")],
+                ingest,
+                delivery,
+            }));
+            admission.follow(&test.state, id("a"));
+        }
+        assert_eq!(admission.acquire(&view, &view.config(), &[1]).1, 1);
+    }
+
+    #[test]
     fn a_deleted_interface_leaves_its_name_and_gives_its_room_back() {
         let (state, id) = state_with(InterfaceConfig::default());
         let admission = Admission::new(1_000);

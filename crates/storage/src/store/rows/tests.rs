@@ -3,14 +3,14 @@
 use super::*;
 use ordo_core::access::{Role, RoleGrant, Token, TokenHash};
 use ordo_core::{
-    AuditChain, AuditHead, AuditRow, BodyId, ClockRow, ClusterTime, ConsumerId, Contents,
+    AuditChain, AuditHead, AuditRow, BodyId, Branch, ClockRow, ClusterTime, ConsumerId, Contents,
     CountersRow, DeadLetter, DeadLetterKey, Destination, DestinationConfig, DestinationDetails,
     DestinationNumber, DestinationSet, Details, Digest, Epoch, EventKind, EventRow, FailCause,
     FinishedHour, GivenUp, Header, HeldKey, Holder, Incarnation, IndexKey, InterfaceConfig,
     InterfaceId, MessageId, MessageKey, OnFailure, OrderItem, OrderRow, Outage, Producer,
-    ProducerSession, Quarantine, Record, Refused, RunPosition, Sequence, SessionRow, StageConfig,
-    StageNumber, StageState, Status, Stopwatch, Try, TryKind, Turn, Unheard, Variant, WallTime,
-    WatchEvent, WatchGroup, WatchKind, WatchRow,
+    ProducerSession, Quarantine, ReceiverAhead, Record, Refused, RestorePoint, Restored,
+    RunPosition, Sequence, SessionRow, StageConfig, StageNumber, StageState, Status, Stopwatch,
+    Try, TryKind, Turn, Unheard, Variant, WallTime, WatchEvent, WatchGroup, WatchKind, WatchRow,
 };
 use proptest::option::of;
 use proptest::prelude::*;
@@ -705,6 +705,82 @@ fn the_layout_of_the_rows_about_access_is_permanent() {
     ] {
         assert_eq!(bytes_of(&row), from_hex(&hex), "{row:?}");
     }
+}
+
+#[test]
+fn the_layout_of_the_rows_about_restores_is_permanent() {
+    let point = RestorePoint {
+        incarnation: Incarnation(2),
+        previous: Incarnation(1),
+        previous_cluster: uuid(7),
+        log_index: 3,
+        audit_number: 4,
+        restored_to: WallTime(5),
+        at: WallTime(6),
+    };
+    let branch = Branch {
+        incarnation: Incarnation(1),
+        watermark: Sequence(3),
+        last_sequence: Sequence(5),
+    };
+    let restored = Restored {
+        branches: vec![branch],
+        delivery_held: true,
+        ingest_clock: same_fields(&(6u64, Some(7u64))),
+        resends_until: ClusterTime(8),
+        known_messages: 9,
+        heard_before: vec![(ProducerSession(NonZeroU64::MIN), Sequence(10))],
+    };
+    let mut destination = Destination::default();
+    let extension = &mut destination.details.get_or_insert_default().extension;
+    extension.losses = 2;
+    let mut with_receiver = destination.clone();
+    let extension = &mut with_receiver.details.get_or_insert_default().extension;
+    extension.receiver = Receiver {
+        received_through: Sequence(4),
+        ahead: Some(ReceiverAhead {
+            incarnation: Incarnation(1),
+            sequence: Sequence(9),
+            branch: Some(branch),
+            is_decided: true,
+        }),
+    };
+    let destination_key = || Key::Destination(ID, DestinationNumber(0));
+    let fields = format!("{} 02 00 00 00 00", "00".repeat(14));
+    for (key, row, hex) in [
+        (
+            Key::Restores,
+            Row::Restores(vec![point]),
+            format!("01 01 02 01 10{} 03 04 05 06", "07".repeat(16)),
+        ),
+        (
+            Key::Restored(ID),
+            Row::Restored(restored),
+            "01 01 010305 01 060107 08 09 01 010a".to_owned(),
+        ),
+        (
+            Key::LaterEdits(ID, Sequence(1)),
+            Row::LaterEdits(vec![(3, Incarnation(2))]),
+            "01 01 0302".to_owned(),
+        ),
+        (
+            destination_key(),
+            Row::Destination(destination),
+            format!("04 {fields}"),
+        ),
+        (
+            destination_key(),
+            Row::Destination(with_receiver),
+            format!("05 {fields} 04 01 01 09 01010305 01"),
+        ),
+    ] {
+        let bytes = from_hex(&hex);
+        assert_eq!(bytes_of(&row), bytes, "{row:?}");
+        assert_eq!(format!("{:?}", read_hex(&key, &hex)), format!("{row:?}"));
+        assert!(decode(&key, &bytes[..bytes.len() - 1]).is_err());
+    }
+    let empty_receiver = from_hex(&format!("05 {fields} 00 00"));
+    assert!(decode(&destination_key(), &empty_receiver).is_err());
 }
 
 fn from_hex(hex: &str) -> Vec<u8> {
