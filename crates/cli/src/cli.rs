@@ -10,13 +10,22 @@ use ordo_demo as demo;
 use crate::args::Global;
 use crate::commands::{
     access, audit, cancel, cert, cluster, completions, config, consume, context, delivery, dlq,
-    gateway, held, interface, message, order, produce, resend, resolve, serve, token, watch, why,
-    work,
+    gateway, held, interface, manpages, message, order, produce, resend, resolve, serve, token,
+    watch, why, work,
 };
+
+/// What `--version` prints after the name. The number comes last, where scripts look for it; `-V` prints only that.
+const LONG_VERSION: &str = concat!(
+    "(commit ",
+    env!("ORDO_COMMIT"),
+    ") ",
+    env!("CARGO_PKG_VERSION")
+);
 
 /// Ordo: a clustered sequencer. Messages are processed in any order and delivered in order.
 #[derive(Debug, Parser)]
 #[command(name = "ordo", version, propagate_version = true, max_term_width = 100)]
+#[command(long_version = LONG_VERSION)]
 #[command(after_help = "Exit status:\n  \
                   0  Success\n  \
                   1  Failure; the command may have taken effect in part or in full\n  \
@@ -101,6 +110,8 @@ pub enum Command {
     Config(config::Command),
     /// Print a shell completion script.
     Completions(completions::Args),
+    /// Write a man page for each command.
+    Manpages(manpages::Args),
 }
 
 impl Cli {
@@ -134,6 +145,7 @@ impl Cli {
             Command::Gateway(args) => gateway::run(global, args).await?,
             Command::Config(command) => config::run(global, command)?,
             Command::Completions(args) => completions::run(&args, Self::command())?,
+            Command::Manpages(args) => manpages::run(global, &args, Self::command())?,
         }
         Ok(ExitCode::SUCCESS)
     }

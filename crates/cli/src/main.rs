@@ -5,6 +5,7 @@ mod commands;
 mod input;
 mod logs;
 mod staged_file;
+mod supervisor;
 mod views;
 
 use std::io;

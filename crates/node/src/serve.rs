@@ -74,7 +74,7 @@ impl fmt::Debug for ServeHandle {
 }
 
 /// Runs a node until `shutdown` resolves, then stops it in good order: leadership goes to another node, streams end,
-/// and work in progress reaches the disk.
+/// and work in progress reaches the disk. `shutdown` is first polled once the node is serving.
 ///
 /// # Errors
 /// When the node can't start, or can't go on. The caller logs the error, once, and ends the process with

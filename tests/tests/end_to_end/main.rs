@@ -31,6 +31,7 @@ mod membership;
 mod network;
 mod older_copy;
 mod order;
+mod packaging;
 mod pause;
 mod power_loss;
 mod reclaim;

@@ -14,6 +14,7 @@ use super::shutdown::Signals;
 use crate::args::Global;
 use crate::exit::UsageError;
 use crate::output::Output;
+use crate::supervisor;
 use crate::views::RefusalRow;
 
 #[derive(Debug, clap::Args)]
@@ -250,7 +251,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let gateway = Gateway::start(config, &cluster)
         .await
         .context("starting the gateway")?;
+    supervisor::ready();
     signals.arrived().await;
+    supervisor::stopping();
     tracing::info!("shutting down after the messages in flight");
     tokio::select! {
         () = gateway.shutdown() => {}

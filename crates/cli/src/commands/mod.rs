@@ -24,6 +24,7 @@ pub mod exec;
 pub mod gateway;
 pub mod held;
 pub mod interface;
+pub mod manpages;
 pub mod message;
 pub mod order;
 pub mod produce;

@@ -7,6 +7,7 @@ use ordo_node::config::{Config, Overrides};
 
 use super::shutdown::{Signals, input_ended};
 use crate::exit::UsageError;
+use crate::supervisor;
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -62,6 +63,8 @@ pub async fn run(args: Args) -> Result<()> {
     let config = Config::load(args.config.as_deref(), &overrides)
         .map_err(|errors| UsageError(format!("invalid configuration:\n{errors}")))?;
     let shutdown = async move {
+        // `serve` first polls this when the node is serving.
+        supervisor::ready();
         if args.exit_with_parent {
             tokio::select! {
                 () = signals.arrived() => {}
@@ -70,6 +73,7 @@ pub async fn run(args: Args) -> Result<()> {
         } else {
             signals.arrived().await;
         }
+        supervisor::stopping();
     };
     Ok(ordo_node::serve::serve(config, shutdown).await?)
 }
