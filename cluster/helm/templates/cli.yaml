@@ -1,0 +1,49 @@
+{{- if .Values.cli.enabled -}}
+# Clients are redirected to the leader's pod, so they have to run inside Kubernetes. This pod keeps the admin's key off
+# the nodes.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: {{ include "ordo.name" . }}-cli
+  labels: {{- include "ordo.labels" (list . "cli") | nindent 4 }}
+spec:
+  replicas: 1
+  selector:
+    matchLabels: {{- include "ordo.selector" (list . "cli") | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "ordo.labels" (list . "cli") | nindent 8 }}
+    spec:
+      {{- include "ordo.pod" . | nindent 6 }}
+      # As process 1, `sleep` ignores SIGTERM.
+      terminationGracePeriodSeconds: 1
+      containers:
+        - name: cli
+          {{- include "ordo.container" . | nindent 10 }}
+          command: [sleep, infinity]
+          workingDir: /tmp
+          env:
+            - {name: ORDO_CLUSTER, value: {{ include "ordo.addresses" . | quote }}}
+            {{- if .Values.tls.enabled }}
+            - {name: ORDO_CA, value: /etc/ordo-client/ca.crt}
+            - {name: ORDO_CERT, value: /etc/ordo-client/tls.crt}
+            - {name: ORDO_KEY_FILE, value: /etc/ordo-client/tls.key}
+            {{- end }}
+          resources:
+            requests: {cpu: 10m, memory: 32Mi}
+            limits: {memory: 1Gi}
+          volumeMounts:
+            - {name: tmp, mountPath: /tmp}
+            {{- if .Values.tls.enabled }}
+            - {name: client, mountPath: /etc/ordo-client, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: tmp
+          emptyDir: {}
+        {{- if .Values.tls.enabled }}
+        - name: client
+          secret:
+            secretName: {{ quote .Values.cli.secretName }}
+            defaultMode: 0440
+        {{- end }}
+{{- end }}

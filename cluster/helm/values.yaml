@@ -1,0 +1,76 @@
+# docs/operating/install.md shows how to install the chart, and docs/reference/configuration.md describes the keys of
+# `limits`, `raft` and `backup`.
+
+# Pod RELEASE-N is node N. After `ordo cluster init`, a change of this number does not change the membership.
+replicas: 3
+
+image:
+  # Required: where you pushed the image of cluster/container/Containerfile.
+  repository: ""
+  # Default: the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  # Names of secrets.
+  pullSecrets: []
+
+clusterDomain: cluster.local
+
+storage:
+  size: 20Gi
+  # Default: the cluster's default class. Use block storage, not a network file system.
+  className: ""
+
+# A node refuses ingest at three quarters of the memory limit, or at 3 GiB if that is less (limits.memory_bytes).
+resources:
+  requests:
+    cpu: "1"
+    memory: 4Gi
+  limits:
+    memory: 4Gi
+
+tls:
+  # With false, all ports are plaintext, and access.mode must be "off".
+  enabled: true
+  # A secret with ca.crt, and node-N.crt and node-N.key for each node, as `ordo cert init` writes them.
+  secretName: ordo-tls
+
+access:
+  mode: required
+  adminCertificateName: admin
+
+# Tables of node.toml, with the same keys.
+limits: {}
+raft: {}
+# For example:
+#   to: s3://backups/ordo
+#   keep: 14
+#   s3:
+#     region: eu-central-1
+backup: {}
+
+backupSecrets:
+  # Required with `backup`: a secret with AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.
+  credentials: ""
+  # A secret with ca.crt, if the S3 server's certificate is from a private CA.
+  ca: ""
+
+# A pod for `kubectl exec deploy/RELEASE-cli -- ordo ...`.
+cli:
+  enabled: true
+  # With TLS: a secret with ca.crt, and a client's certificate and key as tls.crt and tls.key.
+  secretName: ordo-admin
+
+# The pods run without nodes, so that `ordo restore` and `ordo cluster recover` can use their volumes.
+maintenance: false
+
+# Time for which a restarted node must be ready before a rolling update restarts the next. It catches up meanwhile.
+minReadySeconds: 30
+
+antiAffinity:
+  # With false, two nodes may share a machine if there is no other.
+  required: true
+  topologyKey: kubernetes.io/hostname
+
+nodeSelector: {}
+tolerations: []
+podAnnotations: {}
