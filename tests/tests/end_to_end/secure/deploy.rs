@@ -13,6 +13,7 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/operating/deploy.md");
+const UNITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../cluster/debian");
 const PORTS: [u16; 6] = [7400, 7401, 7402, 2575, 2576, 9120];
 const WORKSTATION: u8 = 0;
 const GATEWAY: u8 = 4;
@@ -42,6 +43,14 @@ fn machines(block: &str) -> &'static [u8] {
         "# On the gateway" => &[GATEWAY],
         _ => &[WORKSTATION],
     }
+}
+
+/// The command line of one of the package's systemd units, without the program's directory.
+fn command_line(unit: &str) -> String {
+    let unit = fs::read_to_string(format!("{UNITS}/{unit}.service")).unwrap();
+    let mut lines = unit.lines();
+    let start = lines.find_map(|line| line.strip_prefix("ExecStart=/usr/bin/"));
+    start.unwrap().to_owned()
 }
 
 /// Makes the changes to the first node's configuration that the page asks for.
@@ -157,17 +166,13 @@ impl Site {
             // The build, and what only root can do.
             "console" => {}
             "toml" => self.write_config(machine, block).await,
-            "ini" => {
-                let mut lines = block.lines();
-                let start = lines.find_map(|line| line.strip_prefix("ExecStart=/usr/local/bin/"));
-                self.start(machine, start.unwrap());
-            }
-            "sh" if machine == GATEWAY => {
-                let (before, last) = block.trim_end().rsplit_once('\n').unwrap();
-                self.run(machine, before).await;
-                self.start(machine, last);
-            }
-            "sh" => drop(self.run(machine, block).await),
+            "sh" => match block.split_once("\nsystemctl enable --now ") {
+                Some((before, unit)) => {
+                    self.run(machine, before).await;
+                    self.start(machine, &command_line(unit.trim_end()));
+                }
+                None => drop(self.run(machine, block).await),
+            },
             other => panic!("a block in the language {other:?}"),
         }
     }
