@@ -189,7 +189,7 @@ class Chart(Case):
         # `config check` connects to nothing.
         backup = {"to": "s3://backups/ordo", "keep": 14, "s3": {"endpoint": "https://127.0.0.1:8333", "region": "here"}}
         objects = self.render(backup=backup, backupSecrets={"credentials": "ordo-s3", "ca": "s3-ca"})
-        self.assertIn(backup["to"], json.dumps(self.check_nodes(objects)[0]))
+        self.assertEqual([node["backup"]["to"] for node in self.check_nodes(objects)], [backup["to"]] * 3)
 
     def test_in_maintenance_no_node_runs_and_no_probe_fails(self):
         (container,) = self.render(maintenance=True)["StatefulSet"]["spec"]["template"]["spec"]["containers"]
