@@ -82,6 +82,7 @@ impl CommandContext<'_> {
             Command::ChangeAccess(command) => self.change_access(command),
             Command::Operate(command) => return self.operate(command),
             Command::RecordAction(command) => return self.record_action(command),
+            Command::HashState(_) => return Reply::Done,
             Command::RaiseLevel(command) => return self.raise_level(command),
         };
         match self.check_after_command(id) {

@@ -10,7 +10,7 @@ mod producer;
 mod stage;
 
 pub use access::{AccessChange, ChangeAccess};
-pub use cluster::{Operate, RaiseLevel, RecordAction};
+pub use cluster::{HashState, Operate, RaiseLevel, RecordAction};
 pub use decision::{
     Cancel, Decision, DiscardDeadLetter, DiscardDeadLetters, Edit, RedriveDeadLetter,
     RedriveDeadLetters, Resend, ResendMessage, Resolve, ResolveKey,
@@ -116,6 +116,7 @@ pub enum Command {
     DiscardDeadLetters(DiscardDeadLetters),
     Operate(Operate),
     RecordAction(RecordAction),
+    HashState(HashState),
     RaiseLevel(RaiseLevel),
     Continue(Continue),
     ChangeAccess(ChangeAccess),
@@ -160,6 +161,7 @@ impl Command {
             Self::DiscardDeadLetters(command) => command.interface,
             Self::Continue(command) => command.interface,
             Self::Operate(command) => command.command.interface(),
+            Self::HashState(_) => InterfaceId(Uuid::nil()),
             Self::RecordAction(_) | Self::RaiseLevel(_) | Self::ChangeAccess(_) => {
                 InterfaceId(Uuid::nil())
             }

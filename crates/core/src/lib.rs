@@ -42,10 +42,10 @@ pub use command::{
     AbandonOrder, AccessChange, AddItems, Answer, AnswerKind, BeginOrder, Cancel, ChangeAccess,
     Command, Continue, CreateInterface, Decision, DeleteInterface, DiscardDeadLetter,
     DiscardDeadLetters, Edit, Entry, ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished,
-    Grant, GrantEnd, Header, Ingest, Loss, NewItem, NoteDelivery, Operate, Outcome, ProbeStage,
-    QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter, RedriveDeadLetters,
-    RefuseIngest, RepairInterface, Report, Resend, ResendMessage, Resolve, ResolveKey,
-    ResumeDelivery, RunPosition, SetProducerSequence, SkipDelivery, UpdateInterface,
+    Grant, GrantEnd, HashState, Header, Ingest, Loss, NewItem, NoteDelivery, Operate, Outcome,
+    ProbeStage, QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter,
+    RedriveDeadLetters, RefuseIngest, RepairInterface, Report, Resend, ResendMessage, Resolve,
+    ResolveKey, ResumeDelivery, RunPosition, SetProducerSequence, SkipDelivery, UpdateInterface,
 };
 pub use config::{
     ConfigError, DestinationConfig, InterfaceConfig, OnFailure, StageConfig,

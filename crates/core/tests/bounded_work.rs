@@ -376,6 +376,9 @@ fn order(measured: &mut Measured) {
             fingerprint: "x".into(),
         }),
         record_action(),
+        Command::HashState(ordo_core::HashState {
+            is_announcement: false,
+        }),
     ] {
         measured.command(large.copy(), command);
     }
@@ -431,6 +434,7 @@ macro_rules! kinds {
 }
 
 kinds!(
+    HashState
     Ingest RefuseIngest Report Loss Grant GrantEnd Answer CreateInterface UpdateInterface DiscardDeadLetter RedriveDeadLetter
     ForgetFinished QuarantineInterface RepairInterface SkipDelivery ResumeDelivery NoteDelivery SetProducerSequence ProbeStage
     ExpireDeadline Resolve Cancel DeleteInterface ResolveKey RedriveDeadLetters Resend BeginOrder AddItems FinishOrder

@@ -23,6 +23,7 @@ pub use driver::Driver;
 pub use error::{LogError, StoreError};
 pub use machine::job_loop::MachineLoop;
 pub use machine::raft::Builder as SnapshotBuilder;
+pub use machine::requested_hash::RequestedHash;
 pub use machine::{
     ApplyBatch, Machine, MachineHandle, MachineOptions, Observer, Step, StepWatch, Stopped, View,
 };

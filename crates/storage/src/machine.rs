@@ -10,6 +10,7 @@
 
 pub(crate) mod job_loop;
 pub(crate) mod raft;
+pub(crate) mod requested_hash;
 
 use crate::error::StoreError;
 use crate::store::StateStore;
@@ -17,6 +18,7 @@ use crate::store::hash::StateHash;
 use crate::types::LogId;
 use job_loop::{Job, MachineLoop, Query};
 use ordo_core::{Effect, Production, Rules, State};
+use requested_hash::RequestedHash;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -235,6 +237,15 @@ impl<E: Send + 'static> MachineHandle<E> {
     pub async fn state_hash(&self) -> Result<StateHash, StoreError> {
         self.save_ahead().await?;
         self.ask(Job::Hash).await
+    }
+
+    /// Has the state hashed as of the next entry that requests it, on a throttled thread while apply goes on. Replaces an
+    /// earlier call whose hash has not begun. The channels close if the machine ends.
+    #[must_use]
+    pub fn next_requested_hash(&self) -> RequestedHash {
+        let (waiter, requested) = requested_hash::channel();
+        let _ = self.jobs.send(Job::AwaitHash(waiter));
+        requested
     }
 
     /// Hands the state over to the store as it is when the job's turn comes, for a flush or a snapshot.

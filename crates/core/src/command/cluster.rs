@@ -30,6 +30,14 @@ pub struct RecordAction {
     pub detail: String,
 }
 
+/// Changes nothing. It marks the entry as of which every replica hashes its state, so that the hashes can be compared.
+/// The leader proposes it only from feature level 3 on.
+#[derive(Clone, Copy, Debug)]
+pub struct HashState {
+    /// True if it only says that such a command is about to follow.
+    pub is_announcement: bool,
+}
+
 /// Raises the cluster's feature level. The leader proposes it only when every member supports that level.
 #[derive(Clone, Copy, Debug)]
 pub struct RaiseLevel {

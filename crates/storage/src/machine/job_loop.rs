@@ -1,18 +1,20 @@
 //! The loop that runs on the machine thread and owns the state.
 
 use super::raft::entry_bytes;
+use super::requested_hash::HashWaiter;
 use super::{ApplyBatch, MachineOptions, Observer, Step, View};
 use crate::error::StoreError;
 use crate::store::StateStore;
-use crate::store::hash::{StateHash, hash};
+use crate::store::hash::{StateHash, Throttle, hash};
 use crate::store::meta::Applied;
 use crate::store::snapshots::{Adopted, ReplacedStore};
 use crate::types::{Entry, EntryPayload, EntryReply, StoredMembership, TypeConfig};
 use openraft::storage::ApplyResponder;
-use ordo_core::{Effect, Mutation, Reply, State, invariants};
+use ordo_core::{Command, Effect, Mutation, Reply, State, invariants};
 use std::fmt;
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
+use std::vec;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::oneshot;
 use tracing::field;
@@ -40,6 +42,7 @@ pub(crate) enum Job<E> {
     Event(E),
     Query(Query),
     Hash(Answer<StateHash>),
+    AwaitHash(HashWaiter),
     SaveAhead(Answer<bool>),
     Save(Answer<()>),
     Stop(Answer<()>),
@@ -63,6 +66,10 @@ pub struct MachineLoop<O: Observer> {
     saved_at: usize,
     /// Number of interfaces of which the changes are still to be handed over ahead of that; `None` before it begins.
     ahead: Option<usize>,
+    /// Waits for the next entry that requests a hash.
+    hash_waiter: Option<HashWaiter>,
+    /// The same once that entry is applied: the apply batch ends there.
+    hash_due: Option<HashWaiter>,
     /// Kept to reuse its allocation, like the two below.
     replies: Vec<(Option<ApplyResponder<TypeConfig>>, EntryReply)>,
     mutations: Vec<Mutation>,
@@ -93,6 +100,8 @@ impl<O: Observer> MachineLoop<O> {
             unsaved: 0,
             saved_at: options.first_saved_at,
             ahead: None,
+            hash_waiter: None,
+            hash_due: None,
             options,
             unsaved_bytes: 0,
             unsaved_commands: 0,
@@ -186,7 +195,8 @@ impl<O: Observer> MachineLoop<O> {
                 query(view(&self.state, &self.store, &self.applied));
                 self.took(Step::Query, began);
             }
-            Job::Hash(answer) => self.hash(answer),
+            Job::Hash(answer) => self.hash(answer, false),
+            Job::AwaitHash(waiter) => self.hash_waiter = Some(waiter),
             Job::SaveAhead(answer) => {
                 let _ = answer.send(self.save_ahead());
                 self.took(Step::Save, began);
@@ -211,13 +221,28 @@ impl<O: Observer> MachineLoop<O> {
         }
     }
 
-    /// Applies a batch of entries: all of it in memory, then one write to the store, then the observer, then the
-    /// replies.
+    /// Applies entries in one batch, unless the state is to be hashed after one of them.
     fn apply(&mut self, entries: Vec<Committed>) -> Result<(), StoreError> {
-        let (Some((first, _)), Some((last, _))) = (entries.first(), entries.last()) else {
+        let mut entries = entries.into_iter();
+        while entries.len() > 0 {
+            self.apply_batch(&mut entries)?;
+            if let Some(waiter) = self.hash_due.take()
+                && waiter.begun.send(()).is_ok()
+            {
+                self.hash(waiter.hash, self.store.driver() == crate::Driver::Threads);
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies a batch of entries: all of it in memory, then one write to the store, then the observer, then the
+    /// replies. Leaves the entries behind one at which a hash is due.
+    fn apply_batch(&mut self, entries: &mut vec::IntoIter<Committed>) -> Result<(), StoreError> {
+        let left = entries.as_slice();
+        let (Some((first, _)), Some((last, _))) = (left.first(), left.last()) else {
             return Ok(());
         };
-        let last_log_id = last.log_id;
+        let mut last_log_id = last.log_id;
         let span = tracing::debug_span!(
             "apply_batch",
             log_index_first = first.log_id.index,
@@ -229,13 +254,13 @@ impl<O: Observer> MachineLoop<O> {
         // The state in memory can't be rolled back, so it must not advance when the store no longer does.
         self.store.checked(|| Ok(()))?;
         let (store, mut effects) = (self.store.clone(), std::mem::take(&mut self.effects));
-        let mut applied = Applied {
-            last_log_id: Some(last_log_id),
-            membership: self.applied.membership.clone(),
-        };
+        let mut applied = self.applied.clone();
         let mut previous = self.applied.last_log_id.map(|log_id| log_id.index);
         store.checked(|| {
-            for (entry, responder) in entries {
+            while self.hash_due.is_none()
+                && let Some((entry, responder)) = entries.next()
+            {
+                last_log_id = entry.log_id;
                 let index = entry.log_id.index;
                 self.check_order(previous, index)?;
                 previous = Some(index);
@@ -245,6 +270,7 @@ impl<O: Observer> MachineLoop<O> {
             }
             self.check(last_log_id.index)
         })?;
+        applied.last_log_id = Some(last_log_id);
         let commands: usize = self.replies.iter().map(|(_, reply)| reply.0.len()).sum();
         span.record("commands", commands);
         self.unsaved_commands += commands;
@@ -317,9 +343,23 @@ impl<O: Observer> MachineLoop<O> {
                         index,
                         what: error.to_string(),
                     })?;
+                self.note_hash_request(&entry.commands);
                 Ok(self
                     .state
                     .apply_with(&self.store, self.options.rules, index, entry, effects))
+            }
+        }
+    }
+
+    fn note_hash_request(&mut self, commands: &[Command]) {
+        for command in commands {
+            match (command, &self.hash_waiter) {
+                (Command::HashState(request), Some(waiter)) if request.is_announcement => {
+                    // If the channel is full, the waiter has yet to see an earlier announcement.
+                    let _ = waiter.announced.try_send(());
+                }
+                (Command::HashState(_), Some(_)) => self.hash_due = self.hash_waiter.take(),
+                _ => {}
             }
         }
     }
@@ -413,7 +453,7 @@ impl<O: Observer> MachineLoop<O> {
         self.store.flush()
     }
 
-    fn hash(&mut self, answer: Answer<StateHash>) {
+    fn hash(&mut self, answer: Answer<StateHash>, is_throttled: bool) {
         if let Err(error) = self.save() {
             let _ = answer.send(Err(error));
             return;
@@ -423,8 +463,14 @@ impl<O: Observer> MachineLoop<O> {
         self.store
             .engine()
             .read_in_background(Box::new(move |cursor| {
-                let hash =
-                    hash(cursor, || !answer.is_closed()).inspect_err(|error| store.fail(error));
+                let mut throttle = is_throttled.then(Throttle::new);
+                let is_wanted = || {
+                    if let Some(throttle) = &mut throttle {
+                        throttle.pause();
+                    }
+                    !answer.is_closed()
+                };
+                let hash = hash(cursor, is_wanted).inspect_err(|error| store.fail(error));
                 let hash = hash.transpose();
                 let hash = hash.map(|hash| hash.map(|hash| StateHash { index, hash }));
                 Box::new(move || drop(hash.map(|hash| answer.send(hash))))

@@ -4,7 +4,15 @@ use super::engine::Cursor;
 use super::keys;
 use crate::error::StoreError;
 use std::fmt;
+use std::time::{Duration, Instant};
 use xxhash_rust::xxh3::Xxh3;
+
+/// Time that a throttled scan works before it pauses.
+const WORK: Duration = Duration::from_millis(5);
+/// Length of its pause, as a multiple of the time that it has worked.
+const PAUSE_FACTOR: u32 = 3;
+/// Its longest pause, so that it soon notices when it is canceled.
+const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// The hash of every row, in key order, at one applied index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,10 +55,36 @@ impl StateHasher {
     }
 }
 
+/// Limits a scan to a quarter of its thread's time, and so of one core and of the disk's throughput.
+pub(crate) struct Throttle {
+    resumed: Instant,
+}
+
+impl Throttle {
+    pub(crate) fn new() -> Self {
+        Self {
+            resumed: Instant::now(),
+        }
+    }
+
+    /// Blocks the thread if a pause is due.
+    #[allow(
+        clippy::disallowed_methods,
+        reason = "the scan has a thread of its own"
+    )]
+    pub(crate) fn pause(&mut self) {
+        let worked = self.resumed.elapsed();
+        if worked >= WORK {
+            std::thread::sleep((worked * PAUSE_FACTOR).min(PAUSE_MAX));
+            self.resumed = Instant::now();
+        }
+    }
+}
+
 /// Hashes all rows that `cursor` sees; `None` if the result is no longer wanted.
 pub(crate) fn hash(
     cursor: &mut dyn Cursor,
-    is_wanted: impl Fn() -> bool,
+    mut is_wanted: impl FnMut() -> bool,
 ) -> Result<Option<u128>, StoreError> {
     let mut hasher = StateHasher::new();
     cursor.seek(keys::STATE_FROM);

@@ -12,6 +12,7 @@ mod log_suite;
 mod log_support;
 mod openraft_suite;
 mod questions;
+mod requested_hash;
 mod state_crash;
 mod state_flush;
 mod state_snapshot;

@@ -125,6 +125,7 @@ impl Model {
             | Command::ChangeAccess(_)
             | Command::RecordAction(_) => unreachable!("answered above"),
             Command::RepairInterface(_) => Reply::Done,
+            Command::HashState(_) => unreachable!("no choice is it"),
             Command::QuarantineInterface(_) | Command::RaiseLevel(_) | Command::Continue(_) => {
                 unreachable!("no choice is it")
             }

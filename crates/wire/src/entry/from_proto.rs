@@ -7,11 +7,11 @@ use ordo_core::{
     AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, BodyId, Cancel, Command, ConsumerId,
     Continue, CreateInterface, DeadLetterKey, Decision, DeleteInterface, DestinationNumber, Digest,
     DiscardDeadLetter, DiscardDeadLetters, Edit, Epoch, ExpireDeadline, ExpireOrder, FeatureLevel,
-    FinishOrder, ForgetFinished, Grant, GrantEnd, Header, Incarnation, Ingest, InterfaceId, Loss,
-    MessageId, MessageKey, NewItem, NoteDelivery, Operate, Outcome, ProbeStage, ProducerSession,
-    QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter, RedriveDeadLetters,
-    RefuseIngest, RepairInterface, Report, Resend, ResendMessage, Resolve, ResolveKey,
-    ResumeDelivery, Sequence, SetProducerSequence, SkipDelivery, StageNumber, Turn,
+    FinishOrder, ForgetFinished, Grant, GrantEnd, HashState, Header, Incarnation, Ingest,
+    InterfaceId, Loss, MessageId, MessageKey, NewItem, NoteDelivery, Operate, Outcome, ProbeStage,
+    ProducerSession, QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter,
+    RedriveDeadLetters, RefuseIngest, RepairInterface, Report, Resend, ResendMessage, Resolve,
+    ResolveKey, ResumeDelivery, Sequence, SetProducerSequence, SkipDelivery, StageNumber, Turn,
     UpdateInterface, WallTime,
 };
 use std::num::NonZeroU64;
@@ -216,6 +216,9 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
             }
             From::RaiseLevel(c) => Command::RaiseLevel(RaiseLevel {
                 level: FeatureLevel(c.level),
+            }),
+            From::HashState(c) => Command::HashState(HashState {
+                is_announcement: c.is_announcement,
             }),
             From::ContinueWork(c) => Command::Continue(Continue {
                 interface: interface(&c.interface_id)?,

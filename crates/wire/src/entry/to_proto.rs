@@ -196,6 +196,9 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
         Command::Continue(c) => To::ContinueWork(proto::Continue {
             interface_id: id(c.interface.0),
         }),
+        Command::HashState(c) => To::HashState(proto::HashState {
+            is_announcement: c.is_announcement,
+        }),
         Command::RaiseLevel(c) => To::RaiseLevel(proto::RaiseLevel { level: c.level.0 }),
         Command::RecordAction(c) => To::RecordAction(proto::RecordAction {
             actor: c.actor.clone(),
