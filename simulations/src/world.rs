@@ -187,6 +187,7 @@ fn timing(rng: &mut StdRng) -> RaftTiming {
         snapshot_entries: rng.random_range(20..400),
         log_bytes: 512 << 20,
         keep_entries: rng.random_range(0..30),
+        compare_interval_ms: 0,
     }
 }
 

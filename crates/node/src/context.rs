@@ -124,6 +124,13 @@ impl Context {
             && since.is_none_or(|since| self.peers.confirmations.reach(&self.raft, since))
     }
 
+    /// Returns true if this node's state has differed from that of an agreeing majority. Such a state must not be given to
+    /// anyone.
+    #[must_use]
+    pub fn is_diverged(&self) -> bool {
+        self.peers.divergence.is_diverged()
+    }
+
     /// The way to the leader, whichever node that is.
     pub(crate) fn forwarder(&self) -> Forwarder {
         Forwarder {

@@ -4,6 +4,8 @@
 //! cluster's id. Membership names (number, storage id), so that a node whose folder was lost is another node to its
 //! cluster, whatever number it claims.
 
+pub(crate) mod markers;
+
 use crate::config::Config;
 use figment::providers::{Format, Toml};
 use serde::Deserialize;
@@ -185,6 +187,11 @@ impl Identity {
             .cluster_id
             .lock()
             .expect("no code panics while it holds this lock")
+    }
+
+    /// The data directory.
+    pub(crate) fn data_dir(&self) -> &Path {
+        &self.folder
     }
 
     /// A folder within the data folder.

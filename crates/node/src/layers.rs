@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules, lowest first. Outside its tests, a module may only use those before it.
-const LAYERS: [&str; 21] = [
+const LAYERS: [&str; 22] = [
     "limits",
     "fixed_map",
     "log_throttle",
@@ -13,6 +13,7 @@ const LAYERS: [&str; 21] = [
     "identity",
     "recovery",
     "level",
+    "divergence",
     "metrics",
     "transport",
     "resources",

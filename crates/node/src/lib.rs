@@ -11,6 +11,7 @@ mod access;
 pub mod components;
 pub mod config;
 pub mod context;
+mod divergence;
 pub mod error;
 mod fixed_map;
 pub mod identity;

@@ -3,6 +3,7 @@
 mod cluster_status;
 mod initialize;
 mod raise;
+mod rebuild;
 mod transfer;
 
 use crate::config::{Config, PeerConfig};
@@ -235,6 +236,7 @@ impl Membership {
             return Err(unreachable(node_id, &member.peer, &status));
         }
         self.peers.levels.check(node_id).map_err(unsupported)?;
+        self.peers.divergence.check(node_id).map_err(refused)?;
         let (has, last) = (
             matched(&metrics, node_id).unwrap_or(0),
             metrics.last_log_index.unwrap_or(0),
@@ -285,6 +287,7 @@ impl Membership {
             }
             Some(node_id) => {
                 self.peers.levels.check(node_id).map_err(unsupported)?;
+                self.peers.divergence.check(node_id).map_err(refused)?;
                 // It would hand leadership on at once.
                 if let Some(lacks) = self.resources.lacks(node_id) {
                     return Err(refused(format!("node {node_id} lacks capacity: {lacks}")));
@@ -299,7 +302,7 @@ impl Membership {
         match (self.hand_to(&metrics, &wanted).await?, node_id) {
             (Some(leader), _) => Ok(leader),
             (None, Some(node_id)) => Err(refused(format!("node {node_id} does not answer"))),
-            (None, None) => Err(refused("no other voter answers")),
+            (None, None) => Err(refused("no other voter answers that may lead")),
         }
     }
 

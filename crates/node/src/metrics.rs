@@ -3,10 +3,12 @@
 
 mod access;
 mod connections;
+mod divergence;
 mod interfaces;
 
 pub(crate) use access::AccessMetrics;
 pub(crate) use connections::ConnectionMetrics;
+pub(crate) use divergence::DivergenceMetrics;
 pub use interfaces::InterfaceMetrics;
 pub(crate) use interfaces::Survey;
 
@@ -73,6 +75,7 @@ pub struct Metrics {
     pub body_read_seconds: Histogram,
     /// State of consensus.
     pub raft: RaftMetrics,
+    pub(crate) divergence: DivergenceMetrics,
     /// Disk and memory used by storage.
     pub storage: StorageMetrics,
     pub(crate) connections: ConnectionMetrics,
@@ -164,6 +167,7 @@ impl Default for Metrics {
             }),
             body_read_seconds: Histogram::new(exponential_buckets(0.000_1, 4.0, 10)),
             raft: RaftMetrics::default(),
+            divergence: DivergenceMetrics::default(),
             storage: StorageMetrics::default(),
             connections: ConnectionMetrics::default(),
             access: AccessMetrics::default(),
@@ -181,6 +185,7 @@ impl Metrics {
         self.interfaces.register(&mut registry);
         self.register_proposals(&mut registry);
         self.raft.register(&mut registry);
+        self.divergence.register(&mut registry);
         self.storage.register(&mut registry);
         self.connections.register(&mut registry);
         self.access.register(&mut registry);

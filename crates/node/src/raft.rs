@@ -11,6 +11,7 @@ mod handshake;
 mod levels;
 mod network;
 mod peer_service;
+mod rebuild;
 mod recall;
 mod snapshot;
 mod succession;
@@ -25,6 +26,7 @@ pub(crate) use handshake::NodeName;
 pub(crate) use levels::{Unsupported, check_level};
 pub(crate) use network::PeerNetwork;
 pub(crate) use peer_service::PeerService;
+pub(crate) use rebuild::send_rebuild_record;
 pub(crate) use recall::recall;
 
 use crate::config::RaftTiming;

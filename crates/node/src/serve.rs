@@ -2,6 +2,7 @@
 
 mod access;
 mod compact;
+mod compare;
 mod consensus;
 mod descriptors;
 mod health;
@@ -9,6 +10,7 @@ mod http;
 mod machine;
 mod reclaim;
 mod resource_exchange;
+mod restart;
 mod seams;
 mod servers;
 mod stop;
@@ -28,6 +30,7 @@ use crate::config::{Config, TlsFiles};
 use crate::context::{Context, READERS_MAX};
 use crate::error::ServeError;
 use crate::identity::Identity;
+use crate::identity::markers::drop_data_if_due;
 use crate::ids::draw_uuid;
 use crate::membership::Membership;
 use crate::metrics::Metrics;
@@ -74,20 +77,25 @@ impl fmt::Debug for ServeHandle {
 }
 
 /// Runs a node until `shutdown` resolves, then stops it in good order: leadership goes to another node, streams end,
-/// and work in progress reaches the disk.
+/// and work in progress reaches the disk. A node that is rebuilt stops and starts again within this call.
 ///
 /// # Errors
 /// When the node can't start, or can't go on. The caller logs the error, once, and ends the process with
 /// [`ServeError::exit_status`]; nothing is retried.
 pub async fn serve(config: Config, shutdown: impl Future<Output = ()>) -> Result<(), ServeError> {
     let mut node = start(config, Seams::default()).await?;
-    tokio::select! {
-        biased;
-        error = node.failed() => {
-            node.abandon().await;
-            Err(error)
+    let mut shutdown = std::pin::pin!(shutdown);
+    loop {
+        let rebuild = node.context.peers.rebuilding.restart.clone();
+        tokio::select! {
+            biased;
+            error = node.failed() => {
+                node.abandon().await;
+                return Err(error);
+            }
+            () = &mut shutdown => return node.shutdown().await,
+            () = rebuild.cancelled() => node = restart::restart(node).await?,
         }
-        () = shutdown => node.shutdown().await,
     }
 }
 
@@ -185,6 +193,7 @@ struct Basis {
 impl Basis {
     fn new(config: Config, files: TlsFiles, seams: &Seams) -> Result<Self, ServeError> {
         let rng = Arc::new(Mutex::new(seams.rng()));
+        drop_data_if_due(&config)?;
         let identity = Arc::new(Identity::open(&config, || draw_uuid(&rng))?);
         let (config, metrics) = (Arc::new(config), Arc::new(Metrics::default()));
         let dialer = PeerDialer::new(
@@ -194,8 +203,11 @@ impl Basis {
             metrics.connections.clone(),
         );
         let security = Security::new(Arc::clone(&config), files, metrics.connections.clone());
+        let peers = Peers::new(dialer, Arc::clone(&identity), &config.peers);
+        peers.divergence.load()?;
+        peers.rebuilding.load()?;
         Ok(Self {
-            peers: Peers::new(dialer, Arc::clone(&identity), &config.peers),
+            peers,
             security: Arc::new(security),
             metrics,
             config,

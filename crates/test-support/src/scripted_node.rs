@@ -426,6 +426,7 @@ unused! {
     promote_node PromoteNodeRequest => PromoteNodeResponse;
     repair_interface RepairInterfaceRequest => RepairInterfaceResponse;
     move_node MoveNodeRequest => MoveNodeResponse;
+    rebuild_node RebuildNodeRequest => RebuildNodeResponse;
     raise_feature_level RaiseFeatureLevelRequest => RaiseFeatureLevelResponse;
     reclaim_disk ReclaimDiskRequest => ReclaimDiskResponse;
     remove_node RemoveNodeRequest => RemoveNodeResponse;

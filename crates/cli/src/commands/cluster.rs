@@ -1,5 +1,7 @@
 //! `ordo cluster`.
 
+mod rebuild;
+
 use std::time::Duration;
 
 use anyhow::{Error, Result, anyhow};
@@ -35,6 +37,12 @@ pub enum Command {
     Promote(Node),
     /// Update the addresses of a node that was restarted elsewhere with its data directory.
     Move(Move),
+    /// Replace the data of a running node that has diverged with a copy from the leader.
+    ///
+    /// The node stops voting, deletes its log, state and snapshots, starts again, catches up and gets its role back. The
+    /// other voters must be a healthy majority whose states agree. The command waits up to one hour, or for --timeout
+    /// if that is longer. After an interruption, run it again.
+    Rebuild(rebuild::Args),
     /// Remove a node from the cluster.
     Remove(Node),
     /// Transfer leadership to another node.
@@ -174,6 +182,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             admin.move_node(request).await?;
             output.done(&sentence, &json!({ "node_id": node_id, "moved": true }))
         }
+        Command::Rebuild(args) => rebuild::run(&admin, args, global.call_timeout(), output).await,
         Command::Remove(Node { node_id }) => {
             admin.remove_node(node_id).await?;
             let object = json!({ "node_id": node_id, "removed": true });

@@ -81,6 +81,7 @@ struct Raft {
     snapshot_entries: u64,
     log_bytes: u64,
     keep_entries: u64,
+    compare_interval_ms: u64,
 }
 
 impl From<Config> for Checked {
@@ -121,6 +122,7 @@ impl From<Config> for Checked {
                 snapshot_entries: raft.snapshot_entries,
                 log_bytes: raft.log_bytes,
                 keep_entries: raft.keep_entries,
+                compare_interval_ms: raft.compare_interval_ms,
             },
         }
     }
@@ -170,13 +172,17 @@ impl Card for Checked {
                 "raft",
                 format!(
                     "heartbeat {} ms, election {} to {} ms, snapshot every {} entries and {} of log, {} entries kept \
-                     behind it",
+                     behind it, {}",
                     raft.heartbeat_ms,
                     raft.election_ms_min,
                     raft.election_ms_max,
                     raft.snapshot_entries,
                     bytes(raft.log_bytes),
-                    raft.keep_entries
+                    raft.keep_entries,
+                    match raft.compare_interval_ms {
+                        0 => "states not compared".to_owned(),
+                        ms => format!("states compared every {}", crate::views::span(ms)),
+                    }
                 ),
             ),
         ];

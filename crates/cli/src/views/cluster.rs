@@ -13,7 +13,7 @@ use ordo_client::proto::{self, NodeRole};
 use security::{ClusterSecurity, NodeSecurity};
 use serde::Serialize;
 
-use super::{bytes, uuid, word};
+use super::{bytes, span, uuid, word};
 use crate::commands::now_ms;
 use crate::escape::one_line;
 use crate::output::{Card, Row, table};
@@ -34,6 +34,8 @@ pub struct Status {
     term: u64,
     last_log_index: u64,
     committed_index: u64,
+    /// The last comparison in which the states of a majority agreed.
+    state_agreement: Option<Agreement>,
     #[serde(flatten)]
     level: Level,
     nodes: Vec<Member>,
@@ -43,6 +45,12 @@ pub struct Status {
     caller: String,
     #[serde(flatten)]
     security: ClusterSecurity,
+}
+
+#[derive(Debug, Serialize)]
+struct Agreement {
+    index: u64,
+    age_ms: u64,
 }
 
 /// One node.
@@ -55,6 +63,8 @@ pub struct Member {
     storage_id: String,
     /// Last index that the leader knows to be on the node's disk.
     matched_index: u64,
+    /// The index at which its state differed from the majority's.
+    diverged_index: Option<u64>,
     /// The highest feature level that it supports, if that is known.
     feature_level_max: Option<u32>,
     /// Memory and disk, and their limits.
@@ -114,6 +124,10 @@ impl Status {
         let Some(whole) = confirmed.clone().or_else(known) else {
             return Self::not_initialized(named, &answers);
         };
+        let answered = answers.values().flatten();
+        let of_cluster = answered.filter(|answer| answer.cluster_id == whole.cluster_id);
+        let agreements = of_cluster.filter_map(|answer| answer.state_agreement);
+        let agreement = agreements.max_by_key(|agreement| agreement.index);
         let mut problems = Vec::new();
         let nodes: Vec<Member> = whole
             .nodes
@@ -139,6 +153,10 @@ impl Status {
             term: whole.term,
             last_log_index: whole.last_log_index,
             committed_index: whole.committed_index,
+            state_agreement: agreement.map(|it| Agreement {
+                index: it.index,
+                age_ms: it.age_ms,
+            }),
             level: Level::new(level, &nodes),
             caller: whole.caller,
             security: ClusterSecurity::new(&nodes),
@@ -173,6 +191,7 @@ impl Status {
             term: 0,
             last_log_index: 0,
             committed_index: 0,
+            state_agreement: None,
             level: Level::default(),
             nodes: Vec::new(),
             problems: silent.collect(),
@@ -202,6 +221,7 @@ impl Member {
         }
         let (mut room, mut level_max) = (node.room, node.feature_level_max);
         let mut security = None;
+        let mut diverged_index = node.diverged_index;
         let (own, unreachable) = match own {
             Ok(own) if own.node_id != id => {
                 let other = own.node_id;
@@ -230,6 +250,7 @@ impl Member {
                 // The node's own answer is newer than what others heard of it.
                 let itself = own.nodes.iter().find(|node| node.node_id == id);
                 room = itself.and_then(|node| node.room).or(room);
+                diverged_index = itself.map_or(diverged_index, |node| node.diverged_index);
                 level_max = match (own.feature_level_max, level_max) {
                     // Only other nodes can tell the first release from the later ones of version 0.1.
                     (0, 1) => 1,
@@ -247,6 +268,7 @@ impl Member {
             public_address: public.clone(),
             peer_address: peer.clone(),
             matched_index: node.matched_index,
+            diverged_index: (diverged_index > 0).then_some(diverged_index),
             feature_level_max: (level_max > 0).then_some(level_max),
             room: room.as_ref().map(Room::from),
             own,
@@ -357,6 +379,7 @@ impl Row for Member {
         let role = match (&self.unreachable, self.role.as_str()) {
             (Some(_), _) => "unreachable".to_owned(),
             (None, "unspecified") => String::new(),
+            (None, role) if self.diverged_index.is_some() => format!("{role}, DIVERGED"),
             (None, role) => role.to_owned(),
         };
         vec![
@@ -412,6 +435,18 @@ impl Card for Status {
                     "last {}, committed {}",
                     self.last_log_index, self.committed_index
                 ),
+            ),
+            (
+                "states",
+                self.state_agreement
+                    .as_ref()
+                    .map_or_else(String::new, |it| {
+                        format!(
+                            "a majority agreed at index {}, {} ago",
+                            it.index,
+                            span(it.age_ms)
+                        )
+                    }),
             ),
             ("feature level", self.level.sentence()),
             ("caller", one_line(&self.caller).into_owned()),

@@ -6,8 +6,8 @@ use crate::error::CallError;
 use crate::uuid_of;
 use ordo_wire::v1::{
     AddNodeRequest, GetClusterStatusRequest, GetClusterStatusResponse, InitClusterRequest,
-    MoveNodeRequest, PromoteNodeRequest, ReclaimDiskRequest, ReclaimDiskResponse,
-    RemoveNodeRequest, TransferLeadershipRequest,
+    MoveNodeRequest, PromoteNodeRequest, RebuildNodeRequest, RebuildNodeResponse,
+    ReclaimDiskRequest, ReclaimDiskResponse, RemoveNodeRequest, TransferLeadershipRequest,
 };
 use std::time::Duration;
 use uuid::Uuid;
@@ -113,6 +113,21 @@ impl Admin {
         self.call(Kind::Change, node, async |mut c, r| c.move_node(r).await)
             .await?;
         Ok(())
+    }
+
+    /// Takes the next step of replacing a node's data with a copy from the leader. Call it again with `continue_only` and
+    /// the returned `peer_address` until the step is `Done`.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn rebuild_node(
+        &self,
+        request: RebuildNodeRequest,
+    ) -> Result<RebuildNodeResponse, CallError> {
+        self.call(Kind::Repeatable, request, async |mut c, r| {
+            c.rebuild_node(r).await
+        })
+        .await
     }
 
     /// Removes a node from the cluster.

@@ -89,6 +89,7 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AdminService/PromoteNode", Permission::Cluster(Admin)),
     ("/ordo.v1.AdminService/RemoveNode", Permission::Cluster(Admin)),
     ("/ordo.v1.AdminService/MoveNode", Permission::Cluster(Admin)),
+    ("/ordo.v1.AdminService/RebuildNode", Permission::Cluster(Admin)),
     ("/ordo.v1.AdminService/RaiseFeatureLevel", Permission::Cluster(Admin)),
 
     ("/ordo.v1.AccessService/CreateToken", Permission::AccessControl),

@@ -102,6 +102,8 @@ pub struct RaftTiming {
     pub log_bytes: u64,
     /// Entries kept behind a snapshot, for followers that lag a little.
     pub keep_entries: u64,
+    /// Interval between two comparisons of the replicas' states, in milliseconds; 0 if this node takes part in none.
+    pub compare_interval_ms: u64,
 }
 
 /// The default cap of dead letters: at under 90 bytes each they take at most a third of the memory.
@@ -149,6 +151,7 @@ impl Default for RaftTiming {
             snapshot_entries: 50_000,
             log_bytes: 1_024 * MIB,
             keep_entries: 5_000,
+            compare_interval_ms: 3_600_000,
         }
     }
 }
@@ -387,6 +390,13 @@ impl RaftTiming {
                 "raft.election_ms_min",
                 min.to_string(),
                 allowed,
+            ));
+        }
+        if (1..1_000).contains(&self.compare_interval_ms) {
+            problems.push(Problem::new(
+                "raft.compare_interval_ms",
+                self.compare_interval_ms.to_string(),
+                "at least 1000, or 0 to turn comparisons off",
             ));
         }
         if max <= min {

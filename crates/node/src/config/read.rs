@@ -126,6 +126,7 @@ fn raft(mut table: Table<'_>) -> RaftTiming {
     let snapshot_entries = table.number("snapshot_entries", 100..=100_000_000);
     let log_bytes = table.size("log_bytes", 512 * MIB..=u64::MAX);
     let keep_entries = table.number("keep_entries", 0..=100_000_000);
+    let compare_interval_ms = table.duration("compare_interval_ms", 0..=30 * 24 * 3_600_000);
     table.finish();
     let default = RaftTiming::default();
     RaftTiming {
@@ -135,6 +136,7 @@ fn raft(mut table: Table<'_>) -> RaftTiming {
         snapshot_entries: snapshot_entries.unwrap_or(default.snapshot_entries),
         log_bytes: log_bytes.unwrap_or(default.log_bytes),
         keep_entries: keep_entries.unwrap_or(default.keep_entries),
+        compare_interval_ms: compare_interval_ms.unwrap_or(default.compare_interval_ms),
     }
 }
 

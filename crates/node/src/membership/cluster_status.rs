@@ -31,6 +31,8 @@ impl Membership {
         let mut problems = self.resources.problems();
         problems.extend(unsupported.map(|error| error.to_string()));
         problems.extend(self.leader_problem(&metrics, leader_confirmed));
+        problems.extend(self.peers.divergence.problems());
+        problems.extend(self.peers.rebuilding.problem());
         problems.extend(self.security.problems((self.wall)()));
         problems.extend(self.peers.dialer.problems(self.own_id()));
         let nodes = metrics.membership_config.nodes().map(|(node_id, member)| {
@@ -54,6 +56,7 @@ impl Membership {
                 storage_id: bytes_of(member.storage_id),
                 role: role.into(),
                 matched_index: known.unwrap_or(0),
+                diverged_index: self.peers.divergence.diverged_index(*node_id).unwrap_or(0),
                 room: self.resources.of(*node_id).map(NodeResources::to_proto),
                 feature_level_max: match *node_id == self.own_id() {
                     true => SUPPORTED,
@@ -75,6 +78,7 @@ impl Membership {
             snapshot_index: index(&metrics.snapshot),
             nodes: nodes.collect(),
             state_hash: state_hash.into(),
+            state_agreement: self.peers.divergence.agreement(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             leader_confirmed,
             storage_id: bytes_of(self.identity.storage_id()),

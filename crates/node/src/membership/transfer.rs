@@ -39,13 +39,15 @@ impl Membership {
     }
 
     /// Hands leadership to the most up-to-date of `voters` that answers and, as far as is known, has capacity. `None`
-    /// if none of them answers.
+    /// if none of them answers. Voters that have diverged are left out.
     pub(super) async fn hand_to(
         &self,
         metrics: &RaftMetrics<TypeConfig>,
         voters: &BTreeSet<u64>,
     ) -> Result<Option<u64>, Failure> {
         let own = self.own_id();
+        let mut voters = voters.clone();
+        voters.retain(|voter| self.peers.divergence.diverged_index(*voter).is_none());
         let alive = self.answering(|alive| !voters.is_disjoint(alive)).await;
         let rank = |voter: &u64| {
             (

@@ -37,5 +37,7 @@ pub(super) async fn ask_over(
     };
     answer.rules = answer.rules.max(1);
     peers.levels.learn(to.node_id, answer.rules);
+    let hashes = answer.state_hashes.take();
+    peers.divergence.learn(to.node_id, to.storage_id, hashes);
     Ok(answer)
 }

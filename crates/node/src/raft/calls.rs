@@ -4,8 +4,11 @@ use super::confirmations::Confirmations;
 use super::fence::Fences;
 use super::handshake::NodeName;
 use super::levels::Levels;
+use super::rebuild::record_from_proto;
 use crate::config::PeerConfig;
+use crate::divergence::{Divergence, Rebuilding};
 use crate::identity::Identity;
+use crate::identity::markers::RebuildRecord;
 use crate::level::{BASE, ClusterLevel};
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
 use crate::raft::convert;
@@ -37,7 +40,7 @@ pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// node can lag behind on a connection that a partition left half dead.
 pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time to find out who is at an address. There are two of them to ask within [`CONNECT_TIMEOUT`].
 const FOUND_WITHIN: Duration = Duration::from_millis(800);
 
@@ -62,6 +65,8 @@ pub(crate) struct Peers {
     pub(crate) fences: Fences,
     pub(crate) confirmations: Confirmations,
     pub(crate) levels: Levels,
+    pub(crate) divergence: Arc<Divergence>,
+    pub(crate) rebuilding: Arc<Rebuilding>,
     pub(crate) cut: LogCut,
     channels: Arc<Mutex<BTreeMap<ChannelKey, Channel>>>,
     /// Current addresses of the nodes, from the membership.
@@ -83,6 +88,8 @@ impl Peers {
             configured: Arc::new(configured.collect()),
             dialer,
             levels: Levels::new(Arc::new(ClusterLevel::new(Arc::clone(&identity)))),
+            divergence: Arc::new(Divergence::new(Arc::clone(&identity))),
+            rebuilding: Arc::new(Rebuilding::new(Arc::clone(&identity))),
             identity,
             fences: Fences::default(),
             confirmations: Confirmations::default(),
@@ -265,6 +272,7 @@ async fn identify(
         },
         cluster_id,
         initialized: response.initialized,
+        rebuild: response.rebuild.map(record_from_proto).transpose()?,
         public: response.public_address,
         level_max: response.feature_level_max.max(BASE),
     })
@@ -293,6 +301,8 @@ pub(crate) struct Identified {
     pub(crate) name: NodeName,
     pub(crate) cluster_id: Option<Uuid>,
     pub(crate) initialized: bool,
+    /// Present while it is being rebuilt.
+    pub(crate) rebuild: Option<RebuildRecord>,
     pub(crate) public: String,
     /// The highest feature level that it supports. The first release is taken for level 2: it can't be told apart here.
     pub(crate) level_max: u32,

@@ -162,8 +162,15 @@ impl PeerLink {
         addressed(message, &self.peers.identity, self.to).map_err(|status| self.failed(&status))
     }
 
-    /// A candidate's call.
+    /// Refuses to let a node that has diverged lead or send its state.
+    fn check_own_state(&self) -> Result<(), RPCError<TypeConfig>> {
+        let checked = self.peers.divergence.check(self.peers.identity.node_id());
+        checked.map_err(|text| RPCError::Unreachable(Unreachable::from_string(text)))
+    }
+
+    /// A candidate's call. Every request for a vote passes here, whatever began the election.
     fn candidacy<T>(&self, message: T) -> Result<tonic::Request<T>, RPCError<TypeConfig>> {
+        self.check_own_state()?;
         let supports = self.peers.levels.check(self.to.node_id);
         supports.map_err(unsupported)?;
         let request = self.request(message)?;
@@ -559,6 +566,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         self.fence
             .check()
             .map_err(|lost| StreamingError::Unreachable(Unreachable::new(&lost)))?;
+        self.check_own_state()?;
         let mut client = self.client()?;
         self.ask_level(&mut client).await?;
         let head = convert::snapshot_head(&vote, &snapshot.meta);

@@ -7,7 +7,7 @@ use super::handshake::{
 };
 use super::levels::Levels;
 use super::succession::Succession;
-use super::{Raft, convert, snapshot};
+use super::{Raft, convert, rebuild, snapshot};
 use crate::config::TlsConfig;
 use crate::identity::{Identity, IdentityError};
 use crate::level::SUPPORTED;
@@ -274,6 +274,14 @@ impl proto::peer_service_server::PeerService for PeerService {
         let from = self.check(&request)?;
         let request = convert::transfer(request.into_inner())?;
         check_vote(from, request.from_leader())?;
+        if *request.to_node_id() == self.identity.node_id() {
+            let may_lead = self
+                .forwarder
+                .peers
+                .divergence
+                .check(self.identity.node_id());
+            may_lead.map_err(Status::failed_precondition)?;
+        }
         let answer = self
             .raft
             .handle_transfer_leader(request)
@@ -316,6 +324,12 @@ impl proto::peer_service_server::PeerService for PeerService {
                 .map(convert::bytes_of)
                 .unwrap_or_default(),
             initialized: self.raft.is_initialized().await.map_err(stopped)?,
+            rebuild: self
+                .forwarder
+                .peers
+                .rebuilding
+                .record()
+                .map(rebuild::record_to_proto),
             public_address: self.public.clone(),
             feature_level_max: SUPPORTED,
         }))
@@ -349,6 +363,20 @@ impl proto::peer_service_server::PeerService for PeerService {
         }
     }
 
+    async fn rebuild(
+        &self,
+        request: Request<proto::RebuildRequest>,
+    ) -> Result<Response<proto::RebuildResponse>, Status> {
+        let from = self.check(&request)?;
+        rebuild::accept(
+            &self.raft,
+            &self.forwarder.peers,
+            from,
+            request.into_inner(),
+        )?;
+        Ok(Response::new(proto::RebuildResponse {}))
+    }
+
     async fn recall(
         &self,
         request: Request<proto::RecallRequest>,
@@ -378,6 +406,7 @@ impl proto::peer_service_server::PeerService for PeerService {
         self.check(&request)?;
         Ok(Response::new(proto::GetRoomResponse {
             room: Some(self.resources.own().to_proto()),
+            state_hashes: self.forwarder.peers.divergence.report(),
             rules: SUPPORTED,
         }))
     }

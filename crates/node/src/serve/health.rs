@@ -34,6 +34,8 @@ impl Readiness {
         if self.stopping.is_cancelled() {
             return Err("this node is stopping".to_owned());
         }
+        let node_id = self.context.config.node_id;
+        self.context.peers.divergence.check(node_id)?;
         let resources = &self.context.resources;
         let is_apart = resources.is_apart(&self.context.raft);
         let metrics = self.context.raft.metrics();

@@ -67,6 +67,8 @@ impl Pages {
             cached.surveyed = Some(Instant::now());
         }
         self.look_at_consensus();
+        let divergence = &self.context.peers.divergence;
+        self.context.metrics.divergence.show(divergence);
         self.context.security.update_metrics((self.context.wall)());
         // With many interfaces the rest takes some milliseconds, for which no stream should wait.
         let (context, log) = (Arc::clone(&self.context), self.log.clone());

@@ -2,7 +2,7 @@
 
 use super::servers::Servers;
 use super::watch_raft::watch_raft;
-use super::{Measure, access, compact, reclaim, resource_exchange};
+use super::{Measure, access, compact, compare, reclaim, resource_exchange};
 use crate::context::Context;
 use crate::error::ServeError;
 use crate::leader::{Timers, forget_old_records};
@@ -97,6 +97,7 @@ fn watch_resources(
         }
         (None, _) => return,
     }
+    tasks.spawn(compare::run(Arc::clone(context), closing.clone()).map(Ok));
     let (resources, raft) = (Arc::clone(&context.resources), context.raft.clone());
     let (config, peers) = (Arc::clone(&context.config), context.peers.clone());
     tasks.spawn(

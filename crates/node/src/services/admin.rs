@@ -417,6 +417,14 @@ impl AdminService for Admin {
         respond(operator.move_node(request.into_inner()).await)
     }
 
+    async fn rebuild_node(
+        &self,
+        request: Request<v1::RebuildNodeRequest>,
+    ) -> Answer<v1::RebuildNodeResponse> {
+        let operator = Operator::of(&self.reader, &request)?;
+        respond(operator.rebuild_node(request.into_inner()).await)
+    }
+
     async fn promote_node(
         &self,
         request: Request<v1::PromoteNodeRequest>,

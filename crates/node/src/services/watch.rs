@@ -182,6 +182,9 @@ impl Reader {
                 if self.context.resources.is_apart(&self.context.raft) {
                     return Err(not_leader(&self.context));
                 }
+                if self.context.is_diverged() {
+                    return Err(not_leader(&self.context));
+                }
                 let cursor = self.place.next.to_string();
                 let response = v1::WatchResponse { events, cursor };
                 let sent = timeout(READ_WITHIN, responses.send(Ok(response)));

@@ -54,6 +54,19 @@ impl Operator {
         Ok(v1::MoveNodeResponse {})
     }
 
+    pub(super) async fn rebuild_node(
+        &self,
+        request: v1::RebuildNodeRequest,
+    ) -> Result<v1::RebuildNodeResponse, Failure> {
+        let node_id = check_node_id(request.node_id)?;
+        if !request.continue_only {
+            let forced = if request.force { ", forced" } else { "" };
+            self.record("rebuild", format!("node {node_id}{forced}"))
+                .await?;
+        }
+        self.reader.context.cluster.rebuild(&request).await
+    }
+
     pub(super) async fn promote_node(
         &self,
         request: v1::PromoteNodeRequest,

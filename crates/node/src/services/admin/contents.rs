@@ -84,6 +84,7 @@ classify! {
     NoteDeliveryResponse {}
     InitClusterResponse { cluster_id }
     GetClusterStatusResponse {
+        state_agreement
         cluster_id node_id leader_id term last_log_index committed_index applied_index snapshot_index nodes state_hash
         version leader_confirmed storage_id configured_addresses problems feature_level feature_level_max security
         caller
@@ -92,6 +93,7 @@ classify! {
     PromoteNodeResponse {}
     RemoveNodeResponse {}
     MoveNodeResponse {}
+    RebuildNodeResponse { step peer_address voter }
     TransferLeadershipResponse { leader_id }
     RaiseFeatureLevelResponse { previous_level level }
     ReclaimDiskResponse { bytes_before bytes_after }

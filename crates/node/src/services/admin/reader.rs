@@ -31,7 +31,7 @@ impl Reader {
         stale_ok: bool,
         question: impl FnOnce(LeaderView<'_>) -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        if !stale_ok {
+        if !stale_ok || self.context.is_diverged() {
             self.confirm().await?;
         }
         let answer = self.context.ask(question).await;

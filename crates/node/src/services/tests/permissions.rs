@@ -43,6 +43,7 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
     (
         &[],
         "DeleteInterface InitCluster AddNode PromoteNode RemoveNode MoveNode RaiseFeatureLevel CreateToken ListTokens \
+         RebuildNode \
          RevokeToken GrantRole RevokeRole ListGrants CheckAccess SetCertificateDenied ListDeniedCertificates \
          SetAuditRetention",
     ),

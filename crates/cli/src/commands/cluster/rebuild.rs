@@ -1,0 +1,99 @@
+//! `ordo cluster rebuild`.
+
+use std::time::Duration;
+
+use anyhow::{Error, Result};
+use clap::builder::NonEmptyStringValueParser;
+use ordo_client::proto::{RebuildNodeRequest, RebuildStep};
+use ordo_client::{Admin, CallError};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::{AGAIN, of_version_0_1};
+use crate::exit::{Exit, Unavailable};
+use crate::output::{Output, note};
+
+/// Time that a rebuild may take, unless --timeout is longer: the node receives the whole state.
+const REBUILT_WITHIN: Duration = Duration::from_secs(3_600);
+/// Time for which the node may be unreachable while it deletes its data, unless --timeout is longer.
+const RESTARTED_WITHIN: Duration = Duration::from_secs(120);
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// The node's id.
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    node_id: u64,
+    /// Rebuild the node although it has not diverged.
+    #[arg(long)]
+    force: bool,
+    /// The node's address for other nodes, as host:port. Needed only if an interrupted rebuild has left the node out of
+    /// the membership and the leader's configuration does not list it.
+    #[arg(long, value_name = "ADDR", value_parser = NonEmptyStringValueParser::new())]
+    peer: Option<String>,
+}
+
+pub async fn run(admin: &Admin, args: Args, timeout: Duration, output: Output) -> Result<()> {
+    let node_id = args.node_id;
+    let mut request = RebuildNodeRequest {
+        node_id,
+        force: args.force,
+        continue_only: false,
+        peer_address: args.peer.unwrap_or_default(),
+    };
+    let voter = complete(admin, &mut request, timeout).await.map_err(|error| {
+        match request.continue_only {
+            true => error.context(format!(
+                "the rebuild is not finished; run `ordo cluster rebuild {node_id}` again to continue it"
+            )),
+            false => error,
+        }
+    })?;
+    let role = if voter { "voter" } else { "learner" };
+    output.done(
+        &format!("node {node_id} was rebuilt and is a {role} again"),
+        &json!({ "node_id": node_id, "rebuilt": true, "role": role }),
+    )
+}
+
+/// Calls the leader until the rebuild is done, and says what it waits for. Returns true if the node votes.
+async fn complete(
+    admin: &Admin,
+    request: &mut RebuildNodeRequest,
+    timeout: Duration,
+) -> Result<bool> {
+    let (node_id, began) = (request.node_id, Instant::now());
+    let time_max = timeout.max(REBUILT_WITHIN);
+    let (mut retry_until, mut told) = (began + timeout, String::new());
+    while began.elapsed() < time_max {
+        let waiting = match admin.rebuild_node(request.clone()).await {
+            Ok(response) => {
+                let step = response.step();
+                request.continue_only = true;
+                request.peer_address = response.peer_address;
+                retry_until = Instant::now() + timeout.max(RESTARTED_WITHIN);
+                match step {
+                    RebuildStep::Done => return Ok(response.voter),
+                    RebuildStep::Dropping => format!("node {node_id} drops its data"),
+                    _ => format!("node {node_id} catches up"),
+                }
+            }
+            Err(error) => {
+                let is_unknown = matches!(error, CallError::OutcomeUnknown(_));
+                let text = error.refusal().text.clone();
+                let error = of_version_0_1(error, "the leader runs version 0.1; upgrade it first");
+                let may_pass = is_unknown || Exit::of(&error) == Exit::Unavailable;
+                if !may_pass || Instant::now() >= retry_until {
+                    return Err(error);
+                }
+                text
+            }
+        };
+        if waiting != told {
+            note(&format!("waiting: {waiting}"));
+            told = waiting;
+        }
+        sleep(AGAIN).await;
+    }
+    let text = format!("still waiting after {} s: {told}", time_max.as_secs());
+    Err(Error::from(Unavailable(text)))
+}

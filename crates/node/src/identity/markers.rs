@@ -1,0 +1,185 @@
+//! The files DIVERGED and REBUILD of a data directory, and dropping the data when the second says so.
+//!
+//! Both name the cluster and the storage that they are about, so neither affects a directory that has got another
+//! identity since.
+
+use super::{IDENTITY, IdentityError, lock, parse};
+use crate::config::Config;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::Path;
+use uuid::Uuid;
+
+/// A small JSON file in the data directory. Each change is durable when the call returns.
+pub(crate) trait Marker: Serialize + DeserializeOwned {
+    const FILE: &'static str;
+
+    fn read(folder: &Path) -> Result<Option<Self>, IdentityError> {
+        let path = folder.join(Self::FILE);
+        let Some(text) = read_text(&path)? else {
+            return Ok(None);
+        };
+        let marker = serde_json::from_str(&text).map_err(|error| IdentityError::Damaged {
+            path,
+            what: error.to_string(),
+        })?;
+        Ok(Some(marker))
+    }
+
+    fn write(&self, folder: &Path) -> Result<(), IdentityError> {
+        let path = folder.join(Self::FILE);
+        let new = path.with_extension("new");
+        let write = || {
+            let mut file = File::create(&new)?;
+            file.write_all(&serde_json::to_vec(self)?)?;
+            file.sync_all()?;
+            fs::rename(&new, &path)
+        };
+        write().map_err(IdentityError::io("write", &path))?;
+        sync(folder)
+    }
+
+    fn remove(folder: &Path) -> Result<(), IdentityError> {
+        remove(&folder.join(Self::FILE))?;
+        sync(folder)
+    }
+}
+
+/// The state differed from that of an agreeing majority.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Diverged {
+    pub(crate) cluster_id: Uuid,
+    pub(crate) storage_id: Uuid,
+    /// The log index at which it did.
+    pub(crate) index: u64,
+}
+
+impl Marker for Diverged {
+    const FILE: &'static str = "DIVERGED";
+}
+
+/// The node is being rebuilt. This file outlives its data, so that any leader can continue.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RebuildRecord {
+    pub(crate) cluster_id: Uuid,
+    /// The storage id whose data is dropped.
+    pub(crate) storage_id: Uuid,
+    pub(crate) was_voter: bool,
+    /// Its address for clients in the membership.
+    pub(crate) public: String,
+    /// True once the cluster has committed that it no longer votes.
+    pub(crate) may_drop: bool,
+}
+
+impl Marker for RebuildRecord {
+    const FILE: &'static str = "REBUILD";
+}
+
+/// Empties the data directory if a rebuild has asked for that. Runs before the directory is opened.
+pub(crate) fn drop_data_if_due(config: &Config) -> Result<(), IdentityError> {
+    let folder = &config.data_dir;
+    // Whatever keeps the directory from being read is reported when it is opened.
+    if !folder.join(RebuildRecord::FILE).exists() {
+        return Ok(());
+    }
+    let _lock = lock(folder)?;
+    let path = folder.join(IDENTITY);
+    let (Some(record), Some(text)) = (RebuildRecord::read(folder)?, read_text(&path)?) else {
+        return Ok(());
+    };
+    let meant = (config.node_id, record.storage_id, Some(record.cluster_id));
+    if !record.may_drop || parse(&path, &text)? != meant {
+        return Ok(());
+    }
+    tracing::warn!("this node drops its data to be rebuilt");
+    for name in ["snapshots", "state", "log"] {
+        empty(&folder.join(name))?;
+    }
+    Diverged::remove(folder)?;
+    // Last, so that a start after a crash gets here again, and no old data gets a new identity.
+    remove(&path)?;
+    sync(folder)
+}
+
+/// Removes the contents of a directory. The directory stays, since it may be a mount point or a link to another disk.
+fn empty(folder: &Path) -> Result<(), IdentityError> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        entries => entries.map_err(IdentityError::io("read", folder))?,
+    };
+    for entry in entries {
+        remove(&entry.map_err(IdentityError::io("read", folder))?.path())?;
+    }
+    sync(folder)
+}
+
+fn remove(path: &Path) -> Result<(), IdentityError> {
+    let removed = match path.is_dir() {
+        true => fs::remove_dir_all(path),
+        false => fs::remove_file(path),
+    };
+    match removed {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed.map_err(IdentityError::io("remove", path)),
+    }
+}
+
+fn read_text(path: &Path) -> Result<Option<String>, IdentityError> {
+    match fs::read_to_string(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        text => text.map(Some).map_err(IdentityError::io("read", path)),
+    }
+}
+
+fn sync(folder: &Path) -> Result<(), IdentityError> {
+    let synced = File::open(folder).and_then(|folder| folder.sync_all());
+    synced.map_err(IdentityError::io("sync", folder))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+    use super::*;
+    use crate::identity::Identity;
+
+    #[test]
+    fn data_is_dropped_only_under_the_identity_that_the_record_names_and_also_after_a_crash() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = Config::local(1, folder.path().to_owned());
+        let id = Uuid::from_u128;
+        let identity = Identity::open(&config, || id(1)).unwrap();
+        identity.adopt(id(9)).unwrap();
+        drop(identity);
+        // The log is missing, as after a crash in the middle of dropping.
+        let table = folder.path().join("state/00000001/table");
+        fs::create_dir_all(table.parent().unwrap()).unwrap();
+        fs::write(&table, "rows").unwrap();
+        for (cluster, storage, may_drop, stays) in [
+            (9, 1, false, true),
+            (8, 1, true, true),
+            (9, 2, true, true),
+            (9, 1, true, false),
+        ] {
+            let record = RebuildRecord {
+                cluster_id: id(cluster),
+                storage_id: id(storage),
+                was_voter: true,
+                public: String::new(),
+                may_drop,
+            };
+            record.write(folder.path()).unwrap();
+            drop_data_if_due(&config).unwrap();
+            assert_eq!(table.exists(), stays, "{record:?}");
+            assert_eq!(RebuildRecord::read(folder.path()).unwrap(), Some(record));
+        }
+        drop_data_if_due(&config).unwrap();
+        let identity = Identity::open(&config, || id(2)).unwrap();
+        assert_eq!(
+            (identity.storage_id(), identity.cluster_id()),
+            (id(2), None)
+        );
+    }
+}

@@ -1,0 +1,250 @@
+//! Replaces a node's data with a copy from the leader, one step in each call.
+//!
+//! 1. The node stores a [`RebuildRecord`] with its role. Nothing else remembers the rebuild, so any leader can continue it.
+//! 2. It becomes a learner. Once that is committed, a majority of the other voters has every entry that it acknowledged,
+//!    and its vote no longer counts.
+//! 3. It drops its data and starts again with a new storage id.
+//! 4. It replaces its old self in the membership, catches up, and is promoted if it was a voter.
+//! 5. It removes the record when it has applied that.
+
+use super::{
+    CAUGHT_UP_ENTRIES, CHANGE_WITHIN, Membership, matched, not_leader, refused, replaced, slow,
+    unknown, unreachable,
+};
+use crate::config::PeerConfig;
+use crate::identity::markers::RebuildRecord;
+use crate::raft::{ask_resources, send_rebuild_record};
+use futures_util::future::join_all;
+use openraft::{ChangeMembers, RaftMetrics};
+use ordo_storage::TypeConfig;
+use ordo_wire::status::Failure;
+use ordo_wire::v1::{RebuildNodeRequest, RebuildNodeResponse, RebuildStep};
+use std::collections::BTreeSet;
+use tokio::time::timeout;
+use tonic::Code;
+
+type Metrics = RaftMetrics<TypeConfig>;
+
+impl Membership {
+    /// Takes the next step of a rebuild.
+    pub async fn rebuild(
+        &self,
+        request: &RebuildNodeRequest,
+    ) -> Result<RebuildNodeResponse, Failure> {
+        let alone = self.changing.lock().await;
+        let (metrics, node_id) = (self.settled().await?, request.node_id);
+        let node = self.locate(&metrics, request).await?;
+        let member = metrics.membership_config.get_node(&node_id);
+        let (storage_id, record) = match node_id == self.own_id() {
+            true => (self.identity.storage_id(), self.peers.rebuilding.record()),
+            false => {
+                let found = self.identify(&node).await?;
+                (found.name.storage_id, found.rebuild)
+            }
+        };
+        let cluster_id = self.identity.cluster_id().unwrap_or_default();
+        let record = record.filter(|record| record.cluster_id == cluster_id);
+        let is_member = member.is_some_and(|member| member.storage_id == storage_id);
+        let was_voter = record.as_ref().is_some_and(|record| record.was_voter);
+        let voter = was_voter || votes(&metrics, node_id);
+        let response = |step: RebuildStep| RebuildNodeResponse {
+            step: step.into(),
+            peer_address: node.peer.clone(),
+            voter,
+        };
+        let has_diverged = is_member && self.peers.divergence.diverged_index(node_id).is_some();
+        let begins_again = has_diverged && !request.continue_only;
+        let record = match (record, member) {
+            (Some(record), _) if record.storage_id == storage_id => record,
+            (Some(record), _) if !begins_again => {
+                drop(alone);
+                self.rejoin(&metrics, &node, record, is_member).await?;
+                return Ok(response(RebuildStep::CatchingUp));
+            }
+            (_, None) => return Err(unknown(node_id)),
+            (_, Some(member)) if !is_member => return Err(refused(replaced(node_id, member))),
+            (_, Some(_)) if request.continue_only => {
+                self.agreed(&metrics).await?;
+                return Ok(response(RebuildStep::Done));
+            }
+            (_, Some(member)) => {
+                self.ask_members(&metrics).await;
+                if !request.force && self.peers.divergence.diverged_index(node_id).is_none() {
+                    return Err(refused(format!(
+                        "node {node_id} has not diverged from a majority; use --force to drop its data anyway"
+                    )));
+                }
+                RebuildRecord {
+                    cluster_id,
+                    storage_id,
+                    was_voter: voter,
+                    public: member.public.clone(),
+                    may_drop: false,
+                }
+            }
+        };
+        if node_id == self.own_id() {
+            // The next leader does it: whoever called is sent there.
+            self.goes_on_without(&metrics, node_id).await?;
+            drop(alone);
+            let leader = self.transfer(None).await?;
+            return Err(not_leader(&self.metrics(), Some(leader)));
+        }
+        if !record.may_drop {
+            self.drop_data(&metrics, &node, record).await?;
+        }
+        Ok(response(RebuildStep::Dropping))
+    }
+
+    /// Finds the node's address. Between its removal and its addition the membership does not have it.
+    async fn locate(
+        &self,
+        metrics: &Metrics,
+        request: &RebuildNodeRequest,
+    ) -> Result<PeerConfig, Failure> {
+        let node_id = request.node_id;
+        let member = metrics.membership_config.get_node(&node_id);
+        let given = Some(&request.peer_address).filter(|address| !address.is_empty());
+        let configured = self.config.peers.iter().find(|it| it.node_id == node_id);
+        let peer = member.map(|it| &it.peer).or(given);
+        let Some(peer) = peer.or(configured.map(|it| &it.peer)) else {
+            self.agreed(metrics).await?;
+            return Err(refused(format!(
+                "{}; if its rebuild was interrupted, give its peer address with --peer",
+                unknown(node_id).text
+            )));
+        };
+        Ok(PeerConfig {
+            node_id,
+            peer: peer.clone(),
+            public: String::new(),
+        })
+    }
+
+    /// Steps 1 to 3.
+    async fn drop_data(
+        &self,
+        metrics: &Metrics,
+        node: &PeerConfig,
+        record: RebuildRecord,
+    ) -> Result<(), Failure> {
+        let node_id = node.node_id;
+        self.check_other_copies(metrics, node_id).await?;
+        if votes(metrics, node_id) {
+            self.send_record(node, record.clone()).await?;
+            let demotion = ChangeMembers::RemoveVoters(BTreeSet::from([node_id]));
+            let demoted = timeout(CHANGE_WITHIN, self.raft.change_membership(demotion, true));
+            let demoted = demoted.await.map_err(|_| slow())?;
+            demoted.map_err(|error| self.change_failed(error))?;
+        } else {
+            // An earlier call may have left a demotion that is not committed.
+            self.agreed(metrics).await?;
+        }
+        tracing::warn!(node_id, "a node is told to drop its data to be rebuilt");
+        let record = RebuildRecord {
+            may_drop: true,
+            ..record
+        };
+        self.send_record(node, record).await
+    }
+
+    async fn send_record(&self, node: &PeerConfig, record: RebuildRecord) -> Result<(), Failure> {
+        let node_id = node.node_id;
+        let sent = send_rebuild_record(&self.peers, node_id, &node.peer, record).await;
+        sent.map_err(|status| match status.code() {
+            Code::Unimplemented => refused(format!(
+                "node {node_id} runs version 0.1, which cannot be rebuilt: upgrade it first"
+            )),
+            Code::Internal | Code::FailedPrecondition => {
+                let text = format!("node {node_id} cannot be rebuilt now: {}", status.message());
+                refused(text).retry_after(super::REACH_AGAIN)
+            }
+            _ => unreachable(node_id, &node.peer, &status),
+        })
+    }
+
+    /// Refuses unless the healthy voters other than `node_id`, this leader among them, are a majority of all voters.
+    async fn check_other_copies(&self, metrics: &Metrics, node_id: u64) -> Result<(), Failure> {
+        let responding = self.ask_members(metrics).await;
+        let divergence = &self.peers.divergence;
+        divergence.check(self.own_id()).map_err(refused)?;
+        let last = metrics.last_log_index.unwrap_or(0);
+        let flaw = |voter: u64| match voter {
+            _ if self.resources.lacks(voter).is_some() => Some("lacks capacity"),
+            _ if voter == self.own_id() => None,
+            _ if !responding.contains(&voter) => Some("does not respond"),
+            _ if divergence.diverged_index(voter).is_some() => Some("has diverged"),
+            _ if divergence.differs(voter) => Some("differs from the leader"),
+            _ if matched(metrics, voter).unwrap_or(0) + CAUGHT_UP_ENTRIES < last => {
+                Some("has not caught up")
+            }
+            _ => None,
+        };
+        let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
+        let (mut healthy, mut flaws) = (0, String::new());
+        for voter in voters.iter().filter(|voter| **voter != node_id) {
+            match flaw(*voter) {
+                None => healthy += 1,
+                Some(flaw) => flaws.push_str(&format!("; node {voter} {flaw}")),
+            }
+        }
+        // If a single voter and a learner differ, either may have the good copy.
+        let least = 1 + usize::from(divergence.differs(node_id));
+        let needed = least.max(voters.len() / 2 + 1);
+        match healthy >= needed {
+            true => Ok(()),
+            false => Err(refused(format!(
+                "node {node_id} keeps its data, because it may be needed: a rebuild takes {needed} other healthy \
+                 voters, and the cluster has {healthy}{flaws}"
+            ))),
+        }
+    }
+
+    /// Refreshes what is known about the other members' states. Returns those that respond.
+    async fn ask_members(&self, metrics: &Metrics) -> BTreeSet<u64> {
+        let members = metrics.membership_config.nodes();
+        let others = members.filter(|(node_id, _)| **node_id != self.own_id());
+        let answers = others.map(|(node_id, member)| async move {
+            let answer = ask_resources(&self.peers, *node_id, member).await;
+            answer.is_ok().then_some(*node_id)
+        });
+        let responding = join_all(answers).await.into_iter().flatten().collect();
+        let membership = metrics.membership_config.membership();
+        self.peers.divergence.compare(membership);
+        responding
+    }
+
+    /// Step 4.
+    async fn rejoin(
+        &self,
+        metrics: &Metrics,
+        node: &PeerConfig,
+        record: RebuildRecord,
+        is_member: bool,
+    ) -> Result<(), Failure> {
+        if !is_member {
+            let node = PeerConfig {
+                public: record.public,
+                ..node.clone()
+            };
+            return self.add(node, true).await;
+        }
+        // It must have the entry that added it, however short the log is.
+        let added = metrics.membership_config.log_id().map_or(0, |id| id.index);
+        let last = metrics.last_log_index.unwrap_or(0);
+        let needed = added.max(last.saturating_sub(CAUGHT_UP_ENTRIES));
+        let has_caught_up = matched(metrics, node.node_id).is_some_and(|has| has >= needed);
+        if !record.was_voter || votes(metrics, node.node_id) || !has_caught_up {
+            return Ok(());
+        }
+        self.peers.divergence.check(node.node_id).map_err(refused)?;
+        // Under load it may have fallen behind again by now.
+        let promoted = self.promote(node.node_id).await;
+        promoted.map_err(|failure| failure.retry_after(super::REACH_AGAIN))
+    }
+}
+
+fn votes(metrics: &Metrics, node_id: u64) -> bool {
+    let mut voters = metrics.membership_config.voter_ids();
+    voters.any(|voter| voter == node_id)
+}

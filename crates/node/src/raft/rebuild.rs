@@ -1,0 +1,74 @@
+//! Gives a node the record of its rebuild.
+
+use super::calls::{CALL_TIMEOUT, Peers, Purpose, within};
+use super::handshake::{NodeName, addressed, membership};
+use super::{Raft, convert};
+use crate::identity::markers::RebuildRecord;
+use openraft::async_runtime::WatchReceiver;
+use ordo_wire::internal::v1 as proto;
+use tonic::Status;
+
+/// The leader's side. Only the storage that the record names accepts it.
+pub(crate) async fn send_rebuild_record(
+    peers: &Peers,
+    node_id: u64,
+    address: &str,
+    record: RebuildRecord,
+) -> Result<(), Status> {
+    let to = NodeName {
+        node_id,
+        storage_id: record.storage_id,
+    };
+    let record = Some(record_to_proto(record));
+    let request = addressed(proto::RebuildRequest { record }, &peers.identity, to)?;
+    let mut client = peers.client(node_id, address, Purpose::Heartbeat)?;
+    within(CALL_TIMEOUT, client.rebuild(request))
+        .await
+        .map(drop)
+}
+
+/// The side of the node that is rebuilt. It cannot require that the caller is its leader: once it is out of the
+/// membership, it hears of no new one.
+pub(super) fn accept(
+    raft: &Raft,
+    peers: &Peers,
+    from: NodeName,
+    request: proto::RebuildRequest,
+) -> Result<(), Status> {
+    let member = membership(raft).get_node(&from.node_id).cloned();
+    if member.is_none_or(|member| member.storage_id != from.storage_id) {
+        let text = format!("node {from} is not known to be a member");
+        return Err(Status::failed_precondition(text));
+    }
+    if raft.metrics().borrow_watched().state.is_leader() {
+        return Err(Status::failed_precondition("it is the leader"));
+    }
+    let record = record_from_proto(request.record.unwrap_or_default())?;
+    let own = (peers.identity.cluster_id(), peers.identity.storage_id());
+    if (Some(record.cluster_id), record.storage_id) != own {
+        let text = "the record is about another data directory";
+        return Err(Status::invalid_argument(text));
+    }
+    let stored = peers.rebuilding.accept(record);
+    stored.map_err(|error| Status::internal(error.to_string()))
+}
+
+pub(super) fn record_to_proto(record: RebuildRecord) -> proto::RebuildRecord {
+    proto::RebuildRecord {
+        cluster_id: convert::bytes_of(record.cluster_id),
+        storage_id: convert::bytes_of(record.storage_id),
+        was_voter: record.was_voter,
+        public_address: record.public,
+        may_drop: record.may_drop,
+    }
+}
+
+pub(super) fn record_from_proto(record: proto::RebuildRecord) -> Result<RebuildRecord, Status> {
+    Ok(RebuildRecord {
+        cluster_id: convert::uuid(&record.cluster_id)?,
+        storage_id: convert::uuid(&record.storage_id)?,
+        was_voter: record.was_voter,
+        public: record.public_address,
+        may_drop: record.may_drop,
+    })
+}

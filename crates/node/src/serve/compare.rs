@@ -1,0 +1,153 @@
+//! The background work of comparing replicas. The hashes travel with `resource_exchange`, and `divergence` judges them.
+
+use crate::context::Context;
+use crate::log_throttle::LogThrottle;
+use futures_util::future::{join, join3};
+use openraft::async_runtime::WatchReceiver;
+use ordo_core::{Command, FeatureLevel, HashState};
+use ordo_storage::{RequestedHash, StateHash};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+const TICK: Duration = Duration::from_millis(250);
+/// Longest pause after a start or a hash. It keeps a node that replays old requests from hashing again and again.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Intervals after which the leader no longer waits for a member that is still hashing.
+const INTERVALS_MAX: u32 = 4;
+
+/// Runs until `stop` is canceled.
+pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
+    let context = &context;
+    let interval = Duration::from_millis(context.config.raft.compare_interval_ms);
+    let hashing = async {
+        if !interval.is_zero() {
+            let pause = PAUSE_MAX.min(interval / 2);
+            join(request_hashes(context, interval), hash(context, pause)).await;
+        }
+    };
+    let all = join3(hashing, judge(context), hand_over(context));
+    stop.run_until_cancelled(all).await;
+}
+
+/// Requests a hash from all members once in each `interval`, while this node leads.
+async fn request_hashes(context: &Context, interval: Duration) {
+    let mut requested = Instant::now();
+    loop {
+        sleep(TICK).await;
+        let agreement = context.peers.divergence.agreement();
+        // An earlier leader may have made the last request.
+        let agreed = agreement.map_or(Duration::MAX, |it| Duration::from_millis(it.age_ms));
+        let since = requested.elapsed().min(agreed);
+        // A member that is still hashing would skip the request, and might never hash at the same index as the others.
+        let waits = since < interval * INTERVALS_MAX && context.peers.divergence.is_any_hashing();
+        if since >= interval && !waits && may_request(context) && request(context).await.is_some() {
+            requested = Instant::now();
+        }
+    }
+}
+
+fn may_request(context: &Context) -> bool {
+    let metrics = context.raft.metrics();
+    let members = metrics.borrow_watched().membership_config.nodes().count();
+    members > 1
+        && context.proposer.run().is_some()
+        && context.peers.levels.cluster.get() >= FeatureLevel::V3
+}
+
+/// Returns `None` if this node has stopped leading.
+async fn request(context: &Context) -> Option<()> {
+    let propose = |is_announcement| {
+        let command = Command::HashState(HashState { is_announcement });
+        context.proposer.propose_one(command)
+    };
+    propose(true).await.ok()?;
+    // The other members save meanwhile, and take about as long.
+    if !is_disk_short(context) {
+        context.machine.save().await.ok()?;
+    }
+    propose(false).await.ok().map(drop)
+}
+
+/// Hashes the state when the log requests it, with a `pause` before each time.
+async fn hash(context: &Context, pause: Duration) {
+    let divergence = &context.peers.divergence;
+    loop {
+        sleep(pause).await;
+        // A hash needs a flush, and keeps table files that compactions have replaced.
+        let disk_short = async {
+            while !is_disk_short(context) {
+                sleep(TICK).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = disk_short => tracing::debug!("the state is not hashed while disk space is short"),
+            hash = next_hash(context) => hash.into_iter().for_each(|hash| divergence.hashed(hash)),
+        }
+        divergence.set_hashing(false);
+    }
+}
+
+/// Returns `None` if storage has failed, which stops the node.
+async fn next_hash(context: &Context) -> Option<StateHash> {
+    let RequestedHash {
+        mut announced,
+        mut begun,
+        hash,
+    } = context.machine.next_requested_hash();
+    loop {
+        tokio::select! {
+            biased;
+            _ = &mut begun => break,
+            Some(()) = announced.recv() => context.machine.save().await.ok()?,
+        }
+    }
+    context.peers.divergence.set_hashing(true);
+    hash.await.ok()?.ok()
+}
+
+fn is_disk_short(context: &Context) -> bool {
+    let latest = context.resources.disk.latest();
+    latest.is_some_and(|(space, _)| space.is_short())
+}
+
+/// Compares the hashes that have arrived, and keeps the files DIVERGED and REBUILD up to date.
+async fn judge(context: &Context) {
+    let (divergence, rebuilding) = (&context.peers.divergence, &context.peers.rebuilding);
+    let mut throttle = LogThrottle::default();
+    loop {
+        sleep(TICK).await;
+        let members = Arc::clone(&context.raft.metrics().borrow_watched().membership_config);
+        divergence.compare(members.membership());
+        let applied = context.store.applied().membership;
+        let stored = divergence.store();
+        if let Err(error) = stored.and(rebuilding.finish(applied.membership()))
+            && throttle.may_log()
+        {
+            tracing::error!("{error}; this will be retried");
+        }
+    }
+}
+
+/// Gives up leadership whenever this node leads although it has diverged.
+async fn hand_over(context: &Context) {
+    let mut throttle = LogThrottle::default();
+    loop {
+        sleep(TICK).await;
+        if !context.is_diverged() || !context.raft.is_leader() {
+            continue;
+        }
+        match context.cluster.transfer(None).await {
+            Ok(leader) => tracing::warn!(
+                "leadership was transferred to node {leader} because this node has diverged"
+            ),
+            Err(failure) if throttle.may_log() => tracing::error!(
+                "this node is the leader and has diverged, and no other node took over: {}",
+                failure.text
+            ),
+            Err(_) => {}
+        }
+    }
+}
