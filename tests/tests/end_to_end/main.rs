@@ -13,6 +13,7 @@ mod corruption;
 mod damage;
 mod decisions;
 mod disk;
+mod divergence;
 mod earlier_version;
 mod frozen_worker;
 mod gateways;
