@@ -11,7 +11,7 @@ mod restore;
 mod stage;
 
 pub use access::{AccessChange, ChangeAccess};
-pub use cluster::{Operate, RaiseLevel, RecordAction};
+pub use cluster::{HashState, Operate, RaiseLevel, RecordAction};
 pub use decision::{
     Cancel, Decision, DiscardDeadLetter, DiscardDeadLetters, Edit, RedriveDeadLetter,
     RedriveDeadLetters, Resend, ResendMessage, Resolve, ResolveKey,
@@ -121,6 +121,7 @@ pub enum Command {
     DiscardDeadLetters(DiscardDeadLetters),
     Operate(Operate),
     RecordAction(RecordAction),
+    HashState(HashState),
     RaiseLevel(RaiseLevel),
     Continue(Continue),
     ChangeAccess(ChangeAccess),
@@ -167,6 +168,7 @@ impl Command {
             Self::DiscardDeadLetters(command) => command.interface,
             Self::Continue(command) => command.interface,
             Self::Operate(command) => command.command.interface(),
+            Self::HashState(_) => InterfaceId(Uuid::nil()),
             Self::RecordAction(_) | Self::RaiseLevel(_) | Self::ChangeAccess(_) => {
                 InterfaceId(Uuid::nil())
             }

@@ -128,6 +128,7 @@ impl Model {
             Command::Restore(_) | Command::ReleaseInterfaces(_) | Command::MarkReceived(_) => {
                 unreachable!("the model has feature level 2")
             }
+            Command::HashState(_) => unreachable!("no choice is it"),
             Command::QuarantineInterface(_) | Command::RaiseLevel(_) | Command::Continue(_) => {
                 unreachable!("no choice is it")
             }
