@@ -47,6 +47,10 @@ pub struct Global {
     /// itself.
     #[arg(long, global = true, value_name = "FILE")]
     pub token_file: Option<PathBuf>,
+    /// Use no node with a lower incarnation, such as one from before a restore. `ordo cluster status` shows a restored
+    /// cluster's incarnation. Environment: ORDO_MIN_INCARNATION.
+    #[arg(long, global = true, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
+    pub min_incarnation: Option<u32>,
     /// Output format.
     #[arg(long, short, global = true, value_enum, default_value_t)]
     pub output: OutputFormat,

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use ordo_client::{Cluster, ConnectError, Credentials, Secret};
+use ordo_wire::incarnation;
 
 use crate::args::Global;
 use crate::contexts::{Context, ContextFile, Contexts};
@@ -27,12 +28,15 @@ pub struct Connection {
     pub context: Option<String>,
     /// Name of the current context, if it was not used because the given addresses are not its own.
     pub skipped_context: Option<String>,
+    /// No node with a lower incarnation is used.
+    pub min_incarnation: u32,
 }
 
 impl Connection {
     /// Reads the credential files and creates the client. It connects on first use.
     pub fn connect(&self) -> Result<Cluster> {
         let builder = Cluster::builder().addresses(&self.settings.addresses);
+        let builder = builder.min_incarnation(self.min_incarnation);
         let built = builder.credentials(self.settings.credentials()).build();
         Ok(built.map_err(|error| {
             let text = match error {
@@ -76,6 +80,11 @@ impl Global {
         Ok(self.connection()?.settings.credentials())
     }
 
+    /// The lowest incarnation that the flag or the environment allows.
+    pub fn min_incarnation(&self) -> Result<u32> {
+        self.min_incarnation_in(&Environment::of_process())
+    }
+
     /// The file that holds this user's contexts.
     pub fn context_file(&self) -> Result<ContextFile> {
         let environment = Environment::of_process();
@@ -94,6 +103,7 @@ impl Global {
             settings: merged(self.given(&Environment::of_process())?, Context::default()),
             context: None,
             skipped_context: None,
+            min_incarnation: incarnation::FIRST,
         };
         connection.connect()?;
         Ok(connection.settings)
@@ -119,7 +129,13 @@ impl Global {
             settings: merged(given, stored.unwrap_or_default()),
             context,
             skipped_context,
+            min_incarnation: self.min_incarnation_in(environment)?,
         })
+    }
+
+    fn min_incarnation_in(&self, environment: &Environment) -> Result<u32> {
+        let variable = || environment.incarnation("ORDO_MIN_INCARNATION");
+        Ok(or_else(&self.min_incarnation, variable)?.unwrap_or(incarnation::FIRST))
     }
 
     /// What the flags say, or else the environment.
@@ -208,6 +224,14 @@ impl Environment {
         Ok(text
             .transpose()
             .map_err(|_| UsageError(format!("{name} is not valid UTF-8")))?)
+    }
+
+    fn incarnation(&self, name: &str) -> Result<Option<u32>> {
+        let parse = |text: String| match text.parse() {
+            Ok(number @ 1..) => Ok(number),
+            _ => Err(UsageError(format!("{name} is {text:?}; allowed: 1 to {}", u32::MAX))),
+        };
+        Ok(self.text(name)?.map(parse).transpose()?)
     }
 
     fn token(&self) -> Result<Option<Secret>> {

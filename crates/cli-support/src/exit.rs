@@ -154,6 +154,7 @@ impl Exit {
             | Reason::FeatureLevel
             | Reason::TokenExists
             | Reason::LastAdmin
+            | Reason::Restored
             | Reason::Quarantined => Self::Conflict,
             Reason::TooLarge | Reason::CapReached => Self::Failure,
             _ if refusal.is_transient() => Self::Unavailable,

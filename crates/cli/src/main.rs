@@ -145,6 +145,7 @@ mod tests {
             settings: Default::default(),
             context: None,
             skipped_context: Some("prod".to_owned()),
+            min_incarnation: 1,
         };
         assert!(hint(&error, Some(&connection)).contains("--context prod"));
     }

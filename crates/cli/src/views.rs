@@ -2,6 +2,7 @@
 
 mod access;
 mod audit;
+mod audit_cursor;
 mod certificate;
 mod cluster;
 mod context;
@@ -13,10 +14,12 @@ mod interface;
 mod message;
 mod order;
 mod refusal;
+mod restored;
 mod watch;
 
 pub use access::{AccessList, GrantRow, TOKEN_PREFIX, TokenRow};
 pub use audit::{Account, AuditRow, ExportedAuditRow};
+pub use audit_cursor::AuditCursor;
 pub use certificate::CertificateCard;
 pub use cluster::{Answers, Reclaimed, Status};
 pub use context::ContextRow;
@@ -27,6 +30,7 @@ pub use interface::{Interface, InterfaceRow};
 pub use message::{Event, HistoryRow, Message, MessageRow};
 pub use order::{ItemRow, OrderRow};
 pub use refusal::RefusalRow;
+pub use restored::{Selection, release_command};
 pub use watch::WatchEvent;
 
 use chrono::DateTime;
@@ -109,6 +113,11 @@ pub fn unless_zero(number: u64) -> String {
     } else {
         number.to_string()
     }
+}
+
+/// Formats a number with its noun, which gets an `s` in the plural.
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Warns that a message arrives after later ones with its key.

@@ -6,6 +6,7 @@ use crate::consumer::ConsumerBuilder;
 use crate::credentials::Credentials;
 use crate::dialer::{Dialed, Dialer, Transport};
 use crate::error::{ConnectError, Refusal};
+use crate::fence::Fence;
 use crate::orders::Orders;
 use crate::producer::ProducerBuilder;
 use crate::watch::Watch;
@@ -76,6 +77,7 @@ impl Cluster {
             credentials: Credentials::default(),
             clock: BootClock::default(),
             seed: None,
+            min_incarnation: ordo_wire::incarnation::FIRST,
         }
     }
 
@@ -114,6 +116,13 @@ impl Cluster {
     #[must_use]
     pub fn watch(&self, prefix: &str, after: &str) -> Watch {
         Watch::new(self.clone(), prefix, after)
+    }
+
+    /// The highest incarnation that this client has seen, or its [minimum](ClusterBuilder::min_incarnation). It is 1 until
+    /// the cluster is restored. No part of this client uses a node with a lower one.
+    #[must_use]
+    pub fn incarnation(&self) -> u32 {
+        self.shared.dialer.fence.incarnation()
     }
 
     /// Draws a random UUID (version 4) from the cluster's own generator, so that a seeded program repeats.
@@ -230,8 +239,8 @@ impl Cluster {
         Ok(channel)
     }
 
-    /// Logs a failed handshake that will be retried, unless one was logged recently.
-    pub(crate) fn warn_of_handshake(&self, refusal: &Refusal) {
+    /// Logs a failed handshake or an old incarnation, which will be retried, unless one was logged recently.
+    pub(crate) fn warn_of_node(&self, refusal: &Refusal) {
         let mut known = self.known();
         if known.warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
             known.warned_at = Some(Instant::now());
@@ -276,6 +285,7 @@ pub struct ClusterBuilder {
     credentials: Credentials,
     clock: BootClock,
     seed: Option<u64>,
+    min_incarnation: u32,
 }
 
 impl ClusterBuilder {
@@ -305,6 +315,14 @@ impl ClusterBuilder {
         self
     }
 
+    /// Uses no node with a lower incarnation. A client that starts after a restore otherwise cannot tell the restored
+    /// cluster from nodes of the old one that have come back. See [`Cluster::incarnation`].
+    #[must_use]
+    pub fn min_incarnation(mut self, incarnation: u32) -> Self {
+        self.min_incarnation = incarnation;
+        self
+    }
+
     /// Measures leases by another clock than the machine's.
     #[must_use]
     pub fn clock(mut self, clock: BootClock) -> Self {
@@ -328,7 +346,8 @@ impl ClusterBuilder {
         if self.addresses.is_empty() {
             return Err(ConnectError::NoAddress);
         }
-        let dialer = Dialer::new(self.connector, self.credentials)?;
+        let fence = Fence::new(self.min_incarnation);
+        let dialer = Dialer::new(self.connector, self.credentials, fence)?;
         for address in &self.addresses {
             dialer.endpoint(address)?;
         }
@@ -359,6 +378,7 @@ impl fmt::Debug for ClusterBuilder {
             .field("addresses", &self.addresses)
             .field("credentials", &self.credentials)
             .field("seed", &self.seed)
+            .field("min_incarnation", &self.min_incarnation)
             .finish()
     }
 }

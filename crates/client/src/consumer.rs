@@ -36,7 +36,7 @@ const RESUME_PAUSE: Duration = Duration::from_millis(100);
 pub struct Position {
     /// UUID of the interface.
     pub interface_id: Uuid,
-    /// Raised by a restore from a backup.
+    /// Raised by a restore. Sequences can be compared only within one incarnation.
     pub incarnation: u32,
     /// Sequence of the delivery.
     pub sequence: u64,
@@ -92,7 +92,8 @@ impl SubscribeTo {
         self
     }
 
-    /// Names the last delivery that the receiver has stored with its own data: counts as an acknowledgement.
+    /// Names the last delivery that the receiver has stored with its own data: counts as an acknowledgement. After a
+    /// restore it counts up to the branch point; beyond that, nothing is delivered until an operator decides.
     #[must_use]
     pub fn position(mut self, position: Position) -> Self {
         self.position = Some(position);
@@ -381,7 +382,8 @@ impl Consumer {
 
     /// Ends the hold on a message whose receiver has answered after all: it is delivered again, so that whoever
     /// remembers the receiver's answer can give it, and need not send the message. Waits until a grant follows the
-    /// hold. Does nothing where that is another consumer's, which would send it, or where a person has decided.
+    /// hold. Does nothing where that is another consumer's, which would send it, where a person has decided, or
+    /// after a restore.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -398,8 +400,12 @@ impl Consumer {
             destination,
             ..
         } = held.to();
-        let resumed = self.admin.resume_delivery(interface, destination, None);
-        resumed.await.map(|_turn| ())
+        let request = v1::ResumeDeliveryRequest {
+            interface: interface.clone(),
+            destination: destination.clone(),
+            ..v1::ResumeDeliveryRequest::default()
+        };
+        self.admin.resume(request).await.map(|_turn| ())
     }
 
     /// Starts no more deliveries, waits for those in hand and their answers, and returns the grants. A delivery that is

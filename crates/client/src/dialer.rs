@@ -3,6 +3,7 @@
 use crate::connector::{CONNECT_WITHIN, Connect, TCP_KEEPALIVE, endpoint};
 use crate::credentials::{Bearer, Credentials, LoadedCredentials, Tls};
 use crate::error::{ConnectError, Handshake, Refusal};
+use crate::fence::{Fence, Fenced};
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
@@ -21,13 +22,14 @@ use tower::{BoxError, ServiceExt, service_fn};
 /// Time limit for a handshake. A frozen node accepts connections, and a call must have time left for another node.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
 
-/// A channel that adds the token to every call.
-pub(crate) type Transport = InterceptedService<Channel, Bearer>;
+/// A channel that adds the token to every call, and checks the node's incarnation.
+pub(crate) type Transport = InterceptedService<Fenced, Bearer>;
 
 pub(crate) struct Dialer {
     /// Replaces TCP and TLS.
     custom: Option<Box<dyn Connect>>,
     credentials: Arc<LoadedCredentials>,
+    pub(crate) fence: Fence,
 }
 
 /// The address of a channel, and the version of the credentials that it uses.
@@ -36,12 +38,14 @@ pub(crate) struct Dialed {
     address: Arc<str>,
     version: u64,
     credentials: Arc<LoadedCredentials>,
+    fence: Fence,
 }
 
 impl Dialer {
     pub(crate) fn new(
         custom: Option<Box<dyn Connect>>,
         credentials: Credentials,
+        fence: Fence,
     ) -> Result<Self, ConnectError> {
         let credentials = Arc::new(credentials.load()?);
         if custom.is_some() && credentials.tls.is_some() {
@@ -51,6 +55,7 @@ impl Dialer {
         Ok(Self {
             custom,
             credentials,
+            fence,
         })
     }
 
@@ -99,7 +104,9 @@ impl Dialer {
             address: address.into(),
             version,
             credentials: Arc::clone(&self.credentials),
+            fence: self.fence.clone(),
         };
+        let channel = self.fence.around(channel, Arc::clone(&dialed.address));
         Ok((InterceptedService::new(channel, bearer), dialed))
     }
 }
@@ -108,6 +115,12 @@ impl Dialed {
     /// Returns true if no newer credentials have been read.
     pub(crate) fn is_current(&self) -> bool {
         self.version == self.credentials.version()
+    }
+
+    /// Fails if the client has seen a higher incarnation than this one, which a stream on this channel began with.
+    pub(crate) fn check_incarnation(&self, incarnation: u32) -> Result<(), Refusal> {
+        let checked = self.fence.check(&self.address, incarnation);
+        checked.map_err(|old| old.to_status().into())
     }
 
     /// Converts the failure of a call or stream on this channel. If other credentials might help, it checks for them.

@@ -131,6 +131,7 @@ impl Refusal {
             | Reason::RateLimited
             | Reason::NotLeader
             | Reason::Superseded
+            | Reason::OldIncarnation
             | Reason::OutcomeUnknown => true,
             // Another node may be a member, and this one may become one at any moment.
             Reason::NotInitialized => true,
@@ -170,6 +171,7 @@ impl Refusal {
                 Reason::NotLeader
                     | Reason::Superseded
                     | Reason::NotInitialized
+                    | Reason::OldIncarnation
                     | Reason::RateLimited
             )
     }

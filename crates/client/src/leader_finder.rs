@@ -97,8 +97,11 @@ impl LeaderFinder {
     /// Records the end of a try at `address`, or of a stream to it.
     pub(crate) fn failed(&mut self, address: &str, refusal: &Refusal) {
         tracing::debug!(address, %refusal, "no leader at this address");
+        let is_old = refusal.reason == Reason::OldIncarnation;
+        if refusal.handshake.is_some() || is_old {
+            self.cluster.warn_of_node(refusal);
+        }
         if refusal.handshake.is_some() {
-            self.cluster.warn_of_handshake(refusal);
             if self
                 .cluster
                 .addresses()
@@ -117,7 +120,7 @@ impl LeaderFinder {
         self.failures += 1;
         self.retry_after = refusal.retry_after.unwrap_or_default();
         // A leader that ended a stream and still leads (it began a new run) is the right node for the next try.
-        if lived.is_none() || refusal.reason == Reason::NotLeader {
+        if lived.is_none() || refusal.reason == Reason::NotLeader || is_old {
             self.cluster.forget_leader(address);
         }
         if let Some(leader) = &refusal.leader

@@ -22,6 +22,7 @@ mod consumer;
 mod credentials;
 mod dialer;
 mod error;
+mod fence;
 mod leader_finder;
 mod operator;
 mod orders;

@@ -4,6 +4,7 @@
 use crate::cluster::Cluster;
 use crate::dialer::{Dialed, Transport};
 use crate::error::Refusal;
+use ordo_wire::incarnation;
 use std::future::Future;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -52,9 +53,7 @@ impl<Q, A> Connection<Q, A> {
             let text = format!("{address} did not respond within {OPEN_MAX:?}");
             return Err(Refusal::local(Code::DeadlineExceeded, text));
         };
-        let frames = opened
-            .map_err(|status| dialed.refusal(status))?
-            .into_inner();
+        let frames = opened.map_err(|status| dialed.refusal(status))?;
         Ok(Self {
             address: address.to_owned(),
             opened_at: Instant::now(),
@@ -68,16 +67,25 @@ impl<Q, A> Connection<Q, A> {
 pub(crate) struct Incoming<A> {
     frames: Streaming<A>,
     dialed: Dialed,
+    /// The node's incarnation.
+    pub(crate) incarnation: u32,
 }
 
 impl<A> Incoming<A> {
-    pub(crate) const fn new(frames: Streaming<A>, dialed: Dialed) -> Self {
-        Self { frames, dialed }
+    pub(crate) fn new(response: Response<Streaming<A>>, dialed: Dialed) -> Self {
+        let incarnation = incarnation::of_headers(response.metadata().as_ref());
+        Self {
+            incarnation: incarnation.unwrap_or(incarnation::FIRST),
+            frames: response.into_inner(),
+            dialed,
+        }
     }
 
     /// Waits for the next frame; an error is the end of the stream. Cancel-safe.
     pub(crate) async fn next(&mut self) -> Result<A, Refusal> {
         let frame = self.frames.message().await;
+        // Another part of this client may have reached a restored cluster since the stream began.
+        self.dialed.check_incarnation(self.incarnation)?;
         frame
             .map_err(|status| self.dialed.refusal(status))?
             .ok_or_else(ended)

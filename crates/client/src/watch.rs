@@ -57,7 +57,8 @@ impl Watch {
     ///
     /// # Errors
     /// Only if no node will ever answer: [`Reason::Trimmed`](ordo_wire::v1::Reason::Trimmed) where events after the cursor
-    /// are no longer kept, or a refusal of the credentials.
+    /// are no longer kept, [`Reason::Restored`](ordo_wire::v1::Reason::Restored) where a restore has lost events before
+    /// it, or a refusal of the credentials. The text of the first two names the cursor to start a new watch from.
     pub async fn next(&mut self) -> Result<WatchEvent, CallError> {
         loop {
             if let Some(event) = self.events.pop_front() {
@@ -127,7 +128,7 @@ async fn open(
     let (channel, dialed) = channel.map_err(|error| error.into_refusal(Code::InvalidArgument))?;
     let mut client = WatchServiceClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
     match timeout(SILENCE_MAX, client.watch(request)).await {
-        Ok(Ok(stream)) => Ok(Incoming::new(stream.into_inner(), dialed)),
+        Ok(Ok(stream)) => Ok(Incoming::new(stream, dialed)),
         Ok(Err(status)) => Err(dialed.refusal(status)),
         Err(_) => {
             let text = format!(

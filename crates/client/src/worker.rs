@@ -10,6 +10,7 @@ use crate::uuid_of;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use ordo_wire::incarnation::KeyParts;
 use ordo_wire::limits::{BATCH_MAX, CREDITS_MAX, NAME_BYTES_MAX};
 use ordo_wire::v1::{Header, WorkAssignment};
 use std::collections::BTreeSet;
@@ -70,7 +71,7 @@ impl Assignment {
         uuid_of(&self.wire().interface_id)
     }
 
-    /// Raised by a restore from a backup.
+    /// Incarnation in which the message's origin was accepted. A restore does not change it.
     #[must_use]
     pub fn incarnation(&self) -> u32 {
         self.wire().incarnation
@@ -96,20 +97,21 @@ impl Assignment {
     }
 
     /// What this work is called toward other systems, so that they do it once however often the stage runs: derived from
-    /// interface id, incarnation, origin, stage and edits. A redrive under a new sequence has the same one; other contents,
-    /// another stage or a cluster restored from a backup have another.
+    /// interface id, incarnation, origin, stage and edits. It stays the same after a redrive under a new sequence and
+    /// after a restore; other contents and another stage have another.
     #[must_use]
     pub fn idempotency_key(&self) -> Uuid {
-        let WorkAssignment {
-            incarnation,
-            origin,
-            stage,
-            edits,
-            ..
-        } = self.wire();
-        // Numbers on both sides of the stage's name keep it apart from them, whatever it contains.
-        let name = format!("{incarnation}/{origin}/{stage}/{edits}");
-        Uuid::new_v5(&self.interface_id(), name.as_bytes())
+        // Nodes of version 0.1 send none.
+        Uuid::from_slice(&self.wire().idempotency_key).unwrap_or_else(|_| {
+            let parts = KeyParts {
+                interface_id: self.interface_id(),
+                incarnation: self.incarnation(),
+                origin: self.origin(),
+                stage: self.stage(),
+                edits: self.edits(),
+            };
+            parts.key(&mut String::new())
+        })
     }
 
     /// What the message shares with others of one patient or one order; empty for nothing.
@@ -124,7 +126,7 @@ impl Assignment {
         &self.wire().stage
     }
 
-    /// Turn of the message; raised by every decision about it.
+    /// Turn of the message; changed by every decision about it, and by a restore.
     #[must_use]
     pub fn turn(&self) -> u32 {
         self.wire().turn

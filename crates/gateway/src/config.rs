@@ -128,6 +128,8 @@ pub struct GatewayConfig {
     /// Addresses of any of the cluster's nodes. [`Gateway::start`](crate::gateway::Gateway::start) is handed its
     /// cluster and does not look here.
     pub cluster: Vec<String>,
+    /// No node with a lower incarnation is used. Like `cluster`, it is for whoever creates the client.
+    pub min_incarnation: u32,
     /// Credentials for the cluster. [`Gateway::start`](crate::gateway::Gateway::start) only reports on their files.
     pub credentials: Option<CredentialsConfig>,
     /// Confirms that MLLP in plaintext on addresses other than loopback is intended.
@@ -476,6 +478,7 @@ impl Default for GatewayConfig {
     fn default() -> Self {
         Self {
             cluster: Vec::new(),
+            min_incarnation: 1,
             credentials: None,
             allow_plaintext: false,
             http: None,

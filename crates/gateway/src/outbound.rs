@@ -90,7 +90,7 @@ enum Contact {
 
 /// A message that was sent and is not settled.
 struct Unsettled {
-    sequence: u64,
+    position: Position,
     /// The receiver gave no answer to the last try.
     unanswered: bool,
     /// The last try was answered with a hold.
@@ -323,7 +323,7 @@ impl Outbound {
     fn postpone(&mut self, delivery: &Delivery, after: Duration, reason: String) -> Answer {
         let (interface, position) = (self.to.interface.as_str(), delivery.position());
         self.metrics.unavailable(interface);
-        let is_known = |known: &Unsettled| known.sequence == position.sequence;
+        let is_known = |known: &Unsettled| known.position == position;
         if !self
             .unsettled
             .get(&position.interface_id)
@@ -341,9 +341,9 @@ impl Outbound {
     /// Records that a message is being sent, perhaps not for the first time.
     fn begin(&mut self, position: Position) {
         let interface = self.to.interface.as_str();
-        let (of, sequence) = (position.interface_id, position.sequence);
+        let of = position.interface_id;
         match self.unsettled.get_mut(&of) {
-            Some(earlier) if earlier.sequence == sequence => {
+            Some(earlier) if earlier.position == position => {
                 earlier.held = None;
                 earlier.waiting.goes_on();
                 if earlier.unanswered {
@@ -352,7 +352,7 @@ impl Outbound {
             }
             _ => {
                 let unsettled = Unsettled {
-                    sequence,
+                    position,
                     unanswered: false,
                     held: None,
                     waiting: self.metrics.waiting(Direction::Out, interface),
@@ -600,7 +600,7 @@ impl Outbound {
         }
         for position in self.client.take_settled() {
             let unsettled = self.unsettled.get_mut(&position.interface_id);
-            let unsettled = unsettled.filter(|there| there.sequence == position.sequence);
+            let unsettled = unsettled.filter(|there| there.position == position);
             if let Some(held) = unsettled.and_then(|there| there.held.take()) {
                 tracing::info!(?held, "the receiver responded to a held message");
                 self.keep_late(Late::Settles(held));

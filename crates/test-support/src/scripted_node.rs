@@ -1,6 +1,7 @@
 //! A node whose streams are played by the test itself.
 
 use ordo_client::Cluster;
+use ordo_wire::incarnation;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::access_service_server::{AccessService, AccessServiceServer};
 use ordo_wire::v1::admin_service_server::{AdminService, AdminServiceServer};
@@ -105,6 +106,10 @@ pub struct Script {
     /// Sorted names, each listed as a token and as a grant, two to a page.
     pub identities: Vec<String>,
     pub audit_page: ListAuditRowsResponse,
+    /// The `ordo-incarnation` metadata of its responses; none, like a node of version 0.1. It refuses nothing for it.
+    pub incarnation: Option<u32>,
+    /// The `ordo-incarnation` metadata of the last request; 1 if it had none.
+    pub required_incarnation: u32,
 }
 
 #[derive(Clone)]
@@ -216,6 +221,7 @@ impl Services {
         let value = value.map_or("", |value| value.to_str().unwrap());
         let mut script = self.script.lock().unwrap();
         script.authorizations.push(value.to_owned());
+        script.required_incarnation = incarnation::of_headers(request.metadata().as_ref()).unwrap();
         match script.refuses_tokens.get(value) {
             Some(failure) => Err(failure.to_status()),
             None => Ok(request),
@@ -233,6 +239,15 @@ impl Services {
             rest.by_ref().take(2).cloned().collect(),
             rest.next().is_some(),
         )
+    }
+
+    fn respond<T>(&self, message: T) -> Response<T> {
+        let mut response = Response::new(message);
+        if let Some(incarnation) = self.script.lock().unwrap().incarnation {
+            let metadata = response.metadata_mut();
+            metadata.insert(incarnation::METADATA, incarnation.into());
+        }
+        response
     }
 
     fn admit(&self) -> Result<(), Status> {
@@ -264,7 +279,7 @@ impl Services {
             requests: request.into_inner(),
             responses,
         });
-        Ok(Response::new(UnboundedReceiverStream::new(stream)))
+        Ok(self.respond(UnboundedReceiverStream::new(stream)))
     }
 
     fn interface(&self, name: &str) -> Result<Interface, Status> {
@@ -329,7 +344,7 @@ impl WatchService for Services {
         let (responses, stream) = mpsc::unbounded_channel();
         let request = request.into_inner();
         let _ = self.watch.send(Watching { request, responses });
-        Ok(Response::new(UnboundedReceiverStream::new(stream)))
+        Ok(self.respond(UnboundedReceiverStream::new(stream)))
     }
 }
 
@@ -386,7 +401,7 @@ macro_rules! unused {
                 request: Request<CreateInterfaceRequest>,
             ) -> Result<Response<CreateInterfaceResponse>, Status> {
                 let interface = Some(self.interface(&request.into_inner().name)?);
-                Ok(Response::new(CreateInterfaceResponse { interface }))
+                Ok(self.respond(CreateInterfaceResponse { interface }))
             }
 
             async fn get_interface(
@@ -394,7 +409,7 @@ macro_rules! unused {
                 request: Request<GetInterfaceRequest>,
             ) -> Result<Response<GetInterfaceResponse>, Status> {
                 let interface = Some(self.interface(&request.into_inner().name)?);
-                Ok(Response::new(GetInterfaceResponse { interface }))
+                Ok(self.respond(GetInterfaceResponse { interface }))
             }
 
             async fn list_audit_rows(
@@ -424,6 +439,8 @@ unused! {
     get_cluster_status GetClusterStatusRequest => GetClusterStatusResponse;
     add_node AddNodeRequest => AddNodeResponse;
     promote_node PromoteNodeRequest => PromoteNodeResponse;
+    release_interfaces ReleaseInterfacesRequest => ReleaseInterfacesResponse;
+    mark_received MarkReceivedRequest => MarkReceivedResponse;
     repair_interface RepairInterfaceRequest => RepairInterfaceResponse;
     move_node MoveNodeRequest => MoveNodeResponse;
     raise_feature_level RaiseFeatureLevelRequest => RaiseFeatureLevelResponse;

@@ -114,6 +114,7 @@ fn assignment(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkAssignment> 
         defer_state: of.slice(tag::DEFER_STATE, frame),
         stage_generation: of.number(tag::STAGE_GENERATION).try_into().ok()?,
         key: of.slice(tag::KEY, frame),
+        idempotency_key: of.slice(tag::IDEMPOTENCY_KEY, frame),
     })
 }
 
@@ -271,6 +272,7 @@ mod tests {
             defer_state: "booked".into(),
             stage_generation: 6,
             key: "patient".into(),
+            idempotency_key: vec![7; 16].into(),
         };
         is_read_here(&v1::WorkResponse {
             assignments: vec![assignment, v1::WorkAssignment::default()],

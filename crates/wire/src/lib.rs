@@ -7,6 +7,7 @@ pub mod convert;
 pub mod encoded;
 pub mod entry;
 mod fields;
+pub mod incarnation;
 pub mod lease;
 pub mod limits;
 pub mod request;

@@ -124,8 +124,9 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::NotHeld
         | Reason::Acknowledged
         | Reason::LastAdmin
+        | Reason::Restored
         | Reason::OrderExpired => Code::FailedPrecondition,
-        Reason::NotLeader | Reason::Superseded | Reason::OutcomeUnknown => Code::Unavailable,
+        Reason::NotLeader | Reason::Superseded | Reason::OutcomeUnknown | Reason::OldIncarnation => Code::Unavailable,
         Reason::Replaced => Code::Aborted,
         Reason::Unauthenticated | Reason::CredentialsExpired | Reason::CredentialsRevoked => {
             Code::Unauthenticated

@@ -25,13 +25,13 @@ fn headers() -> impl Strategy<Value = Vec<v1::Header>> {
 
 fn assignment() -> impl Strategy<Value = v1::WorkAssignment> {
     let texts = (".{0,8}", ".{0,8}");
-    let ids = uniform3(bytes());
+    let ids = proptest::array::uniform4(bytes());
     let contents = (headers(), bytes(), bytes());
     let numbers = (uniform7(number()), any::<(u64, u64)>());
     (texts, ids, contents, numbers).prop_map(
         |(
             (interface, stage),
-            [interface_id, message_id, key],
+            [interface_id, message_id, key, idempotency_key],
             contents,
             (n, (sequence, origin)),
         )| {
@@ -53,6 +53,7 @@ fn assignment() -> impl Strategy<Value = v1::WorkAssignment> {
                 defer_state: contents.2,
                 stage_generation: n[6],
                 key,
+                idempotency_key,
             }
         },
     )

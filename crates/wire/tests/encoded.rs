@@ -52,7 +52,7 @@ fn core_headers(headers: &[v1::Header]) -> Vec<Header> {
 // The structs below name every field, so that a new one in a proto does not compile until it is tested.
 
 fn assignment() -> impl Strategy<Value = v1::WorkAssignment> {
-    let names = (id(), text(), text(), id());
+    let names = (id(), text(), text(), id(), id());
     let body = (headers(), data(), data(), data());
     (names, body, vec(small(), 7), number(), number()).prop_map(
         |(names, body, small, sequence, origin)| v1::WorkAssignment {
@@ -73,6 +73,7 @@ fn assignment() -> impl Strategy<Value = v1::WorkAssignment> {
             defer_state: body.2,
             stage_generation: small[6],
             key: body.3,
+            idempotency_key: names.4,
         },
     )
 }
@@ -165,6 +166,7 @@ fn write_assignment(of: &v1::WorkAssignment, to: &mut Encoded) {
         defer_state: &of.defer_state,
         stage_generation: of.stage_generation,
         key: &of.key,
+        idempotency_key: uuid(&of.idempotency_key),
     }
     .write(to);
 }

@@ -204,3 +204,22 @@ fn an_unusable_file_is_a_usage_error_that_names_the_flag_and_the_context() {
     );
     assert!(text.ends_with("(using the context \"prod\")"), "{text}");
 }
+
+#[test]
+fn the_lowest_incarnation_comes_from_the_flag_or_else_from_the_environment() {
+    let user = User::new();
+    let lowest = |flags: &[&str], value| {
+        let connection = user.run(flags, &[("ORDO_MIN_INCARNATION", value)]);
+        let lowest = connection.map(|connection| connection.min_incarnation);
+        lowest.map_err(|error| Exit::of(&error))
+    };
+    assert_eq!(user.run(&[], &[]).unwrap().min_incarnation, 1);
+    assert_eq!(lowest(&[], "7"), Ok(7));
+    assert_eq!(lowest(&["--min-incarnation", "9"], "7"), Ok(9));
+    for wrong in ["", "0", "x", "4294967296"] {
+        assert_eq!(lowest(&[], wrong), Err(Exit::Usage), "{wrong}");
+    }
+    let flags = ["--cluster", "127.0.0.1:1", "--min-incarnation", "9"];
+    let cluster = user.run(&flags, &[]).unwrap().connect().unwrap();
+    assert_eq!(cluster.incarnation(), 9);
+}

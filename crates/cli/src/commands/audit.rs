@@ -107,6 +107,8 @@ async fn rows(admin: &Admin, list: List) -> Result<Vec<AuditRow>> {
 struct Pages {
     /// The last row that was examined, whether or not the caller may see it.
     after_number: u64,
+    /// The incarnation in which it was read; 0 for the current one.
+    incarnation: u32,
     is_filtered: bool,
 }
 
@@ -114,6 +116,7 @@ impl Pages {
     fn after(after_number: u64) -> Self {
         Self {
             after_number,
+            incarnation: 0,
             is_filtered: false,
         }
     }
@@ -122,6 +125,7 @@ impl Pages {
     async fn next(&mut self, admin: &Admin) -> Result<ListAuditRowsResponse> {
         let request = ListAuditRowsRequest {
             after_number: self.after_number,
+            after_incarnation: self.incarnation,
             ..ListAuditRowsRequest::default()
         };
         let page = admin.audit_rows(request).await?;
@@ -139,6 +143,7 @@ impl Pages {
         let last = page.rows.last().map_or(0, |last| last.number);
         let through = page.through_number.max(last).max(page.anchor_number);
         self.after_number = self.after_number.max(through);
+        self.incarnation = page.incarnation.max(ordo_wire::incarnation::FIRST);
         self.is_filtered = page.filtered;
     }
 }

@@ -1,5 +1,7 @@
 //! `ordo delivery`.
 
+mod received;
+
 use anyhow::Result;
 use serde_json::json;
 
@@ -11,7 +13,15 @@ pub enum Command {
     /// Skip the message that is blocking a destination. It becomes a dead letter, and delivery continues.
     Skip(Skip),
     /// Resume a suspended or held destination: its next message is sent immediately.
+    ///
+    /// After a restore, this also ends the hold of a receiver that is ahead. It then gets everything after the
+    /// checkpoint, including messages that it already has.
     Resume(Resume),
+    /// Record that a receiver already has every message through a sequence or control id, so that they are not sent.
+    ///
+    /// Use this after a restore, before delivery is released, for a receiver that has no position (MLLP) or is ahead.
+    /// Messages that are not yet released still pass their stages. To send a message after all, use `ordo resend`.
+    Received(received::Args),
 }
 
 #[derive(Debug, clap::Args)]
@@ -61,6 +71,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 &json!({ "interface": interface, "destination": destination, "sequence": sequence, "turn": turn }),
             )
         }
+        Command::Received(args) => received::run(&admin, output, args).await,
         Command::Resume(resume) => {
             let Resume {
                 interface,

@@ -144,9 +144,11 @@ fn connect(global: &Global, config: &mut GatewayConfig) -> Result<(Cluster, Vec<
     config
         .check_files()
         .map_err(|errors| UsageError(errors.to_string()))?;
+    let min_incarnation = global.min_incarnation()?.max(config.min_incarnation);
     // With these addresses, a context applies only if it is for this cluster.
     let global = Global {
         cluster: config.cluster.clone(),
+        min_incarnation: Some(min_incarnation),
         ..global.clone()
     };
     let mut warnings = Vec::new();
@@ -177,6 +179,7 @@ fn connect(global: &Global, config: &mut GatewayConfig) -> Result<(Cluster, Vec<
     };
     let builder = Cluster::builder().addresses(&config.cluster);
     let cluster = builder
+        .min_incarnation(min_incarnation)
         .credentials(credentials)
         .build()
         .map_err(|error| match error {

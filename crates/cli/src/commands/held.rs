@@ -23,14 +23,23 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     if interfaces.is_empty() && !args.prefix.is_empty() {
         output::note(&format!("no interface name starts with {:?}", args.prefix));
     }
-    let has_holds = held.iter().any(|held| held.expired_orders == 0);
+    let has_holds = held.iter().any(|held| held.expired_orders == 0 && held.ahead.is_none());
+    let has_receivers_ahead = held.iter().any(|held| held.ahead.is_some());
+    let restore = HeldRow::of_restore(&args.prefix, &interfaces);
     let dead_letters = dead_letter_rows(&held, interfaces);
     let rows = held.into_iter().map(HeldRow::from).chain(dead_letters);
+    let rows = restore.into_iter().chain(rows);
     let output = Output::new(global.output);
     output.rows(
         &rows.collect::<Vec<_>>(),
         "nothing is waiting for an operator",
     )?;
+    if has_receivers_ahead && !output.is_json() {
+        output::line(
+            "\n`received` leaves out what the receiver already has; `resume` sends it again. Lost messages that \
+             their senders resend get new sequences, and reach the receiver a second time.",
+        )?;
+    }
     if !has_holds || output.is_json() {
         return Ok(());
     }

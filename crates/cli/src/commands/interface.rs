@@ -1,6 +1,7 @@
 //! `ordo interface`.
 
 mod parts;
+mod release;
 mod settings;
 mod update;
 
@@ -10,6 +11,7 @@ use ordo_client::{Admin, Reason};
 use serde_json::json;
 
 use self::parts::Part;
+use self::release::Release;
 use self::settings::Settings;
 use self::update::Update;
 use crate::args::Global;
@@ -31,6 +33,11 @@ pub enum Command {
     Pause(Name),
     /// Resume a paused or draining interface.
     Resume(Name),
+    /// End the hold that a restore puts on the ingest and the delivery of every interface.
+    ///
+    /// Release delivery once the consumers have reconnected and `ordo delivery received` has been run for receivers
+    /// without a position. Release ingest once the senders are ready to resend. A pause or a drain stays as it is.
+    Release(Release),
     /// Stop accepting messages, and finish processing and delivering those already accepted.
     Drain(Name),
     /// Delete an interface that is drained and has no dead letters. Its name can then be reused.
@@ -99,6 +106,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             output.card(&Interface::from(interface))
         }
         Command::Update(update) => update.run(&admin, output).await,
+        Command::Release(release) => release.run(&admin, output).await,
         Command::Pause(Name { name }) => {
             output.card(&with_state(&admin, name, State::Paused).await?)
         }

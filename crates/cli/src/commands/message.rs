@@ -112,7 +112,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
 
 /// Asks until there are as many messages as wanted, or no more: of those that a node looks at, few may be of the time.
 /// Returns the sequence to go on after, if there are more.
-async fn found(
+pub async fn found(
     admin: &Admin,
     mut request: FindMessagesRequest,
 ) -> Result<(Vec<Message>, Option<u64>)> {

@@ -70,18 +70,19 @@ impl Row for AuditRow {
 /// An audit row for other systems.
 #[derive(Debug, Serialize)]
 pub struct ExportedAuditRow {
-    cursor: u64,
+    cursor: AuditCursor,
     time: String,
     #[serde(flatten)]
     row: AuditRow,
     hash: String,
 }
 
-impl From<proto::AuditRow> for ExportedAuditRow {
-    fn from(wire: proto::AuditRow) -> Self {
+impl ExportedAuditRow {
+    /// Converts a row that was read from a cluster of this incarnation.
+    pub fn new(wire: proto::AuditRow, incarnation: u32) -> Self {
         let time = DateTime::from_timestamp_millis(wire.at_ms.cast_signed()).unwrap_or_default();
         Self {
-            cursor: wire.number,
+            cursor: AuditCursor::new(incarnation, wire.number),
             time: time.to_rfc3339_opts(SecondsFormat::Millis, true),
             hash: wire.hash.iter().map(|byte| format!("{byte:02x}")).collect(),
             row: wire.into(),
@@ -289,13 +290,13 @@ mod tests {
 
     #[test]
     fn an_exported_row_has_its_cursor_time_and_hash() {
-        let row = ExportedAuditRow::from(proto::AuditRow {
+        let row = ExportedAuditRow::new(proto::AuditRow {
             number: 7,
             at_ms: 1_767_600_000_123,
             hash: vec![0x0a, 0xff].into(),
             ..Default::default()
-        });
-        assert_eq!((row.cursor, row.row.number), (7, 7));
+        }, 1);
+        assert_eq!((row.cursor.number, row.row.number), (7, 7));
         assert_eq!([row.time, row.hash], ["2026-01-05T08:00:00.123Z", "0aff"]);
     }
 

@@ -13,7 +13,7 @@ use ordo_client::proto::{self, NodeRole};
 use security::{ClusterSecurity, NodeSecurity};
 use serde::Serialize;
 
-use super::{bytes, uuid, word};
+use super::{bytes, unless_zero, uuid, word};
 use crate::commands::now_ms;
 use crate::escape::one_line;
 use crate::output::{Card, Row, table};
@@ -25,6 +25,10 @@ pub type Answers = BTreeMap<String, Result<proto::GetClusterStatusResponse, Stri
 #[derive(Debug, Serialize)]
 pub struct Status {
     cluster_id: String,
+    /// 1 until the first restore; 0 without a cluster.
+    incarnation: u32,
+    /// Interfaces whose ingest or delivery is held since a restore.
+    held_interfaces: u64,
     /// True if a quorum confirms all this. Otherwise it is the latest knowledge of one node.
     confirmed: bool,
     /// Number of the leader that a quorum knows; 0 for none.
@@ -96,17 +100,15 @@ impl Status {
     /// Summarizes the answers: the view of the leader that a quorum confirms. `named` are the addresses given by the
     /// caller.
     pub fn new(named: &[String], mut answers: Answers) -> Self {
-        let confirmed = answers
-            .values()
-            .flatten()
-            .filter(|answer| answer.leader_confirmed);
+        // Nodes from before a restore may still have a quorum. Those of version 0.1 report no incarnation.
+        let all = || answers.values().flatten();
+        let incarnation = all().map(|answer| answer.incarnation).fold(1, u32::max);
+        let newest = || all().filter(|answer| answer.incarnation.max(1) == incarnation);
+        let confirmed = newest().filter(|answer| answer.leader_confirmed);
         let confirmed = confirmed.max_by_key(|answer| answer.term).cloned();
         // Without a confirmed leader, the node that is furthest ahead is the best source.
         let known = || {
-            let members = answers
-                .values()
-                .flatten()
-                .filter(|answer| !answer.nodes.is_empty());
+            let members = newest().filter(|answer| !answer.nodes.is_empty());
             members
                 .max_by_key(|answer| (answer.committed_index, answer.term))
                 .cloned()
@@ -114,7 +116,7 @@ impl Status {
         let Some(whole) = confirmed.clone().or_else(known) else {
             return Self::not_initialized(named, &answers);
         };
-        let mut problems = Vec::new();
+        let mut problems: Vec<String> = old_nodes(&answers, &whole).collect();
         let nodes: Vec<Member> = whole
             .nodes
             .iter()
@@ -133,6 +135,8 @@ impl Status {
         });
         Self {
             cluster_id: uuid(&whole.cluster_id),
+            incarnation,
+            held_interfaces: whole.held_interfaces,
             confirmed: confirmed.is_some(),
             leader_id: confirmed.map_or(0, |leader| leader.node_id),
             told_by: whole.node_id,
@@ -167,6 +171,8 @@ impl Status {
         });
         Self {
             cluster_id: String::new(),
+            incarnation: 0,
+            held_interfaces: 0,
             confirmed: false,
             leader_id: 0,
             told_by: 0,
@@ -185,6 +191,25 @@ impl Status {
             security: ClusterSecurity::default(),
         }
     }
+}
+
+/// A problem for each node that belongs to the cluster from before a restore.
+fn old_nodes<'a>(
+    answers: &'a Answers,
+    newest: &'a proto::GetClusterStatusResponse,
+) -> impl Iterator<Item = String> + 'a {
+    answers.iter().filter_map(move |(address, answer)| {
+        let answer = answer.as_ref().ok()?;
+        let incarnation = answer.incarnation.max(1);
+        let is_other = !answer.cluster_id.is_empty() && answer.cluster_id != newest.cluster_id;
+        (is_other && incarnation < newest.incarnation).then(|| {
+            format!(
+                "{address} belongs to cluster {}, with the older incarnation {incarnation}; stop that node, since \
+                 clients that have not seen the restored cluster would use it",
+                uuid(&answer.cluster_id)
+            )
+        })
+    })
 }
 
 impl Member {
@@ -405,6 +430,14 @@ impl Card for Status {
         };
         vec![
             ("cluster", self.cluster_id.clone()),
+            (
+                "incarnation",
+                match self.incarnation {
+                    0 | 1 => String::new(),
+                    incarnation => format!("{incarnation} (restored)"),
+                },
+            ),
+            ("held interfaces", unless_zero(self.held_interfaces)),
             ("leader", leader),
             (
                 "log",

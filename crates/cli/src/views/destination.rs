@@ -4,6 +4,7 @@ use ordo_client::proto;
 use serde::Serialize;
 
 use super::held::decide_message;
+use super::restored::Ahead;
 use super::{span, time, word};
 use crate::output::{Row, table};
 use crate::values::on_failure_text;
@@ -25,6 +26,8 @@ pub(super) struct Destination {
     pub(super) holder: String,
     pub(super) suspended_ms: u64,
     pub(super) held: bool,
+    pub(super) ahead: Option<Ahead>,
+    received_through: u64,
     attempts: u32,
     repeats: u32,
     losses: u32,
@@ -78,6 +81,8 @@ impl From<proto::DestinationState> for Destination {
             holder: state.holder,
             suspended_ms: state.suspended_ms,
             held: state.held,
+            ahead: state.ahead.map(Ahead::from),
+            received_through: state.received_through,
             attempts: state.attempts,
             repeats: state.repeats,
             losses: state.losses,
@@ -131,6 +136,9 @@ impl Destination {
         }
         if self.held_keys > 0 {
             text.push_str(&format!(", {} keys held", self.held_keys));
+        }
+        if self.received_through > 0 {
+            text.push_str(&format!(", marked as received through {}", self.received_through));
         }
         text.push_str(&self.pause());
         text.push_str(&self.failures());
@@ -187,6 +195,14 @@ impl Destination {
     /// The commands by which a person decides, while it is held.
     fn decision(&self, interface: &str) -> Option<String> {
         let (name, head, turn) = (&self.name, self.checkpoint + 1, self.turn);
+        if let Some(ahead) = &self.ahead {
+            let [received, resume] = ahead.commands(interface, name);
+            return Some(format!(
+                "{name} is held because {}\nto leave out what the receiver has:\n  {received}\n\
+                 to send everything from #{head} on:\n  {resume}",
+                ahead.sentence()
+            ));
+        }
         let held = self.held.then(|| {
             let commands = decisions_about(interface, head, name, turn);
             format!("{name} is held until an operator resolves #{head}; {commands}")

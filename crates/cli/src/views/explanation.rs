@@ -60,6 +60,7 @@ impl Card for Explanation {
             "suspended",
             lines(&self.interface.suspensions, Suspension::sentence),
         ));
+        properties.push(("held", self.interface.held().to_owned()));
         properties.push(("keys held", unless_zero(self.interface.held_keys)));
         properties.push((
             "destinations",
@@ -83,7 +84,7 @@ impl Card for Explanation {
             .sentences
             .iter()
             .map(|text| one_line(text).into_owned());
-        let sentences = sentences.chain(decision).chain(wake);
+        let sentences = sentences.chain(self.interface.release()).chain(decision).chain(wake);
         let sentences: Vec<String> = sentences.collect();
         with_tries(
             (!sentences.is_empty()).then(|| sentences.join("\n")),

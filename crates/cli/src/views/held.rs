@@ -3,6 +3,7 @@
 use ordo_client::proto;
 use serde::Serialize;
 
+use super::restored::{Ahead, Selection, release_command};
 use super::{contents, span, time};
 use crate::output::Row;
 use crate::values::{key_argument, key_text, shell_word};
@@ -22,8 +23,15 @@ pub struct HeldRow {
     generation: u64,
     expired_orders: u64,
     dead_letters: u64,
-    /// The command that tries it again, or lists the orders or dead letters.
+    /// Numbers of interfaces that are held since a restore. One row stands for all of them.
+    ingest_held: u64,
+    delivery_held: u64,
+    ahead: Option<Ahead>,
+    /// The command that tries it again, lists the orders or dead letters, releases the interfaces, or leaves out what a
+    /// receiver that is ahead has.
     command: String,
+    /// For such a receiver, the command that sends everything instead.
+    resume_command: String,
     /// True if a key is held which the caller may not see.
     withheld: bool,
 }
@@ -42,7 +50,13 @@ pub fn is_key_withheld(held: &proto::Held) -> bool {
 impl From<proto::Held> for HeldRow {
     fn from(wire: proto::Held) -> Self {
         let withheld = is_key_withheld(&wire);
-        let command = if wire.expired_orders > 0 {
+        let ahead = wire.ahead.map(Ahead::from);
+        let mut resume_command = String::new();
+        let command = if let Some(ahead) = &ahead {
+            let [received, resume] = ahead.commands(&wire.interface, &wire.destination);
+            resume_command = resume;
+            received
+        } else if wire.expired_orders > 0 {
             format!("ordo order list {} --expired", wire.interface)
         } else if withheld {
             format!(
@@ -68,6 +82,7 @@ impl From<proto::Held> for HeldRow {
         };
         Self {
             command,
+            resume_command,
             withheld,
             key: key_text(&wire.key),
             interface: wire.interface,
@@ -75,12 +90,13 @@ impl From<proto::Held> for HeldRow {
             destination: wire.destination,
             since_ms: wire.since_ms,
             ends_in_ms: wire.ends_in_ms,
-            reason: wire.reason,
+            reason: ahead.as_ref().map_or(wire.reason, Ahead::sentence),
             behind: wire.behind,
             turn: wire.turn,
             generation: wire.generation,
             expired_orders: wire.expired_orders,
-            dead_letters: 0,
+            ahead,
+            ..Self::default()
         }
     }
 }
@@ -97,8 +113,28 @@ impl HeldRow {
         }
     }
 
+    /// Creates the one row for those of the interfaces with a prefix that are held since a restore, if there are any.
+    pub fn of_restore(prefix: &str, interfaces: &[proto::Interface]) -> Option<Self> {
+        let count = |is_held: fn(&&proto::Interface) -> bool| interfaces.iter().filter(is_held).count() as u64;
+        let (ingest_held, delivery_held) = (count(|it| it.ingest_held), count(|it| it.delivery_held));
+        Some(Self {
+            command: release_command(Selection::Prefix(prefix), ingest_held > 0, delivery_held > 0)?,
+            interface: format!("{prefix}*"),
+            reason: "interfaces are held since a restore".to_owned(),
+            ingest_held,
+            delivery_held,
+            ..Self::default()
+        })
+    }
+
     /// Names what is held: `#17`, `#17 for lab`, `key 4711, by #17`, `orders: 2`.
     fn what(&self) -> String {
+        if self.ingest_held + self.delivery_held > 0 {
+            return format!("ingest: {}, delivery: {}", self.ingest_held, self.delivery_held);
+        }
+        if self.ahead.is_some() {
+            return format!("destination {}", self.destination);
+        }
         if self.expired_orders > 0 {
             return format!("orders: {}", self.expired_orders);
         }
@@ -141,7 +177,10 @@ impl Row for HeldRow {
             until,
             self.behind.to_string(),
             self.reason.clone(),
-            self.command.clone(),
+            match self.resume_command.as_str() {
+                "" => self.command.clone(),
+                resume => format!("{}  or  {resume}", self.command),
+            },
         ]
     }
 }
@@ -158,7 +197,7 @@ pub(super) fn decide_message(
     format!("ordo resolve {interface} {sequence} {decision}{destination} --turn {turn}")
 }
 
-fn destination_option(destination: &str) -> String {
+pub(super) fn destination_option(destination: &str) -> String {
     match destination {
         "" => String::new(),
         name => format!(" --destination {}", shell_word(name)),
@@ -249,5 +288,45 @@ mod tests {
             let cells = cells(held);
             assert_eq!([&cells[1], &cells[3], &cells[6]], [what, until, command]);
         }
+    }
+
+    #[test]
+    fn any_number_of_interfaces_that_a_restore_holds_are_one_row() {
+        let interface = |number: u32| proto::Interface {
+            ingest_held: true,
+            delivery_held: number < 7,
+            ..Default::default()
+        };
+        let interfaces: Vec<_> = (0..25_000).map(interface).collect();
+        let cells = HeldRow::of_restore("", &interfaces).map(|row| row.cells());
+        let cells = cells.unwrap_or_default();
+        assert_eq!(cells[..2], ["*", "ingest: 25000, delivery: 7"]);
+        assert_eq!(cells[6], "ordo interface release --all --ingest --delivery");
+        let some = HeldRow::of_restore("lab/", &interfaces[7..]).map(|row| row.command);
+        assert_eq!(some.as_deref(), Some("ordo interface release --prefix lab/ --ingest"));
+        assert!(HeldRow::of_restore("", &[proto::Interface::default()]).is_none());
+    }
+
+    #[test]
+    fn a_receiver_that_is_ahead_has_what_is_lost_and_both_commands() {
+        let row = HeldRow::from(proto::Held {
+            interface: "rad".into(),
+            destination: "pacs".into(),
+            sequence: 51,
+            ahead: Some(proto::ReceiverAhead {
+                incarnation: 1,
+                sequence: 60,
+                kept: 3,
+                lost: 7,
+                through_sequence: 53,
+            }),
+            ..Default::default()
+        });
+        assert!(row.reason.contains("7 sequences that the cluster has lost"));
+        assert_eq!(
+            row.cells()[6],
+            "ordo delivery received rad --destination pacs --through 53  or  \
+             ordo delivery resume rad --destination pacs"
+        );
     }
 }

@@ -4,6 +4,7 @@ use ordo_client::proto;
 use serde::Serialize;
 
 use super::destination::{Destination, decisions};
+use super::restored::{Branch, Selection, release_command};
 use super::{bytes, span, time, unless_zero, uuid};
 use crate::escape::one_line;
 use crate::output::{Card, Row};
@@ -18,6 +19,9 @@ pub struct Interface {
     config_version: u64,
     paused: bool,
     draining: bool,
+    ingest_held: bool,
+    delivery_held: bool,
+    branches: Vec<Branch>,
     quarantine: Option<Quarantine>,
     stages: Vec<Stage>,
     pub(super) suspensions: Vec<Suspension>,
@@ -88,6 +92,9 @@ impl From<proto::Interface> for Interface {
             config_version: wire.config_version,
             paused: config.paused,
             draining: config.draining,
+            ingest_held: wire.ingest_held,
+            delivery_held: wire.delivery_held,
+            branches: wire.branches.into_iter().map(Branch::from).collect(),
             quarantine: wire.quarantine.map(|wire| Quarantine {
                 invariant: wire.invariant,
                 sentence: wire.sentence,
@@ -243,6 +250,8 @@ impl Card for Interface {
                     String::new()
                 },
             ),
+            ("held", self.held().to_owned()),
+            ("restored", lines(&self.branches, Branch::sentence)),
             (
                 "quarantined",
                 self.quarantine
@@ -287,7 +296,8 @@ impl Card for Interface {
     }
 
     fn below(&self) -> Option<String> {
-        decisions(&self.name, &self.destinations)
+        let parts = self.release().into_iter().chain(decisions(&self.name, &self.destinations));
+        parts.reduce(|text, part| format!("{text}\n{part}"))
     }
 }
 
@@ -332,6 +342,22 @@ impl Row for InterfaceRow {
 }
 
 impl Interface {
+    /// What is held since a restore; empty for nothing.
+    pub(super) const fn held(&self) -> &'static str {
+        match (self.ingest_held, self.delivery_held) {
+            (true, true) => "ingest and delivery",
+            (true, false) => "ingest",
+            (false, true) => "delivery",
+            (false, false) => "",
+        }
+    }
+
+    /// The command that releases it, while it is held.
+    pub(super) fn release(&self) -> Option<String> {
+        let command = release_command(Selection::Name(&self.name), self.ingest_held, self.delivery_held)?;
+        Some(format!("to end the hold that began with the restore:\n  {command}"))
+    }
+
     /// What `ordo message find` finds its messages by, apart from what it always does.
     fn found_by(&self) -> String {
         let headers = self.indexed_headers.iter().map(String::as_str);
@@ -380,6 +406,9 @@ impl Interface {
         if self.quarantine.is_some() {
             states.push("quarantined".to_owned());
         }
+        if !self.held().is_empty() {
+            states.push(format!("{} held", self.held()));
+        }
         if self.paused {
             states.push("paused".to_owned());
         }
@@ -398,7 +427,9 @@ impl Interface {
                     destination.held_keys, destination.name
                 ));
             }
-            if destination.held {
+            if destination.ahead.is_some() {
+                states.push(format!("{} held, receiver ahead", destination.name));
+            } else if destination.held {
                 states.push(format!("{} held", destination.name));
             } else if destination.suspended_ms > 0 {
                 states.push(format!("{} suspended", destination.name));
@@ -552,5 +583,39 @@ pub(super) mod tests {
         }
         let json = serde_json::to_value(&interface).unwrap();
         assert_eq!(json["destinations"][0]["held"], true);
+    }
+
+    #[test]
+    fn a_restored_interface_shows_its_holds_and_the_commands_that_end_them() {
+        let mut wire = wire();
+        (wire.ingest_held, wire.delivery_held) = (true, true);
+        wire.branches = vec![proto::Branch {
+            incarnation: 1,
+            branch_point: 7,
+            last_sequence: 9,
+        }];
+        wire.destinations[0].held = true;
+        wire.destinations[0].ahead = Some(proto::ReceiverAhead {
+            incarnation: 1,
+            sequence: 12,
+            kept: 2,
+            lost: 3,
+            through_sequence: 9,
+        });
+        let interface = Interface::from(wire);
+        assert_eq!(interface.state(), "ingest and delivery held, default held, receiver ahead");
+        let below = interface.below().unwrap();
+        for part in [
+            "ordo interface release rad --ingest --delivery",
+            "3 sequences that the cluster has lost",
+            "ordo delivery received rad --destination default --through 9",
+            "ordo delivery resume rad --destination default",
+        ] {
+            assert!(below.contains(part), "{below}");
+        }
+        assert!(!below.contains("ordo resolve"), "{below}");
+        let json = serde_json::to_value(&interface).unwrap();
+        assert_eq!(json["branches"][0]["branch_point"], 7);
+        assert_eq!(json["destinations"][0]["ahead"]["lost"], 3);
     }
 }

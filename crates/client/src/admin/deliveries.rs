@@ -1,10 +1,10 @@
 //! Calls that skip, resume and annotate a destination's deliveries.
 
 use super::Admin;
-use super::call::Kind;
+use super::call::{Kind, present};
 use crate::bounded_reason;
 use crate::error::CallError;
-use ordo_wire::v1::{NoteDeliveryRequest, ResumeDeliveryRequest, SkipDeliveryRequest};
+use ordo_wire::v1::{DestinationState, MarkReceivedRequest, NoteDeliveryRequest, ResumeDeliveryRequest, SkipDeliveryRequest};
 
 impl Admin {
     /// Gives up checkpoint + 1 for one destination: it becomes a dead letter for it, as if the receiver had rejected
@@ -38,6 +38,7 @@ impl Admin {
 
     /// Ends a destination's pause or hold, so that checkpoint + 1 is sent now; one that is not paused stays as it is.
     /// With a `turn` it is refused where another answer or decision came first. The destination's turn then.
+    /// The hold of a receiver that is ahead after a restore ends only for a caller with the role `operator`.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -52,13 +53,43 @@ impl Admin {
             interface,
             destination,
             turn: turn.unwrap_or(0),
+            even_if_ahead: true,
         };
+        self.resume(request).await
+    }
+
+    pub(crate) async fn resume(&self, request: ResumeDeliveryRequest) -> Result<u32, CallError> {
         let response = self
             .call(Kind::Change, request, async |mut c, r| {
                 c.resume_delivery(r).await
             })
             .await?;
         Ok(response.turn)
+    }
+
+    /// Says that a destination's receiver already has everything through a sequence, so that it is not sent, and ends the
+    /// hold of a receiver that is ahead. Messages that are not released yet still pass their stages. Returns the
+    /// destination afterward.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn mark_received(
+        &self,
+        interface: &str,
+        destination: &str,
+        through_sequence: u64,
+    ) -> Result<DestinationState, CallError> {
+        let request = MarkReceivedRequest {
+            interface: interface.to_owned(),
+            destination: destination.to_owned(),
+            through_sequence,
+        };
+        let response = self
+            .call(Kind::Change, request, async |mut c, r| {
+                c.mark_received(r).await
+            })
+            .await?;
+        present(response.destination)
     }
 
     /// Stores a receiver's remark about a message, made after its delivery was settled, with the message's history: at

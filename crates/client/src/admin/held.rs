@@ -1,10 +1,10 @@
-//! Calls that list and resolve held messages and keys.
+//! Calls that list and resolve held messages and keys, and release interfaces after a restore.
 
 use super::Admin;
 use super::call::Kind;
 use crate::error::CallError;
 use ordo_wire::v1::{
-    Held, ListHeldRequest, ListHeldResponse, ResolveKeyRequest, ResolveKeyResponse,
+    Held, ListHeldRequest, ListHeldResponse, ReleaseInterfacesRequest, ReleaseInterfacesResponse, ResolveKeyRequest, ResolveKeyResponse,
     ResolveMessageRequest, ResolveMessageResponse,
 };
 
@@ -44,6 +44,35 @@ impl Admin {
             if !more {
                 return Ok(all);
             }
+        }
+    }
+
+    /// Ends the hold that a restore has put on interfaces, with as many calls as that takes, and returns the sums of
+    /// their counts. What is not held stays as it is, so it can be repeated.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Some of the interfaces may have been released.
+    pub async fn release_interfaces(
+        &self,
+        mut request: ReleaseInterfacesRequest,
+    ) -> Result<ReleaseInterfacesResponse, CallError> {
+        let mut all = ReleaseInterfacesResponse::default();
+        loop {
+            let some = self
+                .call(Kind::Repeatable, request.clone(), async |mut c, r| {
+                    c.release_interfaces(r).await
+                })
+                .await?;
+            all.interfaces += some.interfaces;
+            all.ingest_released += some.ingest_released;
+            all.delivery_released += some.delivery_released;
+            all.ingest_held += some.ingest_held;
+            all.delivery_held += some.delivery_held;
+            all.receivers_ahead += some.receivers_ahead;
+            if some.next_after.is_empty() {
+                return Ok(all);
+            }
+            request.after = some.next_after;
         }
     }
 

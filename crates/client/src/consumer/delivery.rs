@@ -1,6 +1,6 @@
 //! Deliveries to a consumer, and the answers that it may give.
 
-use super::subscription_state::{Received, Stands, SubscriptionState};
+use super::subscription_state::{Grant, Received, Stands, SubscriptionState};
 use super::{ConsumerShared, Position, SubscribeTo};
 use crate::error::AnswerError;
 use crate::{bounded_reason, pause_ms, uuid_of};
@@ -97,7 +97,7 @@ pub struct Delivery {
 #[derive(Clone)]
 pub struct Held {
     subscription: Arc<SubscriptionState>,
-    epoch: u64,
+    grant: Grant,
     sequence: u64,
 }
 
@@ -140,7 +140,7 @@ impl Delivery {
     pub fn held(&self) -> Held {
         Held {
             subscription: Arc::clone(&self.subscription),
-            epoch: self.epoch(),
+            grant: self.received.grant,
             sequence: self.sequence(),
         }
     }
@@ -376,7 +376,7 @@ impl Held {
     }
 
     pub(super) fn stands(&self) -> Stands {
-        self.subscription.stands(self.epoch, self.sequence)
+        self.subscription.stands(self.grant, self.sequence)
     }
 }
 

@@ -159,12 +159,16 @@ impl SubscriptionState {
         if state.grant.is_some_and(|held| held.epoch >= grant.epoch) {
             return;
         }
+        let same = state.handled.filter(|handled| grant.covers(handled));
+        // After a restore, what is in hand comes again under another position, or is lost.
+        if same.is_none() && state.epoch < grant.epoch {
+            self.revoke(&mut state);
+        }
         state.drop_grant();
         state.grant = Some(grant);
         state.epoch = grant.epoch;
         state.received = granted.checkpoint;
         state.acked = granted.checkpoint;
-        let same = state.handled.filter(|handled| grant.covers(handled));
         let sequence = same
             .map_or(0, |handled| handled.sequence)
             .max(granted.checkpoint);
@@ -269,12 +273,13 @@ impl SubscriptionState {
         state.give(sequence, Kind::Unavailable(postponed))
     }
 
-    /// Where `sequence` stands, which was answered under `epoch`.
-    pub(super) fn stands(&self, epoch: u64, sequence: u64) -> Stands {
-        let state = self.state();
-        let is_handled = state.handled.is_some_and(|last| last.sequence >= sequence);
+    /// Where `sequence` stands, which was answered under `grant`.
+    pub(super) fn stands(&self, grant: Grant, sequence: u64) -> Stands {
+        let (state, epoch) = (self.state(), grant.epoch);
+        // After a restore the sequence may be another message's.
+        let is_over = |last: Position| last.sequence >= sequence || !grant.covers(&last);
         match state.grant_state {
-            _ if state.dropped || is_handled => Stands::Gone,
+            _ if state.dropped || state.handled.is_some_and(is_over) => Stands::Gone,
             GrantState::Connecting => Stands::Unknown,
             GrantState::Granted { epoch: now, .. } if now <= epoch => Stands::Unknown,
             GrantState::Granted { checkpoint, .. } if checkpoint < sequence => Stands::Next,
@@ -391,7 +396,7 @@ impl SubscriptionState {
         let mut state = self.state();
         self.revoke(&mut state);
         state.grant_state = GrantState::Connecting;
-        // A restore from a backup voids the position that this process remembers. A position that the receiver keeps
+        // The position that this process remembers is void if the interface was made anew. A position that the receiver keeps
         // with its own data is the receiver's business, so the error is returned.
         if reason == Reason::Position
             && self.to.position.is_none()

@@ -36,6 +36,9 @@ pub(super) fn read(layer: Layer) -> (GatewayConfig, Vec<Problem>) {
     let mut config = GatewayConfig::default();
     let mut root = reader.root();
     root.set("cluster", &mut config.cluster, "a list of \"host:port\"");
+    if let Some(incarnation) = root.number("min_incarnation", 1..=u32::MAX.into()) {
+        config.min_incarnation = u32::try_from(incarnation).unwrap_or(u32::MAX);
+    }
     root.set(
         "allow_plaintext",
         &mut config.allow_plaintext,

@@ -30,6 +30,7 @@ pub struct Assignment<'a> {
     pub defer_state: &'a [u8],
     pub stage_generation: u32,
     pub key: &'a [u8],
+    pub idempotency_key: Uuid,
 }
 
 impl Assignment<'_> {
@@ -55,6 +56,7 @@ impl Assignment<'_> {
             to.bytes(tag::DEFER_STATE, self.defer_state);
             to.number(tag::STAGE_GENERATION, self.stage_generation);
             to.bytes(tag::KEY, self.key);
+            to.bytes(tag::IDEMPOTENCY_KEY, self.idempotency_key.as_bytes());
         });
     }
 }

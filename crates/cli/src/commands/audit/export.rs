@@ -15,7 +15,7 @@ use super::Pages;
 use crate::commands::shutdown::Signals;
 use crate::exit::{Conflict, Exit, NotFound, UsageError};
 use crate::staged_file::StagedFile;
-use crate::views::ExportedAuditRow;
+use crate::views::{AuditCursor, ExportedAuditRow};
 use crate::{escape, input, output};
 
 /// Pause before the cluster is asked for new rows again.
@@ -24,15 +24,15 @@ const CURSOR_FILE_BYTES_MAX: usize = 64;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Each line has a cursor, which is the row's number. Without --after or a cursor file, the export \
-                  starts at the oldest retained row.\n\n\
+    after_help = "Each line has a cursor, which is the row's number, or INCARNATION:NUMBER in a restored cluster. \
+                  Without --after or a cursor file, the export starts at the oldest retained row.\n\n\
                   Exits with status 3 if rows after the cursor are no longer kept, and with status 4 if the cursor \
-                  is beyond the last row, as it may be for another cluster."
+                  is beyond the last row, as it may be for another cluster, or if a restore has lost its row."
 )]
 pub struct Args {
     /// Start after this cursor. With --cursor-file, this applies only while that file does not exist.
     #[arg(long, value_name = "CURSOR")]
-    after: Option<u64>,
+    after: Option<AuditCursor>,
     /// Start after the cursor in this file, if it exists, and update it after each page of rows is written. After a
     /// crash some rows may be written again, but none is missed.
     #[arg(long, value_name = "FILE")]
@@ -66,8 +66,9 @@ pub async fn run(admin: &Admin, args: Args) -> Result<()> {
     }
 }
 
-async fn export(admin: &Admin, args: &Args, mut cursor: Option<u64>) -> Result<()> {
-    let mut pages = Pages::after(cursor.unwrap_or(0));
+async fn export(admin: &Admin, args: &Args, mut cursor: Option<AuditCursor>) -> Result<()> {
+    let mut pages = Pages::after(cursor.map_or(0, |cursor| cursor.number));
+    pages.incarnation = cursor.map_or(0, |cursor| cursor.incarnation);
     let (mut is_waiting, mut saved) = (false, None);
     loop {
         let page = match pages.next(admin).await {
@@ -82,18 +83,19 @@ async fn export(admin: &Admin, args: &Args, mut cursor: Option<u64>) -> Result<(
         };
         is_waiting = false;
         if let Some(cursor) = cursor {
-            check_continuity(cursor, &page)?;
+            check_continuity(cursor.number, &page)?;
         }
-        match write(page.rows) {
+        match write(page.rows, pages.incarnation) {
             // As text, because a closed pipe would count as success, and a supervisor would not restart the export.
             Err(error) if args.follow || args.cursor_file.is_some() => {
                 return Err(anyhow!("standard output: {error}"));
             }
             written => written?,
         }
-        cursor = Some(pages.after_number);
+        let reached = AuditCursor::new(pages.incarnation, pages.after_number);
+        cursor = Some(reached);
         if let Some(path) = args.cursor_file.as_deref().filter(|_| saved != cursor) {
-            StagedFile::create(path, true)?.commit(&pages.after_number.to_string())?;
+            StagedFile::create(path, true)?.commit(&reached.to_string())?;
             saved = cursor;
         }
         match (page.more, args.follow) {
@@ -105,7 +107,7 @@ async fn export(admin: &Admin, args: &Args, mut cursor: Option<u64>) -> Result<(
 }
 
 /// Reads the cursor file, and makes sure that it can be replaced.
-fn stored_cursor(path: &Path) -> Result<Option<u64>> {
+fn stored_cursor(path: &Path) -> Result<Option<AuditCursor>> {
     drop(StagedFile::create(path, true)?);
     if !path.exists() {
         return Ok(None);
@@ -139,21 +141,22 @@ fn check_continuity(cursor: u64, page: &ListAuditRowsResponse) -> Result<()> {
         .max(page.anchor_number);
     if cursor < gone {
         bail!(NotFound(format!(
-            "audit rows {} to {gone} are no longer kept; to accept this gap, continue from the cursor {gone}",
-            cursor + 1
+            "audit rows {} to {gone} are no longer kept; to accept this gap, continue from the cursor {}",
+            cursor + 1,
+            AuditCursor::new(page.incarnation, gone)
         )));
     }
     Ok(())
 }
 
 /// Writes a page to standard output. If that is a file, the page is on disk afterwards.
-fn write(rows: Vec<proto::AuditRow>) -> io::Result<()> {
+fn write(rows: Vec<proto::AuditRow>, incarnation: u32) -> io::Result<()> {
     if rows.is_empty() {
         return Ok(());
     }
     let mut text = String::new();
     for row in rows {
-        let line = serde_json::to_string(&ExportedAuditRow::from(row))?;
+        let line = serde_json::to_string(&ExportedAuditRow::new(row, incarnation))?;
         text.extend([&*escape::json(&line), "\n"]);
     }
     let mut out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
@@ -203,7 +206,8 @@ mod tests {
             std::fs::write(&path, text).unwrap();
             stored_cursor(&path).map_err(|error| Exit::of(&error))
         };
-        assert_eq!(with("17\r\n"), Ok(Some(17)));
+        assert_eq!(with("17\r\n"), Ok(Some(AuditCursor::new(1, 17))));
+        assert_eq!(with("9:17"), Ok(Some(AuditCursor::new(9, 17))));
         assert_eq!(["", "-1", "x"].map(with), [Err(Exit::Usage); 3]);
     }
 }

@@ -1,0 +1,150 @@
+//! `ordo delivery received`.
+
+use anyhow::{Error, Result, bail};
+use clap::ArgGroup;
+use ordo_client::proto::{DestinationState, FindMessagesRequest, Header};
+use ordo_client::{Admin, CallError};
+use serde_json::json;
+
+use crate::args;
+use crate::commands::message::found;
+use crate::exit::{Conflict, NotFound, UsageError};
+use crate::output::Output;
+
+/// The header in which a gateway stores the control id.
+const CONTROL_ID: &str = "MSH-10";
+/// Most sequences that the error about an ambiguous control id lists.
+const LISTED_MAX: u32 = 10;
+
+#[derive(Debug, clap::Args)]
+#[command(group(ArgGroup::new("last").required(true).args(["through", "control_id"])))]
+pub struct Args {
+    /// The interface's name.
+    interface: String,
+    /// The destination's name.
+    #[arg(long, value_name = "NAME", default_value = "default", value_parser = args::not_blank)]
+    destination: String,
+    /// The last sequence that the receiver has, at most the interface's last one.
+    #[arg(long, value_name = "SEQUENCE")]
+    through: Option<u64>,
+    /// The control id (MSH-10) of the last message that the receiver has. The interface must index the header MSH-10
+    /// (--index-header), and the search needs the role reader.
+    #[arg(long, value_name = "ID", value_parser = args::not_blank)]
+    control_id: Option<String>,
+}
+
+pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
+    let (interface, destination) = (&args.interface, &args.destination);
+    let through = match args.through {
+        Some(through) => through,
+        None => sequence_of(admin, interface, args.control_id.unwrap_or_default()).await?,
+    };
+    let state = admin.mark_received(interface, destination, through).await?;
+    let object = json!({
+        "interface": interface,
+        "destination": destination,
+        "through": through,
+        "checkpoint": state.checkpoint,
+        "received_through": state.received_through,
+    });
+    output.done(&sentence(interface, &state), &object)
+}
+
+fn sentence(interface: &str, state: &DestinationState) -> String {
+    let through = state.checkpoint.max(state.received_through);
+    format!(
+        "{interface}: {} counts as having everything through #{through}; the next message it gets is #{}",
+        state.name,
+        through + 1
+    )
+}
+
+/// Finds the message with a control id. Errors do not repeat the id, which is content.
+async fn sequence_of(admin: &Admin, interface: &str, control_id: String) -> Result<u64> {
+    let request = FindMessagesRequest {
+        interface: interface.to_owned(),
+        header: Some(Header {
+            name: CONTROL_ID.to_owned(),
+            value: control_id,
+        }),
+        limit: LISTED_MAX,
+        ..FindMessagesRequest::default()
+    };
+    let (messages, more) = found(admin, request).await.map_err(explain_missing_index)?;
+    let sequences: Vec<u64> = messages.iter().map(|message| message.sequence).collect();
+    the_only(interface, &sequences, more.is_some())
+}
+
+fn explain_missing_index(error: Error) -> Error {
+    let refusal = error.downcast_ref::<CallError>().map(CallError::refusal);
+    if !refusal.is_some_and(|refusal| refusal.fields.iter().any(|it| it.field == "header.name")) {
+        return error;
+    }
+    let text = format!(
+        "--control-id needs an interface that indexes the header {CONTROL_ID}, and this one does not; find the \
+         message by key or time with `ordo message find`, and give its sequence with --through"
+    );
+    UsageError(text).into()
+}
+
+fn the_only(interface: &str, sequences: &[u64], more: bool) -> Result<u64> {
+    match sequences {
+        [] => bail!(NotFound(format!(
+            "no indexed message of {interface:?} has this control id. If the restore lost it, release ingest, have \
+             the sender resend, and repeat this command before you release delivery. Otherwise give its sequence \
+             with --through"
+        ))),
+        [sequence] if !more => Ok(*sequence),
+        _ => {
+            let listed: Vec<String> = sequences.iter().map(u64::to_string).collect();
+            bail!(Conflict(format!(
+                "several messages of {interface:?} have this control id: sequences {}{}; compare them with `ordo \
+                 message show`, and give the right one with --through",
+                listed.join(", "),
+                if more { " and more" } else { "" }
+            )))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ordo_client::Refusal;
+    use ordo_wire::status::Failure;
+
+    use super::*;
+    use crate::exit::Exit;
+
+    #[test]
+    fn a_control_id_must_belong_to_exactly_one_message() {
+        let only = |sequences: &[u64], more| {
+            the_only("rad", sequences, more).map_err(|error| (Exit::of(&error), error.to_string()))
+        };
+        assert_eq!(only(&[7], false), Ok(7));
+        assert!(matches!(only(&[], false), Err((Exit::NotFound, text)) if text.contains("--through")));
+        assert!(matches!(only(&[7, 9], false), Err((Exit::Conflict, text)) if text.contains("sequences 7, 9;")));
+        assert!(matches!(only(&[7], true), Err((Exit::Conflict, _))));
+    }
+
+    #[test]
+    fn only_the_refusal_for_a_header_that_is_not_indexed_is_replaced() {
+        let explained = |field| {
+            let refusal = Refusal::from(Failure::field(field, "from the node").to_status());
+            explain_missing_index(CallError::Refused(Box::new(refusal)).into()).to_string()
+        };
+        assert!(explained("header.name").contains("--through"));
+        assert!(explained("interface").contains("from the node"));
+    }
+
+    #[test]
+    fn the_result_names_the_next_message_whether_or_not_the_checkpoint_has_moved() {
+        for (checkpoint, received_through) in [(9, 0), (4, 9)] {
+            let state = DestinationState {
+                checkpoint,
+                received_through,
+                ..Default::default()
+            };
+            assert!(sentence("rad", &state).ends_with("#9; the next message it gets is #10"));
+        }
+    }
+}

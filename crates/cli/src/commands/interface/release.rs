@@ -1,0 +1,155 @@
+//! `ordo interface release`.
+
+use anyhow::{Result, bail};
+use clap::ArgGroup;
+use ordo_client::Admin;
+use ordo_client::proto::{ReleaseInterfacesRequest, ReleaseInterfacesResponse};
+use serde_json::json;
+
+use crate::args;
+use crate::exit::NotFound;
+use crate::output::Output;
+use crate::views::{Selection, counted, release_command};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    group(ArgGroup::new("interfaces").required(true).args(["name", "prefix", "all"])),
+    group(ArgGroup::new("holds").required(true).multiple(true).args(["ingest", "delivery"]))
+)]
+pub struct Release {
+    /// The interface's name.
+    #[arg(value_parser = args::not_blank)]
+    name: Option<String>,
+    /// Release the interfaces whose names start with this prefix.
+    #[arg(long, value_parser = args::not_blank)]
+    prefix: Option<String>,
+    /// Release all interfaces.
+    #[arg(long)]
+    all: bool,
+    /// Accept new messages and orders again.
+    #[arg(long)]
+    ingest: bool,
+    /// Assign work and deliver messages again.
+    #[arg(long)]
+    delivery: bool,
+    /// Show what would be released, without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Release {
+    pub async fn run(self, admin: &Admin, output: Output) -> Result<()> {
+        let request = ReleaseInterfacesRequest {
+            name: self.name.clone().unwrap_or_default(),
+            prefix: self.prefix.clone().unwrap_or_default(),
+            all: self.all,
+            ingest: self.ingest,
+            delivery: self.delivery,
+            dry_run: self.dry_run,
+            after: String::new(),
+        };
+        let done = admin.release_interfaces(request).await?;
+        if let Some(prefix) = self.prefix.as_ref().filter(|_| done.interfaces == 0) {
+            bail!(NotFound(format!("no interface name starts with {prefix:?}")));
+        }
+        let object = json!({
+            "dry_run": self.dry_run,
+            "interfaces": done.interfaces,
+            "ingest_released": done.ingest_released,
+            "delivery_released": done.delivery_released,
+            "ingest_held": done.ingest_held,
+            "delivery_held": done.delivery_held,
+            "receivers_ahead": done.receivers_ahead,
+        });
+        output.done(&self.summary(&done), &object)
+    }
+
+    /// Says what was released, and what still waits for the operator.
+    fn summary(&self, done: &ReleaseInterfacesResponse) -> String {
+        let parts = |ingest, delivery| {
+            let parts = [("ingest", ingest), ("delivery", delivery)].into_iter();
+            let parts = parts.filter(|(_, count)| *count > 0);
+            let parts = parts.map(|(what, count)| format!("{what} of {}", counted(count, "interface")));
+            parts.collect::<Vec<_>>().join(" and ")
+        };
+        let mut lines = vec![match parts(done.ingest_released, done.delivery_released) {
+            released if released.is_empty() => format!(
+                "nothing to release in {}",
+                counted(done.interfaces, "interface")
+            ),
+            released if self.dry_run => format!("would release {released}"),
+            released => format!("released {released}"),
+        }];
+        let selection = match &self.name {
+            Some(name) => Selection::Name(name),
+            None => Selection::Prefix(self.prefix.as_deref().unwrap_or_default()),
+        };
+        if let Some(command) = release_command(selection, done.ingest_held > 0, done.delivery_held > 0) {
+            let held = parts(done.ingest_held, done.delivery_held);
+            lines.push(format!("still held: {held}; to release:\n  {command}"));
+        }
+        if done.receivers_ahead > 0 {
+            lines.push(format!(
+                "still held: {} whose receiver is ahead of the restored cluster; see `ordo held`",
+                counted(done.receivers_ahead, "destination")
+            ));
+        }
+        lines.join("\n")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use clap::{Args, Command, FromArgMatches};
+
+    use super::*;
+
+    fn parse(words: &[&str]) -> Option<Release> {
+        let command = Release::augment_args(Command::new("release").no_binary_name(true));
+        Release::from_arg_matches(&command.try_get_matches_from(words).ok()?).ok()
+    }
+
+    #[test]
+    fn a_release_names_its_interfaces_in_one_way_and_at_least_one_hold() {
+        assert!(parse(&["lab", "--ingest"]).is_some());
+        assert!(parse(&["--all", "--ingest", "--delivery"]).is_some());
+        let wrong: [&[&str]; 6] = [
+            &["lab"],
+            &["--ingest"],
+            &["", "--ingest"],
+            &["--prefix", "", "--ingest"],
+            &["lab", "--all", "--ingest"],
+            &["--prefix", "lab", "--all", "--ingest"],
+        ];
+        for words in wrong {
+            assert!(parse(words).is_none(), "{words:?}");
+        }
+    }
+
+    #[test]
+    fn the_summary_says_what_was_released_and_what_is_still_held() {
+        let done = ReleaseInterfacesResponse {
+            interfaces: 3,
+            delivery_released: 3,
+            ingest_held: 1,
+            receivers_ahead: 2,
+            ..Default::default()
+        };
+        let release = parse(&["--prefix", "lab/", "--delivery"]).unwrap();
+        assert_eq!(
+            release.summary(&done),
+            "released delivery of 3 interfaces\n\
+             still held: ingest of 1 interface; to release:\n  ordo interface release --prefix lab/ --ingest\n\
+             still held: 2 destinations whose receiver is ahead of the restored cluster; see `ordo held`"
+        );
+        let dry = parse(&["--all", "--delivery", "--dry-run"]).unwrap();
+        assert!(dry.summary(&done).starts_with("would release delivery"));
+        let again = ReleaseInterfacesResponse {
+            interfaces: 3,
+            ..Default::default()
+        };
+        assert_eq!(release.summary(&again), "nothing to release in 3 interfaces");
+    }
+}

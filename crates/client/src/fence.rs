@@ -1,0 +1,102 @@
+//! Keeps a client off the nodes from before a restore. Every request names the highest incarnation that the client has
+//! seen, and a node with a lower one refuses it. Nodes of version 0.1 do not, so responses are checked, too.
+
+use futures_util::future::BoxFuture;
+use http::{Request, Response};
+use ordo_wire::incarnation::{self, FIRST, METADATA};
+use ordo_wire::status::Failure;
+use ordo_wire::v1::Reason;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::task::{Context, Poll};
+use tonic::body::Body;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+use tower::Service;
+
+/// The highest incarnation that a client has seen. Its clones share it.
+#[derive(Clone)]
+pub(crate) struct Fence(Arc<AtomicU32>);
+
+impl Fence {
+    pub(crate) fn new(incarnation: u32) -> Self {
+        Self(Arc::new(AtomicU32::new(incarnation.max(FIRST))))
+    }
+
+    pub(crate) fn incarnation(&self) -> u32 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Fails if the client has seen a higher incarnation than that of the node at `address`.
+    pub(crate) fn check(&self, address: &str, incarnation: u32) -> Result<(), Failure> {
+        match self.incarnation() {
+            required if required > incarnation => {
+                Err(incarnation::too_old(address, incarnation, required))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Records the incarnation of a response.
+    fn raise(&self, address: &str, incarnation: u32) {
+        if self.0.fetch_max(incarnation, Ordering::Relaxed) < incarnation {
+            tracing::info!(address, incarnation, "using a restored cluster");
+        }
+    }
+
+    /// Puts the channel to `address` behind this fence.
+    pub(crate) fn around(&self, channel: Channel, address: Arc<str>) -> Fenced {
+        Fenced {
+            channel,
+            address,
+            fence: self.clone(),
+        }
+    }
+}
+
+/// A channel behind a [`Fence`].
+#[derive(Clone)]
+pub(crate) struct Fenced {
+    channel: Channel,
+    address: Arc<str>,
+    fence: Fence,
+}
+
+impl Service<Request<Body>> for Fenced {
+    type Response = Response<Body>;
+    type Error = tonic::transport::Error;
+    type Future = BoxFuture<'static, Result<Self::Response, Self::Error>>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
+        self.channel.poll_ready(context)
+    }
+
+    fn call(&mut self, mut request: Request<Body>) -> Self::Future {
+        let (fence, address) = (self.fence.clone(), Arc::clone(&self.address));
+        let is_exempt = incarnation::is_exempt(request.uri().path());
+        let required = fence.incarnation();
+        if required > FIRST {
+            request.headers_mut().insert(METADATA, required.into());
+        }
+        let response = self.channel.call(request);
+        Box::pin(async move {
+            let response = response.await?;
+            let incarnation = incarnation::of_headers(response.headers()).unwrap_or(FIRST);
+            fence.raise(&address, incarnation);
+            Ok(match fence.check(&address, incarnation) {
+                Err(old) if !is_exempt && is_from_node(&response) => old.to_status().into_http(),
+                _ => response,
+            })
+        })
+    }
+}
+
+/// Returns false for an error that may come from a proxy. The request may then have reached a node of the right
+/// incarnation, and must not count as unexecuted.
+fn is_from_node(response: &Response<Body>) -> bool {
+    let error = Status::from_header_map(response.headers());
+    match error.filter(|status| status.code() != Code::Ok) {
+        Some(status) => Failure::from_status(&status).reason != Reason::Unspecified,
+        None => response.status().is_success(),
+    }
+}

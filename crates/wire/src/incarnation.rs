@@ -1,0 +1,111 @@
+//! What clients and nodes must agree on across a restore: the metadata that keeps clients off the nodes of an older
+//! incarnation, and idempotency keys.
+
+use crate::status::Failure;
+use crate::v1::Reason;
+use std::fmt::Write as _;
+use tonic::codegen::http::HeaderMap;
+use uuid::Uuid;
+
+/// The metadata of a response with the node's incarnation, and of a request with the highest that the client has seen.
+pub const METADATA: &str = "ordo-incarnation";
+/// The incarnation of a cluster that was never restored.
+pub const FIRST: u32 = 1;
+
+/// Reads the incarnation of a request or response; [`FIRST`] if it has none.
+///
+/// # Errors
+/// If the metadata is not a number.
+pub fn of_headers(headers: &HeaderMap) -> Result<u32, Failure> {
+    let Some(value) = headers.get(METADATA) else {
+        return Ok(FIRST);
+    };
+    let text = String::from_utf8_lossy(value.as_bytes());
+    text.parse().map_err(|_| {
+        let (text, max) = (crate::request::quoted(&text), u32::MAX);
+        let text = format!("{METADATA} is {text}; allowed: a number up to {max}");
+        Failure::field(METADATA, text)
+    })
+}
+
+/// Returns true if a node of any incarnation serves the call with this HTTP/2 path. Operators need these calls to find
+/// out what a node is.
+#[must_use]
+pub fn is_exempt(path: &str) -> bool {
+    path.starts_with("/grpc.health.")
+        || matches!(
+            path,
+            "/ordo.v1.AdminService/GetClusterStatus" | "/ordo.v1.AdminService/InitCluster"
+        )
+}
+
+/// The failure of a call to `node`, whose incarnation is lower than the one that the client requires.
+#[must_use]
+pub fn too_old(node: &str, incarnation: u32, required: u32) -> Failure {
+    let text = format!(
+        "{node} has incarnation {incarnation}, and the client requires at least {required}: the node is from before a \
+         restore, or has not caught up yet; use a node of the restored cluster"
+    );
+    Failure::new(Reason::OldIncarnation, text)
+}
+
+/// What the idempotency key of an assignment is derived from. The derivation is permanent: other systems store the keys.
+#[allow(missing_docs, reason = "the fields are documented in proto/")]
+pub struct KeyParts<'a> {
+    pub interface_id: Uuid,
+    pub incarnation: u32,
+    pub origin: u64,
+    pub stage: &'a str,
+    pub edits: u32,
+}
+
+impl KeyParts<'_> {
+    /// Derives the key. `buffer` is overwritten; reusing it saves an allocation for each key.
+    #[must_use]
+    pub fn key(&self, buffer: &mut String) -> Uuid {
+        let Self {
+            interface_id,
+            incarnation,
+            origin,
+            stage,
+            edits,
+        } = self;
+        buffer.clear();
+        // Numbers on both sides of the stage's name keep it apart from them, whatever it contains.
+        write!(buffer, "{incarnation}/{origin}/{stage}/{edits}").expect("a string takes any text");
+        Uuid::new_v5(interface_id, buffer.as_bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tonic::codegen::http::HeaderValue;
+
+    #[test]
+    fn missing_metadata_is_the_first_incarnation_and_other_text_is_refused() {
+        let read = |value| {
+            let mut headers = HeaderMap::new();
+            headers.insert(METADATA, HeaderValue::from_static(value));
+            of_headers(&headers).map_err(|failure| failure.reason)
+        };
+        assert_eq!(of_headers(&HeaderMap::new()).ok(), Some(1));
+        assert_eq!(read("62000000"), Ok(62_000_000));
+        for wrong in ["", "x", "-1", "4294967296"] {
+            assert_eq!(read(wrong), Err(Reason::InvalidField), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn a_key_is_the_one_that_clients_of_version_0_1_derive() {
+        let parts = KeyParts {
+            interface_id: Uuid::from_u128(7),
+            incarnation: 1,
+            origin: 57,
+            stage: "book",
+            edits: 2,
+        };
+        let key = parts.key(&mut "left over".to_owned());
+        assert_eq!(key.to_string(), "1bc12359-b9c6-553d-b036-0d37a16d0fa5");
+    }
+}
