@@ -68,7 +68,7 @@ pub(crate) struct Incoming<A> {
     frames: Streaming<A>,
     dialed: Dialed,
     /// The node's incarnation.
-    pub(crate) incarnation: u32,
+    incarnation: u32,
 }
 
 impl<A> Incoming<A> {

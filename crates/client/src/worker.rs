@@ -71,7 +71,7 @@ impl Assignment {
         uuid_of(&self.wire().interface_id)
     }
 
-    /// Incarnation in which the message's origin was accepted. A restore does not change it.
+    /// Incarnation in which the message's origin was accepted, or its contents were edited. A restore does not change it.
     #[must_use]
     pub fn incarnation(&self) -> u32 {
         self.wire().incarnation

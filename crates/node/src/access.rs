@@ -7,6 +7,7 @@ mod caller;
 mod denials;
 mod gate;
 pub(crate) mod permissions;
+mod restores;
 mod usage;
 
 pub(crate) use caller::{Caller, Credential, not_current};

@@ -53,6 +53,10 @@ pub struct Metrics {
     pub operator_actions: Family<Label, Counter>,
     /// Interfaces that are quarantined.
     pub quarantined_interfaces: Gauge,
+    /// The incarnation of this node's state.
+    pub incarnation: Gauge,
+    /// Interfaces whose ingest or delivery is held since a restore.
+    pub held_interfaces: Gauge,
     /// Interfaces with the oldest messages, and those that are blocked; updated when the metrics are read.
     pub interfaces: InterfaceMetrics,
     /// Streams open now, by `service`.
@@ -152,6 +156,8 @@ impl Default for Metrics {
             answers: Family::default(),
             operator_actions: Family::default(),
             quarantined_interfaces: Gauge::default(),
+            incarnation: Gauge::default(),
+            held_interfaces: Gauge::default(),
             interfaces: InterfaceMetrics::default(),
             streams: Family::default(),
             proposals: Counter::default(),
@@ -253,6 +259,16 @@ impl Metrics {
             "quarantined_interfaces",
             "Number of interfaces that are quarantined because an invariant is violated and that need an operator",
             self.quarantined_interfaces.clone(),
+        );
+        r.register(
+            "incarnation",
+            "Incarnation of this node's state: 1 until the first restore, and higher after each one",
+            self.incarnation.clone(),
+        );
+        r.register(
+            "held_interfaces",
+            "Number of interfaces whose ingest or delivery is held since a restore, until `ordo interface release`",
+            self.held_interfaces.clone(),
         );
         r.register(
             "streams",

@@ -3,7 +3,9 @@
 mod access;
 mod admin;
 mod authorize;
+mod cursors;
 mod delivery;
+mod fence;
 mod ingest;
 mod outstanding;
 mod response_size;
@@ -14,6 +16,7 @@ mod watch;
 mod work;
 
 pub(crate) use authorize::{Authorize, first_admins};
+pub(crate) use fence::Fence;
 
 use crate::context::Context;
 use crate::leader::{Event, LeaderView};

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use ordo_test_support::damage::{Damage, damage};
 use ordo_wire::codec::decode;
 use ordo_wire::v1::{self, work_report};
-use proptest::array::{uniform3, uniform7};
+use proptest::array::{uniform3, uniform4, uniform7};
 use proptest::prelude::*;
 use prost::Message;
 use std::fmt::Debug;
@@ -25,7 +25,7 @@ fn headers() -> impl Strategy<Value = Vec<v1::Header>> {
 
 fn assignment() -> impl Strategy<Value = v1::WorkAssignment> {
     let texts = (".{0,8}", ".{0,8}");
-    let ids = proptest::array::uniform4(bytes());
+    let ids = uniform4(bytes());
     let contents = (headers(), bytes(), bytes());
     let numbers = (uniform7(number()), any::<(u64, u64)>());
     (texts, ids, contents, numbers).prop_map(

@@ -516,6 +516,28 @@ mod tests {
     }
 
     #[test]
+    fn a_restored_cluster_is_shown_rather_than_an_old_one_that_still_has_a_leader() {
+        let old = proto::GetClusterStatusResponse {
+            term: 9,
+            ..answer(2, true)
+        };
+        let restored = proto::GetClusterStatusResponse {
+            cluster_id: vec![2; 16].into(),
+            incarnation: 77,
+            held_interfaces: 3,
+            nodes: vec![node(1, NodeRole::Leader)],
+            ..answer(1, true)
+        };
+        let (status, text) = status([("n1", Ok(restored)), ("n2", Ok(old))]);
+        assert_eq!(
+            (status.leader_id, status.incarnation, status.held_interfaces),
+            (1, 77, 3)
+        );
+        assert!(text.contains("77 (restored)"), "{text}");
+        assert!(text.contains("n2 belongs to cluster 01010101"), "{text}");
+    }
+
+    #[test]
     fn a_node_that_does_not_answer_is_named_so() {
         let silent = || Err("connection refused".to_owned());
         let (status, text) = status([("n1", Ok(answer(1, true))), ("n2", silent())]);

@@ -15,7 +15,7 @@ use crate::values::key_text;
 #[derive(Debug, Serialize)]
 pub struct Message {
     interface: String,
-    sequence: u64,
+    pub sequence: u64,
     message_id: String,
     key: String,
     status: String,

@@ -66,6 +66,7 @@ pub(super) struct Ahead {
     kept: u64,
     lost: u64,
     through_sequence: u64,
+    unrelated: bool,
 }
 
 impl From<proto::ReceiverAhead> for Ahead {
@@ -76,28 +77,38 @@ impl From<proto::ReceiverAhead> for Ahead {
             kept: wire.kept,
             lost: wire.lost,
             through_sequence: wire.through_sequence,
+            unrelated: wire.unrelated,
         }
     }
 }
 
 impl Ahead {
-    /// "the receiver is at #60 of incarnation 1: it saw 5 sequences that the cluster has lost, and 3 more that ..."
+    /// Says where the receiver is, and how much of what it saw is lost.
     pub(super) fn sentence(&self) -> String {
+        let at = format!(
+            "the receiver is at #{} of incarnation {}",
+            self.sequence, self.incarnation
+        );
+        if self.unrelated {
+            return format!(
+                "{at}, which was another restore: check at the receiver which messages it has"
+            );
+        }
         let kept = match self.kept {
             0 => String::new(),
             kept => format!(", and {kept} that the cluster has yet to deliver"),
         };
-        format!(
-            "the receiver is at #{} of incarnation {}: it saw {} that the cluster has lost{kept}",
-            self.sequence,
-            self.incarnation,
-            counted(self.lost, "sequence"),
-        )
+        let lost = counted(self.lost, "sequence");
+        format!("{at}: it saw {lost} that the cluster has lost{kept}")
     }
 
     /// The command that leaves out what the receiver has, and the one that sends everything after the checkpoint.
     pub(super) fn commands(&self, interface: &str, destination: &str) -> [String; 2] {
-        let (destination, through) = (destination_option(destination), self.through_sequence);
+        let destination = destination_option(destination);
+        let through = match self.unrelated {
+            true => "SEQUENCE".to_owned(),
+            false => self.through_sequence.to_string(),
+        };
         [
             format!("ordo delivery received {interface}{destination} --through {through}"),
             format!("ordo delivery resume {interface}{destination}"),

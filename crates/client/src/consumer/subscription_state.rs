@@ -498,6 +498,12 @@ impl Grant {
 mod tests {
     use super::*;
 
+    const FIRST: Grant = Grant {
+        epoch: 1,
+        interface_id: Uuid::from_bytes([5; 16]),
+        incarnation: 1,
+    };
+
     fn grant(subscription: &SubscriptionState, epoch: u64, checkpoint: u64) {
         subscription.granted(&SubscriptionGranted {
             epoch,
@@ -544,15 +550,41 @@ mod tests {
         let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
         let granted = |epoch, checkpoint| {
             grant(&subscription, epoch, checkpoint);
-            subscription.stands(1, 5)
+            subscription.stands(FIRST, 5)
         };
-        assert_eq!(subscription.stands(1, 5), Stands::Unknown);
+        assert_eq!(subscription.stands(FIRST, 5), Stands::Unknown);
         assert_eq!(granted(1, 4), Stands::Unknown, "it was answered under this");
         assert_eq!(granted(2, 4), Stands::Next);
         subscription.stream_ended();
-        assert_eq!(subscription.stands(1, 5), Stands::Unknown);
+        assert_eq!(subscription.stands(FIRST, 5), Stands::Unknown);
         subscription.wait_for_grant("another".to_owned());
-        assert_eq!(subscription.stands(1, 5), Stands::Gone);
+        assert_eq!(subscription.stands(FIRST, 5), Stands::Gone);
         assert_eq!(granted(5, 5), Stands::Gone, "a person has skipped it");
+    }
+
+    #[test]
+    fn nothing_from_before_a_restore_counts_for_the_same_sequence_after_it() {
+        let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
+        let presented = || subscription.subscribe(&Bytes::new(), "").position.unwrap();
+        grant(&subscription, 1, 6);
+        subscription.stream_ended();
+        assert_eq!((presented().incarnation, presented().sequence), (1, 6));
+        let epoch = 77 << 24;
+        subscription.granted(&SubscriptionGranted {
+            epoch,
+            checkpoint: 4,
+            interface_id: vec![5; 16].into(),
+            incarnation: 77,
+        });
+        assert!(subscription.is_revoked(1) && !subscription.is_revoked(epoch));
+        assert_eq!(subscription.stands(FIRST, 7), Stands::Gone);
+        subscription.ack(FIRST, 7);
+        assert_eq!((presented().incarnation, presented().sequence), (77, 4));
+        let new = v1::Delivery {
+            sequence: 5,
+            ..v1::Delivery::default()
+        };
+        subscription.received(epoch, vec![new]);
+        assert!(subscription.state().has_next());
     }
 }

@@ -42,8 +42,6 @@ pub(super) struct ProducerTask {
     denied: VecDeque<(Instant, u32)>,
     /// Time of the last warning that ingest is refused.
     warned_at: Option<Instant>,
-    /// Incarnation of the last stream.
-    incarnation: u32,
 }
 
 impl ProducerTask {
@@ -62,7 +60,6 @@ impl ProducerTask {
             questions: FuturesUnordered::new(),
             denied: VecDeque::new(),
             warned_at: None,
-            incarnation: 0,
         }
     }
 
@@ -156,10 +153,6 @@ impl ProducerTask {
     /// Moves messages and answers until the producer is closed and done; an error is the reason why the stream ended
     /// before.
     async fn exchange_frames(&mut self, mut connection: Connection) -> Result<(), Refusal> {
-        if self.incarnation != connection.incoming.incarnation {
-            self.incarnation = connection.incoming.incarnation;
-            self.queues.forget_heard();
-        }
         let mut heard_at = Instant::now();
         loop {
             self.queues.open_due(Instant::now());

@@ -360,14 +360,6 @@ impl SendQueues {
         }
     }
 
-    /// Forgets the sequences of the latest answers. After a restore they may be those of messages that are yet to be
-    /// answered, which the cluster would then forget too early.
-    pub(super) fn forget_heard(&mut self) {
-        for queue in &mut self.queues {
-            queue.heard = 0;
-        }
-    }
-
     /// Fails all unanswered messages.
     pub(super) fn fail_all(&mut self, refusal: &Refusal) {
         self.stream_ended();

@@ -5,6 +5,7 @@
 mod admin;
 mod consumer;
 mod credentials;
+mod incarnation;
 mod producer;
 mod tls;
 mod worker;

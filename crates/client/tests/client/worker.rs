@@ -375,25 +375,31 @@ async fn what_is_done_outside_has_one_name_however_often_a_message_comes() {
         incarnation,
         ..assignment(sequence)
     };
-    // A message, its redrive at the tail, an edited one, another one, and the first after a restore.
+    // A message, its redrive at the tail, an edited one, another one, and one that took the first one's sequence after a restore.
     let assignments = [
         of(1, 1, 0, 1),
         of(9, 1, 0, 1),
         of(9, 1, 1, 1),
         of(2, 2, 0, 1),
         of(1, 1, 0, 2),
+        WorkAssignment {
+            idempotency_key: vec![7; 16].into(),
+            ..of(1, 1, 0, 1)
+        },
     ];
     stream.send(WorkResponse {
         assignments: assignments.into(),
         ..WorkResponse::default()
     });
-    let reports = reports(&mut stream, 5).await;
+    let reports = reports(&mut stream, 6).await;
     let keys = reports.iter().map(|report| match &report.outcome {
         Some(Reported::Complete(complete)) => complete.headers[0].value.clone(),
         other => panic!("{other:?}"),
     });
     let mut keys: Vec<String> = keys.collect();
     assert_eq!(keys[0], keys[1]);
+    let sent = keys.pop();
+    assert_eq!(sent.unwrap(), "07070707-0707-0707-0707-070707070707");
     keys.sort();
     keys.dedup();
     assert_eq!(keys.len(), 4);

@@ -289,7 +289,7 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
     let plaintext = "a loopback address, any address that requires TLS, or allow_plaintext = true on a trusted network";
     let expected = [
         format!("shutdown_ms is \"soon\"; allowed: a number of milliseconds, or a string with a unit ({})", milliseconds("soon").unwrap_err()),
-        "cluste is not a key of the configuration; allowed: cluster, allow_plaintext, shutdown_ms, state, http, listen, send, inbound, outbound, credentials, http_tls".to_owned(),
+        "cluste is not a key of the configuration; allowed: cluster, min_incarnation, allow_plaintext, shutdown_ms, state, http, listen, send, inbound, outbound, credentials, http_tls".to_owned(),
         "listen[0].address is \"127.0.0.1\"; allowed: an IP address and port, such as \"127.0.0.1:2575\"".to_owned(),
         format!("listen[1].charset is \"UTF-16\"; allowed: {charset}"),
         "listen[1].batch is \"join\"; allowed: \"refuse\" or \"split\"".to_owned(),
@@ -482,4 +482,16 @@ fn a_key_is_a_field_or_a_component() {
     ] {
         assert_eq!(KeyField::parse(name), None, "{name}");
     }
+}
+
+#[test]
+fn the_lowest_incarnation_is_1_unless_a_higher_one_is_given() {
+    let lowest = |line: &str| {
+        let config = GatewayConfig::parse(&format!("{line}{WHOLE}"));
+        config.map(|config| config.min_incarnation).ok()
+    };
+    assert_eq!(lowest(""), Some(1));
+    assert_eq!(lowest("min_incarnation = 77"), Some(77));
+    assert_eq!(lowest("min_incarnation = 0"), None);
+    assert_eq!(lowest("min_incarnation = 4294967296"), None);
 }

@@ -2,6 +2,7 @@
 
 use super::caller::{Caller, Credential};
 use super::denials::{Denials, FAILURES_WINDOW, Failures};
+use super::restores::Restores;
 use super::usage::{CallPermit, Usage};
 use crate::config::{AccessConfig, AccessMode, ConfigErrors};
 use crate::metrics::Metrics;
@@ -26,6 +27,8 @@ pub(crate) struct Gate {
     pub(crate) mode: AccessMode,
     /// The admins from the configuration, which count only until the state has one.
     pub(crate) first_admins: Vec<(String, Option<TokenHash>)>,
+    /// Callers that have seen a higher incarnation are refused.
+    pub(crate) restores: Restores,
     wall: WallClock,
     metrics: Arc<Metrics>,
     pub(super) view: watch::Sender<View>,
@@ -60,6 +63,7 @@ impl Gate {
         Ok(Arc::new(Self {
             mode: config.mode,
             first_admins: token.into_iter().chain(certificate).collect(),
+            restores: Restores::new(Arc::clone(&metrics)),
             wall,
             metrics,
             view: watch::Sender::default(),

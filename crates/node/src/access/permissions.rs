@@ -56,6 +56,7 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AdminService/CreateInterface", OPERATOR),
     ("/ordo.v1.AdminService/UpdateInterface", OPERATOR),
     ("/ordo.v1.AdminService/RepairInterface", OPERATOR),
+    ("/ordo.v1.AdminService/ReleaseInterfaces", OPERATOR),
     ("/ordo.v1.AdminService/DeleteInterface", Permission::Interfaces(&[Admin])),
     ("/ordo.v1.AdminService/GetProducerSequence", PRODUCER_OR_VIEWER),
     ("/ordo.v1.AdminService/SetProducerSequence", PRODUCER_OR_OPERATOR),
@@ -78,6 +79,7 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AdminService/CancelMessage", OPERATOR),
     ("/ordo.v1.AdminService/ResendMessages", OPERATOR),
     ("/ordo.v1.AdminService/SkipDelivery", OPERATOR),
+    ("/ordo.v1.AdminService/MarkReceived", OPERATOR),
     ("/ordo.v1.AdminService/ResumeDelivery", Permission::Interfaces(&[Operator, Consumer])),
     ("/ordo.v1.AdminService/NoteDelivery", Permission::Interfaces(&[Consumer])),
 

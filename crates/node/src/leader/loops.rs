@@ -332,6 +332,7 @@ impl Observer for Loops {
     fn applied(&mut self, view: View<'_>, batch: &ApplyBatch) {
         self.proposer.level_applied(view.state.level());
         self.gate.follow(view.state.access());
+        self.gate.restores.follow(view.state);
         self.quarantined
             .follow(view.state, &batch.effects, &self.metrics);
         if self.leading.is_none() {
@@ -403,6 +404,7 @@ impl Observer for Loops {
     fn installed(&mut self, view: View<'_>) {
         self.proposer.level_applied(view.state.level());
         self.gate.follow(view.state.access());
+        self.gate.restores.follow(view.state);
         self.quarantined.look(view.state, &self.metrics);
         // A leader installs no snapshots: whoever sent this one leads, and the end of this one's lead is on its way.
         self.follow(view.store);
@@ -411,6 +413,7 @@ impl Observer for Loops {
     fn loaded(&mut self, view: View<'_>) {
         self.proposer.level_applied(view.state.level());
         self.gate.follow(view.state.access());
+        self.gate.restores.follow(view.state);
         self.follow(view.store);
         self.quarantined.look(view.state, &self.metrics);
     }

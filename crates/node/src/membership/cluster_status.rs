@@ -84,6 +84,8 @@ impl Membership {
             feature_level_max: SUPPORTED,
             security: Some(self.security.status()),
             caller: String::new(),
+            incarnation: 0,
+            held_interfaces: 0,
         }
     }
 

@@ -49,7 +49,7 @@ pub struct InterfaceMetrics {
 /// What blocks an interface.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Blocked {
-    /// A person has to decide about a message, a destination, a key or an order.
+    /// A person has to decide about a message, a destination, a key or an order, or to release the interface.
     held: bool,
     /// A stage or a destination is suspended.
     suspended: bool,
@@ -105,6 +105,7 @@ impl Blocked {
             held: matches!(wait, Some(Wait::Person | Wait::Until(_)))
                 || interface.held_key_count() > 0
                 || interface.expired_orders > 0
+                || interface.is_held()
                 || destinations
                     .clone()
                     .any(|destination| destination.is_held()),

@@ -162,6 +162,7 @@ fn serve_clients(
         .http2_max_local_error_reset_streams(Some(RESETS_OWN_MAX))
         .http2_keepalive_interval(Some(CLIENT_KEEP_ALIVE))
         .http2_keepalive_timeout(Some(CLIENT_KEEP_ALIVE))
+        .layer(services::Fence::new(Arc::clone(&context.gate)))
         .layer(limiter)
         .layer(services::Authorize::new(Arc::clone(&context)))
         .add_routes(services::router(Arc::clone(&context)))

@@ -26,6 +26,7 @@ mod producer;
 mod reader;
 mod renumber;
 mod repairs;
+mod restored;
 mod scope;
 mod update;
 
@@ -154,6 +155,17 @@ impl AdminService for Admin {
     ) -> Answer<v1::RepairInterfaceResponse> {
         let operator = self.operator(&request, &request.get_ref().name)?;
         respond(operator.repair(&request.into_inner().name).await)
+    }
+
+    async fn release_interfaces(
+        &self,
+        request: Request<v1::ReleaseInterfacesRequest>,
+    ) -> Answer<v1::ReleaseInterfacesResponse> {
+        let operator = match request.get_ref().name.as_str() {
+            "" => Operator::of(&self.reader, &request)?,
+            name => self.operator(&request, name)?,
+        };
+        respond(operator.release(request.into_inner()).await)
     }
 
     async fn get_producer_sequence(
@@ -334,6 +346,14 @@ impl AdminService for Admin {
         respond(operator.resume(request.into_inner()).await)
     }
 
+    async fn mark_received(
+        &self,
+        request: Request<v1::MarkReceivedRequest>,
+    ) -> Answer<v1::MarkReceivedResponse> {
+        let operator = self.operator(&request, &request.get_ref().interface)?;
+        respond(operator.mark_received(request.into_inner()).await)
+    }
+
     async fn note_delivery(
         &self,
         request: Request<v1::NoteDeliveryRequest>,
@@ -375,7 +395,9 @@ impl AdminService for Admin {
         status.caller = caller
             .identity()
             .map_or_else(String::new, ToString::to_string);
+        restored::add_to_status(context, &mut status);
         if !caller.may(Role::Viewer, "") {
+            status.held_interfaces = 0;
             status.security = None;
             status.problems.clear();
         }

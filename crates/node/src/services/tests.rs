@@ -16,6 +16,7 @@ mod permissions;
 mod quarantine;
 mod renumber;
 mod response_size;
+mod restored;
 mod scope;
 mod secure;
 mod secure_streams;

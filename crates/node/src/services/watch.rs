@@ -2,15 +2,18 @@
 //! so any node answers, and none has to remember who watches.
 
 use super::stream::{ResponseStream, Responses, end, others_turn, spawn, while_permitted};
-use super::{FRAME_ITEMS, READ_WITHIN, bytes_of, not_leader, stopped};
+use super::{FRAME_ITEMS, READ_WITHIN, bytes_of, cursors, not_leader, stopped};
 use crate::access::Caller;
 use crate::context::Context;
 use futures_util::FutureExt as _;
 use openraft::async_runtime::WatchReceiver;
 use ordo_core::access::{Role, RoleGrant};
 use ordo_core::limits::{INTERFACE_NAME_BYTES_MAX, NAME_BYTES_MAX, WATCH_EVENTS_MAX};
-use ordo_core::{Status as Outcome, WatchEvent, WatchGroup, WatchKind, WatchRow};
-use ordo_storage::{StateStore, StoreError};
+use ordo_core::{
+    Incarnation, RestorePoint, State, Status as Outcome, WatchEvent, WatchGroup, WatchKind,
+    WatchRow,
+};
+use ordo_storage::{StateStore, StoreError, View};
 use ordo_wire::convert::skip_reason;
 use ordo_wire::limits::RECEIVE_BYTES_DEFAULT;
 use ordo_wire::request::quoted;
@@ -59,20 +62,34 @@ impl WatchService for Watch {
         let caller = Caller::of(&request);
         let v1::WatchRequest { prefix, cursor } = request.into_inner();
         check_prefix(&caller, &prefix)?;
-        let next = match cursor.as_str() {
-            "" => Cursor::behind(&self.context),
-            cursor => {
-                let read = Cursor::read(cursor)?;
-                let behind = Cursor::behind(&self.context).index;
-                let index = self.context.rules.watch_goes_on_from(read.index, behind);
-                Cursor { index, ..read }
-            }
+        let given = (!cursor.is_empty()).then(|| Cursor::read(&cursor));
+        let (given, context) = (given.transpose()?, &self.context);
+        let look = move |view: View<'_>| {
+            let checked = given.map_or(Ok(()), |given| given.check(view.state));
+            (checked, view.state.incarnation(), view.applied_index == 0)
         };
+        let looked = context.machine.query(look).await;
+        let (checked, incarnation, began_empty) = looked.map_err(|_| stopped(context))?;
+        // An empty node does not know the cluster's incarnation yet.
+        checked.map_err(|failure| {
+            if began_empty {
+                not_leader(context)
+            } else {
+                failure
+            }
+        })?;
+        let behind = Cursor::behind(context, incarnation);
+        let next = given.map_or(behind, |given| Cursor {
+            incarnation,
+            index: context.rules.watch_goes_on_from(given.index, behind.index),
+            event: given.event,
+        });
         let reader = Reader {
             context: Arc::clone(&self.context),
             caller,
             prefix,
             place: Reached::at(next),
+            began_empty,
         };
         Ok(spawn(|responses| reader.run(responses)))
     }
@@ -97,9 +114,11 @@ fn check_prefix(caller: &Caller, prefix: &str) -> Result<(), Failure> {
     })
 }
 
-/// A place between two events.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+/// A place between two events, written `INDEX.EVENT`, or `INCARNATION:INDEX.EVENT` from the first restore on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Cursor {
+    /// A restored cluster gives the indexes of lost entries to new ones.
+    incarnation: Incarnation,
     /// The log entry of the next event.
     index: u64,
     /// The next event's number in that entry.
@@ -108,29 +127,50 @@ struct Cursor {
 
 impl Cursor {
     /// The place behind everything that this node has applied.
-    fn behind(context: &Context) -> Self {
+    fn behind(context: &Context, incarnation: Incarnation) -> Self {
         Self {
+            incarnation,
             index: context.store.applied().index() + 1,
             event: 0,
         }
     }
 
     fn read(text: &str) -> Result<Self, Failure> {
-        let (index, event) = text.split_once('.').unwrap_or((text, "0"));
-        let read = index.parse().ok().zip(event.parse().ok());
-        let (index, event) = read.ok_or_else(|| {
+        let (incarnation, place) = text.split_once(':').unwrap_or(("1", text));
+        let (index, event) = place.split_once('.').unwrap_or((place, "0"));
+        let incarnation = incarnation.parse().ok().filter(|number| *number > 0);
+        let read = incarnation.zip(index.parse().ok().zip(event.parse().ok()));
+        let (incarnation, place) = read.ok_or_else(|| {
             let text = format!(
                 "cursor is {}; allowed: a cursor returned by a watch, \"0\" or none",
                 quoted(text)
             );
             Failure::field("cursor", text)
         })?;
-        Ok(Self { index, event })
+        Ok(Self::at(Incarnation(incarnation), place))
+    }
+
+    const fn at(incarnation: Incarnation, (index, event): (u64, u32)) -> Self {
+        Self {
+            incarnation,
+            index,
+            event,
+        }
+    }
+
+    /// Fails if a restore has lost events before this place.
+    fn check(self, state: &State) -> Result<(), Failure> {
+        let shared = |restore: Option<&RestorePoint>| (restore.map_or(0, |it| it.log_index + 1), 0);
+        let given = (self.incarnation, (self.index, self.event));
+        cursors::check(state, "cursor", given, shared, Self::at)
     }
 }
 
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.incarnation != Incarnation::FIRST {
+            write!(f, "{}:", self.incarnation)?;
+        }
         write!(f, "{}.{}", self.index, self.event)
     }
 }
@@ -142,6 +182,8 @@ struct Reader {
     /// Beginning of the names of interfaces that are of interest.
     prefix: String,
     place: Reached,
+    /// The node had applied nothing when the stream began.
+    began_empty: bool,
 }
 
 /// How far a reader is. A client's cursor may be in the middle of a row.
@@ -177,6 +219,7 @@ impl Reader {
             }
             let before = self.place.next;
             let (events, more) = self.read().await?;
+            self.check_incarnation().await?;
             if !events.is_empty() || say_at <= Instant::now() {
                 // It would say that it is alive, and never tell anything.
                 if self.context.resources.is_apart(&self.context.raft) {
@@ -211,6 +254,24 @@ impl Reader {
         }
     }
 
+    /// Ends the stream if this node has joined a restored cluster since it began: its cursor has to be checked again.
+    async fn check_incarnation(&self) -> Result<(), Failure> {
+        let context = &self.context;
+        let incarnation = match self.began_empty {
+            // The store has the events of a snapshot before the machine has loaded its state.
+            true => {
+                let asked = context.machine.query(|view| view.state.incarnation());
+                asked.await.map_err(|_| stopped(context))?
+            }
+            false => context.gate.restores.incarnation(),
+        };
+        if incarnation == self.place.next.incarnation {
+            return Ok(());
+        }
+        let text = "this node has joined a restored cluster: resume from the last cursor";
+        Err(Failure::new(Reason::Superseded, text))
+    }
+
     /// Waits until this node has applied entries that were not read yet.
     async fn applied(&self) {
         let mut data = self.context.raft.data_metrics();
@@ -225,7 +286,7 @@ impl Reader {
     /// Reads the next events, and moves on behind them. Returns true if there are more already.
     async fn read(&mut self) -> Result<(Vec<v1::WatchEvent>, bool), Failure> {
         let context = &self.context;
-        let behind = Cursor::behind(context);
+        let behind = Cursor::behind(context, self.place.next.incarnation);
         let (next, row) = (self.place.next, self.place.row);
         let look = move |store: &StateStore| {
             let rows = store.watched((row.index, row.event), ROWS)?;
@@ -243,10 +304,10 @@ impl Reader {
         };
         let (rows, from) =
             found.map_err(|error| Failure::new(Reason::Unspecified, error.to_string()))?;
-        if next.index < from && next != Cursor::default() {
-            let text = format!(
-                "events after cursor {next} are no longer kept; those from {from}.0 on are"
-            );
+        if next.index < from && (next.index, next.event) != (0, 0) {
+            let from = Cursor::at(next.incarnation, (from, 0));
+            let text =
+                format!("events after cursor {next} are no longer kept; those from {from} on are");
             return Err(Failure::new(Reason::Trimmed, text));
         }
         let (mut events, more) = (Vec::new(), rows.len() == ROWS);
@@ -282,10 +343,7 @@ impl Reached {
         wants: impl Fn(&str) -> bool,
     ) -> Vec<v1::WatchEvent> {
         let mut events = Vec::new();
-        let mut at = Cursor {
-            index,
-            event: first,
-        };
+        let mut at = Cursor::at(self.next.incarnation, (index, first));
         for group in row.groups {
             let is_wanted = wants(&group.interface);
             for event in &group.events {
@@ -375,10 +433,7 @@ mod tests {
     #[test]
     fn an_entry_of_many_rows_is_told_to_its_end_from_any_event_on() {
         for start in [0, 5, ROWS as u32, 2 * ROWS as u32 + 1] {
-            let mut place = Reached::at(Cursor {
-                index: 7,
-                event: start,
-            });
+            let mut place = Reached::at(Cursor::at(Incarnation::FIRST, (7, start)));
             let mut told = Vec::new();
             loop {
                 let rows = rows_from(place.row);
@@ -396,13 +451,18 @@ mod tests {
 
     #[test]
     fn a_cursor_reads_back_as_it_was_told() {
-        let cursor = Cursor {
-            index: 4711,
-            event: 3,
-        };
-        assert_eq!(Cursor::read(&cursor.to_string()).unwrap(), cursor);
-        assert_eq!(Cursor::read("0").unwrap(), Cursor::default());
-        for wrong in ["x", "1.x", ".", "-1", "1.2.3"] {
+        for (incarnation, text) in [(1, "4711.3"), (9, "9:4711.3")] {
+            let cursor = Cursor::at(Incarnation(incarnation), (4711, 3));
+            assert_eq!(cursor.to_string(), text);
+            assert_eq!(Cursor::read(text).unwrap(), cursor);
+        }
+        assert_eq!(
+            Cursor::read("0").unwrap(),
+            Cursor::at(Incarnation::FIRST, (0, 0))
+        );
+        for wrong in [
+            "x", "1.x", ".", "-1", "1.2.3", ":1.2", "0:1.2", "9:", "9:9:1.2",
+        ] {
             assert!(Cursor::read(wrong).is_err(), "{wrong}");
         }
     }

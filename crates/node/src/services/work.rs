@@ -3,6 +3,7 @@
 mod claims;
 mod hello;
 mod report;
+mod turns;
 
 use super::outstanding::Outstanding;
 use super::response_size::{ResponseSize, Written};
@@ -21,6 +22,7 @@ use claims::{Denied, Sent};
 use ordo_core::{Header, InterfaceId, PayloadRow, Sequence, Turn};
 use ordo_storage::BodyLocation;
 use ordo_wire::encoded::{self, Encoded};
+use ordo_wire::incarnation::KeyParts;
 use ordo_wire::request::{name_of, stages_of, uuid_of};
 use ordo_wire::servers::work_service_server::WorkService;
 use ordo_wire::status::Failure;
@@ -34,6 +36,7 @@ use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
+use turns::TurnOffset;
 
 /// Most frames of reports from one stream that may be on their way.
 const REPORT_FRAMES: usize = 64;
@@ -65,6 +68,7 @@ impl WorkService for Work {
         let stream = Stream::open(&self.context, Caller::of(&request)).await?;
         let pump = Pump {
             stream,
+            turns: TurnOffset::of(self.context.gate.restores.incarnation()),
             row: SessionRow::default(),
             withheld_credits: 0,
             sent: Sent::default(),
@@ -81,6 +85,7 @@ impl WorkService for Work {
 /// The task behind one stream.
 struct Pump {
     stream: Stream,
+    turns: TurnOffset,
     row: SessionRow,
     /// Credits that the dispatcher gets once the row is committed. Until then it assigns nothing, so no lease runs.
     withheld_credits: u32,
@@ -168,7 +173,8 @@ impl Pump {
                     permit.send(Ok(response));
                 }
                 frame = incoming.message(), if reads => {
-                    let Some(frame) = received(frame, responses).await else { return Ok(()) };
+                    let Some(mut frame) = received(frame, responses).await else { return Ok(()) };
+                    self.turns.subtract_from(&mut frame);
                     self.frame(frame, responses).await?;
                     others_turn().await;
                 }
@@ -196,6 +202,7 @@ impl Pump {
             Ok(Err(status)) => return Err(Failure::from_status(&status)),
             _ => return Err(no_hello()),
         };
+        self.turns.subtract_from(&mut frame);
         let hello = frame.hello.take().ok_or_else(no_hello)?;
         let caller = &self.stream.caller;
         let hello = WorkerHello {
@@ -326,7 +333,7 @@ impl Pump {
     fn reported(&mut self, reports: Reports, proposed: Proposed) -> Result<(), Failure> {
         let context = &self.stream.context;
         let replies = proposed.map_err(|error| failed(context, error))?;
-        let (mut results, freed) = reports.results(context, replies);
+        let (mut results, freed) = reports.results(context, self.turns, replies);
         if !freed.is_empty() {
             context.machine.send(Event::WorkerFreed {
                 session: self.stream.session,
@@ -365,6 +372,7 @@ impl Pump {
         };
         let (mut assigned, mut gone) = (0, Vec::new());
         let is_checked = self.stream.caller.is_audited();
+        let (turns, mut key_buffer) = (self.turns, String::new());
         while !size.is_full() && assigned < FRAME_ITEMS {
             let Some(assignment) = self.assignments.pop_front() else {
                 break;
@@ -380,7 +388,15 @@ impl Pump {
                 let origin = assignment.body.origin();
                 let origin = context.rules.known_outside_as(origin, message.sequence);
                 let begin = frame.0.len();
-                assign(&mut frame, &assignment, origin, &payload.payload, &headers);
+                let body = (&payload.payload[..], &headers[..]);
+                assign(
+                    &mut frame,
+                    &assignment,
+                    origin,
+                    body,
+                    turns,
+                    &mut key_buffer,
+                );
                 size.add_bytes(frame.0.len() - begin);
                 Written::Yes
             };
@@ -429,9 +445,17 @@ fn assign(
     frame: &mut Encoded,
     assignment: &Assignment,
     origin: Sequence,
-    payload: &[u8],
-    headers: &[Header],
+    (payload, headers): (&[u8], &[Header]),
+    turns: TurnOffset,
+    key_buffer: &mut String,
 ) {
+    let parts = KeyParts {
+        interface_id: assignment.message.interface.0,
+        incarnation: assignment.incarnation.0,
+        origin: origin.0,
+        stage: &assignment.stage,
+        edits: assignment.body.edits().into(),
+    };
     let details = assignment.details.as_deref();
     let key = details.and_then(|details| details.key.as_ref());
     encoded::work::Assignment {
@@ -440,7 +464,7 @@ fn assign(
         incarnation: assignment.incarnation.0,
         sequence: assignment.message.sequence.0,
         stage: &assignment.stage,
-        turn: assignment.turn.0,
+        turn: turns.add_to(assignment.turn),
         attempts: assignment.attempts,
         message_id: assignment.message_id.0,
         headers,
@@ -452,6 +476,7 @@ fn assign(
         defer_state: details.map_or(&[], |details| &details.defer_state),
         stage_generation: assignment.stage_generation,
         key: key.map_or(&[], |key| key.bytes()),
+        idempotency_key: parts.key(key_buffer),
     }
     .write(frame);
 }
@@ -507,7 +532,19 @@ mod tests {
             value: "ward".to_owned(),
         };
         let mut frame = Encoded::default();
-        assign(&mut frame, &assignment, Sequence(8), b"payload", &[header]);
+        let (body, turns) = (
+            (&b"payload"[..], &[header][..]),
+            TurnOffset::of(Incarnation::FIRST),
+        );
+        assign(
+            &mut frame,
+            &assignment,
+            Sequence(8),
+            body,
+            turns,
+            &mut String::new(),
+        );
+        let key = Uuid::new_v5(&Uuid::from_u128(1), b"3/8/parse/9");
         let sent = v1::WorkAssignment {
             interface_id: Bytes::copy_from_slice(Uuid::from_u128(1).as_bytes()),
             interface: "lab".to_owned(),
@@ -529,6 +566,7 @@ mod tests {
             defer_state: "booked".into(),
             stage_generation: 11,
             key: "patient".into(),
+            idempotency_key: Bytes::copy_from_slice(key.as_bytes()),
         };
         let response = v1::WorkResponse {
             assignments: vec![sent],

@@ -1,15 +1,17 @@
 //! Who asks for a change, and what operators did.
 
+use super::super::cursors;
 use super::super::response_size::ResponseSize;
 use super::messages::store_failed;
 use super::reader::Reader;
 use super::{LIST_MAX, limit_of};
 use crate::access::Caller;
 use crate::context::Context;
+use crate::leader::LeaderView;
 use bytes::Bytes;
 use ordo_core::access::Role;
 use ordo_core::limits::{ACTOR_BYTES_MAX, REASON_BYTES_MAX};
-use ordo_core::{AuditRow, Command, Operate, RecordAction};
+use ordo_core::{AuditRow, Command, Incarnation, Operate, RecordAction, RestorePoint, State};
 use ordo_storage::StateStore;
 use ordo_wire::request::check_bytes;
 use ordo_wire::status::Failure;
@@ -91,8 +93,11 @@ impl Reader {
         request: v1::ListAuditRowsRequest,
     ) -> Result<v1::ListAuditRowsResponse, Failure> {
         let limit = limit_of(request.limit);
-        let chain = self.read(request.stale_ok, |view| view.state.audit().clone());
-        let chain = chain.await?;
+        let look = move |view: LeaderView<'_>| {
+            check_cursor(view.state, &request)?;
+            Ok::<_, Failure>((view.state.audit().clone(), view.state.incarnation()))
+        };
+        let (chain, incarnation) = self.read(request.stale_ok, look).await??;
         let filtered = !caller.may(Role::Reader, "");
         // A hash would confirm guesses of what is left out.
         let hash = |hash: &[u8]| match filtered {
@@ -141,8 +146,23 @@ impl Reader {
             filtered,
             through_number: through,
             retention_days: chain.retention_days(),
+            incarnation: incarnation.0,
         })
     }
+}
+
+/// Fails if a restore has lost the row that the request continues after.
+fn check_cursor(state: &State, request: &v1::ListAuditRowsRequest) -> Result<(), Failure> {
+    if request.after_incarnation == 0 {
+        return Ok(());
+    }
+    let given = (Incarnation(request.after_incarnation), request.after_number);
+    let shared = |restore: Option<&RestorePoint>| restore.map_or(0, |it| it.audit_number);
+    let text = |incarnation, number: u64| match incarnation {
+        Incarnation::FIRST => number.to_string(),
+        _ => format!("{incarnation}:{number}"),
+    };
+    cursors::check(state, "after_incarnation", given, shared, text)
 }
 
 fn row_to_proto(number: u64, hash: Bytes, row: AuditRow) -> v1::AuditRow {

@@ -59,6 +59,7 @@ const fn operation_of(command: &Command) -> Option<(&'static str, usize)> {
         Command::Resend(command) => ("resend", command.messages.len()),
         Command::SkipDelivery(_) => ("skip_delivery", 1),
         Command::ResumeDelivery(_) => ("resume_delivery", 1),
+        Command::MarkReceived(_) => ("mark_received", 1),
         _ => return None,
     })
 }

@@ -44,7 +44,7 @@ classify! {
     ListDeadLettersResponse { more [dead_letters withheld] }
     GetDeadLetterResponse { events [dead_letter headers payload withheld] }
     DiscardDeadLettersResponse { more being_redriven key_held [dead_letters withheld] }
-    ListHeldResponse { more [held withheld] }
+    ListHeldResponse { more ingest_held delivery_held [held withheld] }
     ListItemsResponse { state more [items] }
     ListOrdersResponse { more [orders withheld] }
     Message {
@@ -56,7 +56,7 @@ classify! {
         interface sequence destination message_id stage cause attempts losses reason failed_at_ms payload_bytes
         redriven_as redrive_of origin edits timeouts deferrals outages parked turn [key]
     }
-    Held { interface sequence destination since_ms ends_in_ms reason behind turn generation expired_orders [key] }
+    Held { interface sequence destination since_ms ends_in_ms reason behind turn generation expired_orders ahead [key] }
     StoredItem { payload_bytes [key payload] }
     OpenOrder { order_id items bytes begun_at_ms ends_in_ms expired_at_ms [key] }
 
@@ -65,12 +65,15 @@ classify! {
     UpdateInterfaceResponse { interface }
     GetInterfaceResponse { interface }
     RepairInterfaceResponse { interface }
+    ReleaseInterfacesResponse {
+        interfaces ingest_released delivery_released ingest_held delivery_held receivers_ahead next_after
+    }
     GetProducerSequenceResponse { producer_sequence }
     SetProducerSequenceResponse {}
     ListInterfacesResponse { interfaces more applied_index }
     AccountForMessagesResponse { from_sequence through_sequence last_sequence missing_sequence destinations }
     ListAuditRowsResponse {
-        rows more anchor_number anchor_hash last_number last_hash filtered through_number retention_days
+        rows more anchor_number anchor_hash last_number last_hash filtered through_number retention_days incarnation
     }
     DiscardDeadLetterResponse {}
     RedriveDeadLetterResponse { in_place sequence overtaken_by_key }
@@ -81,9 +84,11 @@ classify! {
     ResendMessagesResponse { first_sequence messages overtaken_by_key }
     SkipDeliveryResponse { turn }
     ResumeDeliveryResponse { turn }
+    MarkReceivedResponse { destination }
     NoteDeliveryResponse {}
     InitClusterResponse { cluster_id }
     GetClusterStatusResponse {
+        incarnation held_interfaces
         cluster_id node_id leader_id term last_log_index committed_index applied_index snapshot_index nodes state_hash
         version leader_confirmed storage_id configured_addresses problems feature_level feature_level_max security
         caller
@@ -101,8 +106,10 @@ classify! {
     AbandonOrderResponse { sequence }
     Interface {
         interface_id name incarnation config_version config last_sequence watermark destinations dead_letters failed
-        filtered quarantine suspensions held_keys failures_in_a_row
+        filtered quarantine suspensions held_keys failures_in_a_row ingest_held delivery_held branches
     }
+    Branch { incarnation branch_point last_sequence }
+    ReceiverAhead { incarnation sequence kept lost through_sequence unrelated }
     DestinationAccount {
         destination delivered failed refused filtered cancelled parked passed undelivered unreleased since_sequence
     }
@@ -112,7 +119,7 @@ classify! {
     OrderState { sequence items bytes }
     DestinationState {
         name checkpoint epoch holder suspended_ms attempts reason delivered skipped in_flight repeats turn tries held
-        losses held_keys failures_in_a_row
+        losses held_keys failures_in_a_row ahead received_through
     }
     Quarantine { invariant sentence log_index at_ms }
     StageSuspension { stage since_ms retry_in_ms probes probe reason }

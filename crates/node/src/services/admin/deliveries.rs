@@ -1,9 +1,15 @@
 //! Decisions by an operator about a destination's head.
 
+use super::interfaces::destination_to_proto;
 use super::operator::Operator;
+use super::restored::ahead_text;
 use super::sequence_of;
+use crate::leader::LeaderView;
 use ordo_core::access::Role;
-use ordo_core::{Command, Reply, ResumeDelivery, SkipDelivery, Turn};
+use ordo_core::{
+    Command, DestinationNumber, Interface, MarkReceived, Reply, ResumeDelivery, Sequence,
+    SkipDelivery, Turn,
+};
 use ordo_wire::request::destination_or_default;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
@@ -42,6 +48,7 @@ impl Operator {
             .reader
             .place(&request.interface, &request.destination)
             .await?;
+        self.check_ahead(&request, destination).await?;
         let turn = self
             .decide(Command::ResumeDelivery(ResumeDelivery {
                 interface,
@@ -50,6 +57,51 @@ impl Operator {
             }))
             .await?;
         Ok(v1::ResumeDeliveryResponse { turn: turn.0 })
+    }
+
+    /// Lets only an operator end the hold of a receiver that is ahead. Consumers resume destinations by themselves, and
+    /// those of version 0.1 may mean a hold from before the restore.
+    async fn check_ahead(
+        &self,
+        request: &v1::ResumeDeliveryRequest,
+        number: DestinationNumber,
+    ) -> Result<(), Failure> {
+        let look =
+            move |there: &Interface, _: &LeaderView<'_>| ahead_text(there.destination(number)?);
+        let ahead = self.reader.read_interface(&request.interface, true, look);
+        match ahead.await? {
+            None => Ok(()),
+            Some(_) if request.even_if_ahead => {
+                self.caller.require(Role::Operator, &request.interface, "")
+            }
+            Some(ahead) => {
+                let text = format!(
+                    "the destination is held since a restore: {ahead}, of version 0.2 or later"
+                );
+                Err(Failure::new(Reason::Held, text))
+            }
+        }
+    }
+
+    pub(super) async fn mark_received(
+        &self,
+        request: v1::MarkReceivedRequest,
+    ) -> Result<v1::MarkReceivedResponse, Failure> {
+        let (name, through) = (&request.interface, Sequence(request.through_sequence));
+        let (interface, destination) = self.reader.place(name, &request.destination).await?;
+        self.require_level_3("marking messages as received").await?;
+        let mark = MarkReceived {
+            interface,
+            destination,
+            through,
+        };
+        self.change(Command::MarkReceived(mark)).await?;
+        let look = move |there: &Interface, view: &LeaderView<'_>| {
+            let state = there.destination(destination)?;
+            Some(destination_to_proto(there, destination, state, view))
+        };
+        let destination = self.reader.read_interface(name, true, look).await?;
+        Ok(v1::MarkReceivedResponse { destination })
     }
 
     async fn decide(&self, command: Command) -> Result<Turn, Failure> {

@@ -3,6 +3,7 @@
 use super::interfaces::interface_to_proto;
 use super::messages::unfinished;
 use super::reader::Reader;
+use super::restored::ahead_text;
 use super::unknown_interface;
 use crate::leader::{DestinationKey, LeaderView};
 use ordo_core::{
@@ -124,7 +125,7 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>, wall_ms: u64) -> Seen {
     for stage in interface.stages.keys() {
         let name = interface.stage_name(*stage);
         if let Some(outage) = outage_text(interface, *stage, now, wall_ms)
-            && (name != told || interface.config.paused)
+            && (name != told || interface.is_work_stopped())
         {
             response.sentences.push(format!("stage {name} {outage}"));
         }
@@ -135,6 +136,7 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>, wall_ms: u64) -> Seen {
     response.sentences.extend(expired_orders(interface));
     response.sentences.extend(full(interface));
     response.sentences.extend(closed(interface));
+    response.sentences.extend(restore_holds(interface));
     for (number, destination) in (0u8..).zip(&interface.destinations) {
         response.sentences.push(destination_sentence(
             interface,
@@ -197,6 +199,15 @@ fn closed(interface: &Interface) -> Option<String> {
             left.join(", ")
         ),
     })
+}
+
+/// Says what is held since a restore.
+fn restore_holds(interface: &Interface) -> impl Iterator<Item = String> {
+    let ingest = "ingest is held since a restore: new messages are refused";
+    let delivery = "delivery is held since a restore: nothing is assigned or delivered";
+    let ingest = interface.is_ingest_held().then_some(ingest);
+    let delivery = interface.is_delivery_held().then_some(delivery);
+    ingest.into_iter().chain(delivery).map(str::to_owned)
 }
 
 /// "1 key is held, since sequence 17 failed 93.0 s ago; 4 messages are parked behind it: decide with `ordo resolve`"
@@ -325,6 +336,8 @@ fn waits_for_worker(
     let wait = span(message.retry_in_ms);
     if interface.config.paused {
         "it waits until the interface is no longer paused".to_owned()
+    } else if interface.is_delivery_held() {
+        "it waits until the interface's delivery is released".to_owned()
     } else if let Some(outage) = outage_text(interface, slot.stage, cluster, wall_ms) {
         format!("its stage {outage}")
     } else if message.retry_in_ms > 0 && message.deferrals > 0 && message.attempts == 0 {
@@ -411,6 +424,14 @@ fn destination_sentence(
     view: &LeaderView<'_>,
 ) -> String {
     let name = interface.destination_name(number);
+    if let Some(ahead) = ahead_text(destination) {
+        return format!("destination {name} is held: {ahead}");
+    }
+    if let Some(through) = destination.received_through() {
+        return format!(
+            "destination {name} is marked as having everything through sequence {through}, and gets what follows"
+        );
+    }
     let waiting = interface
         .watermark
         .0
@@ -442,6 +463,11 @@ fn destination_sentence(
     if destination.is_held() {
         let held = held_text(interface, number, destination, view.cluster_time());
         return format!("destination {name} is held {held}{repeats}{reason}; {waits}");
+    }
+    if interface.is_delivery_held() {
+        return format!(
+            "destination {name} gets nothing until the interface's delivery is released; {waits}"
+        );
     }
     if suspended_ms > 0 {
         let attempts = match destination.attempts {

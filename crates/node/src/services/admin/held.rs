@@ -4,6 +4,7 @@
 use super::super::response_size::ResponseSize;
 use super::limit_of;
 use super::reader::Reader;
+use super::restored::{ahead_text, ahead_to_proto};
 use super::scope::Scope;
 use crate::leader::LeaderView;
 use bytes::Bytes;
@@ -57,9 +58,14 @@ impl Reader {
         readable: Scope,
     ) -> Result<v1::ListHeldResponse, Failure> {
         message_key_of(&request.after_key)?;
+        let is_first_page = request.after.is_empty();
         let (mut list, from) = List::begin(request, scope, readable);
         let mut next = Some(from);
         self.confirm().await?;
+        if is_first_page {
+            let counts = self.count_restore_holds(&list.scope).await?;
+            (list.response.ingest_held, list.response.delivery_held) = counts;
+        }
         while let Some(from) = next {
             let look = move |view: LeaderView<'_>| {
                 let next = list.look_at_some(&view, from);
@@ -273,12 +279,15 @@ fn held_destinations<'a>(
 ) -> impl Iterator<Item = v1::Held> + 'a {
     let destinations = (0u8..).zip(&interface.destinations);
     let held = destinations.filter(|(_, destination)| {
-        destination.is_held() && destination.checkpoint < interface.watermark
+        destination.ahead().is_some()
+            || destination.is_held() && destination.checkpoint < interface.watermark
     });
     held.map(|(number, destination)| {
         let number = DestinationNumber(number);
         let head = destination.checkpoint.next();
-        let refused = destination.refused;
+        let refused = destination
+            .refused
+            .filter(|_| destination.ahead().is_none());
         let until_ms = refused.and_then(|refused| interface.held_until_ms(number, refused));
         let time_ms = interface.time_ms(view.cluster_time());
         v1::Held {
@@ -287,8 +296,9 @@ fn held_destinations<'a>(
             destination: interface.destination_name(number).to_owned(),
             since_ms: destination.tries.last().map_or(0, |tried| tried.at.0),
             ends_in_ms: until_ms.map_or(0, |until_ms| until_ms.saturating_sub(time_ms).max(1)),
-            reason: destination.reason.clone(),
-            behind: interface.watermark.0 - head.0,
+            reason: ahead_text(destination).unwrap_or_else(|| destination.reason.clone()),
+            behind: interface.watermark.0.saturating_sub(head.0),
+            ahead: ahead_to_proto(destination),
             turn: destination.turn.0,
             ..v1::Held::default()
         }

@@ -5,6 +5,7 @@ use super::super::response_size::ResponseSize;
 use super::limit_of;
 use super::operator::Operator;
 use super::reader::Reader;
+use super::restored::{ahead_to_proto, branch_to_proto};
 use super::scope::Scope;
 use crate::leader::{DestinationKey, LeaderView};
 use ordo_core::{
@@ -144,6 +145,9 @@ pub(super) fn interface_to_proto(interface: &Interface, view: &LeaderView<'_>) -
         suspensions: suspensions(interface, view).collect(),
         held_keys: interface.held_key_count() as u64,
         failures_in_a_row: interface.failures_in_a_row,
+        ingest_held: interface.is_ingest_held(),
+        delivery_held: interface.is_delivery_held(),
+        branches: interface.branches().iter().map(branch_to_proto).collect(),
     }
 }
 
@@ -215,6 +219,8 @@ pub(super) fn destination_to_proto(
         failures_in_a_row: destination.extension.failures_in_a_row,
         held_keys: interface.holds(Some(number)).len() as u64,
         losses: destination.extension.losses,
+        ahead: ahead_to_proto(destination),
+        received_through: destination.received_through().unwrap_or_default().0,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Changes that operators request. Each one leaves an audit row.
 //!
 //! The calls are in the modules of their subjects: `interfaces`, `update`, `decisions`, `deliveries`, `dead_letters`,
-//! `repairs`, `renumber` and `cluster`.
+//! `repairs`, `restored`, `renumber` and `cluster`.
 
 use super::audit::Actor;
 use super::change::propose;

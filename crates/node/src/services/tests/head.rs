@@ -85,6 +85,7 @@ async fn resumed(node: &mut Node, deliver: &mut Calls<v1::DeliverRequest, v1::De
         interface: "a".into(),
         destination: "default".into(),
         turn: 1,
+        even_if_ahead: false,
     };
     let resumed = node.admin.resume_delivery(resume).await.unwrap();
     assert_eq!(resumed.into_inner().turn, 2);
@@ -158,6 +159,7 @@ async fn a_held_destination_is_shown_as_such_and_sends_once_more_when_a_person_r
         interface: "a".into(),
         destination: "default".into(),
         turn: 3,
+        even_if_ahead: false,
     };
     node.admin.resume_delivery(resume).await.unwrap();
     let again = deliver.until(|all| !deliveries(all).is_empty()).await;

@@ -272,6 +272,7 @@ async fn audit_rows_with_long_reasons_come_in_several_pages() {
             after_number: all.last().map_or(0, |row| row.number),
             limit: 10_000,
             stale_ok: false,
+            after_incarnation: 0,
         };
         let page = node.admin.list_audit_rows(request).await;
         let page = page.unwrap().into_inner();

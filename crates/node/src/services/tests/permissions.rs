@@ -38,7 +38,7 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
         &[Operator],
         "CreateInterface UpdateInterface RepairInterface DiscardDeadLetter DiscardDeadLetters RedriveDeadLetter \
          RedriveDeadLetters ResolveMessage ResolveKey CancelMessage ResendMessages SkipDelivery TransferLeadership \
-         ReclaimDisk",
+         ReclaimDisk ReleaseInterfaces MarkReceived",
     ),
     (
         &[],

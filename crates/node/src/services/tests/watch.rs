@@ -7,7 +7,7 @@ use ordo_wire::v1::watch_service_client::WatchServiceClient;
 const MESSAGES: u8 = 20;
 
 /// Has a message delivered and acknowledged, each in a log entry of its own.
-async fn delivered(
+pub(super) async fn delivered(
     ingest: &Calls<v1::IngestRequest, v1::IngestResponse>,
     deliver: &mut Calls<v1::DeliverRequest, v1::DeliverResponse>,
     n: u8,

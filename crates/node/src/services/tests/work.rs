@@ -30,7 +30,9 @@ async fn a_work_stream_begins_with_hello() {
 }
 
 /// Waits for the next assignment.
-async fn assignment(work: &mut Calls<v1::WorkRequest, v1::WorkResponse>) -> v1::WorkAssignment {
+pub(super) async fn assignment(
+    work: &mut Calls<v1::WorkRequest, v1::WorkResponse>,
+) -> v1::WorkAssignment {
     loop {
         if let Some(assignment) = work.next().await.assignments.pop() {
             return assignment;

@@ -2,6 +2,7 @@
 
 use super::super::view_of;
 use super::claims::Denied;
+use super::turns::TurnOffset;
 use crate::context::Context;
 use crate::leader::{Freed, MessageRef};
 use crate::resources::admission::InterfaceView;
@@ -86,6 +87,7 @@ impl Reports {
     pub(super) fn results(
         self,
         context: &Context,
+        turns: TurnOffset,
         replies: Vec<Reply>,
     ) -> (Vec<v1::WorkResult>, Vec<Freed>) {
         let mut replies = replies.into_iter();
@@ -114,7 +116,7 @@ impl Reports {
                         ) {
                             freed.push(message);
                         }
-                        (reason_of(&refusal), refusal.to_string())
+                        (reason_of(&refusal), turns.text_of(&refusal))
                     }
                     _ => {
                         *applied.entry(outcome).or_default() += 1;

@@ -1,0 +1,77 @@
+//! The outermost layer of the public server: refuses a client that has seen a higher incarnation than this node's, and
+//! adds the node's to every response.
+
+use crate::access::Gate;
+use futures_util::future::BoxFuture;
+use http::{Request, Response};
+use ordo_wire::incarnation::{self, METADATA};
+use ordo_wire::status::Failure;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use tonic::body::Body;
+use tower::{Layer, Service};
+
+/// A layer of the public server.
+#[derive(Clone)]
+pub(crate) struct Fence(Arc<Gate>);
+
+impl Fence {
+    pub(crate) const fn new(gate: Arc<Gate>) -> Self {
+        Self(gate)
+    }
+}
+
+impl<S> Layer<S> for Fence {
+    type Service = Fenced<S>;
+
+    fn layer(&self, inner: S) -> Fenced<S> {
+        let gate = Arc::clone(&self.0);
+        Fenced { inner, gate }
+    }
+}
+
+/// A service behind a [`Fence`].
+#[derive(Clone)]
+pub(crate) struct Fenced<S> {
+    inner: S,
+    gate: Arc<Gate>,
+}
+
+impl<S> Service<Request<Body>> for Fenced<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>>,
+    S::Future: Send + 'static,
+{
+    type Response = Response<Body>;
+    type Error = S::Error;
+    type Future = BoxFuture<'static, Result<Self::Response, S::Error>>;
+
+    fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.inner.poll_ready(cx)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let gate = Arc::clone(&self.gate);
+        let call = check(&gate, &request).map(|()| self.inner.call(request));
+        Box::pin(async move {
+            let mut response = match call {
+                Ok(call) => call.await?,
+                Err(failure) => failure.to_status().into_http(),
+            };
+            let own = gate.restores.incarnation().0;
+            response.headers_mut().insert(METADATA, own.into());
+            Ok(response)
+        })
+    }
+}
+
+fn check(gate: &Gate, request: &Request<Body>) -> Result<(), Failure> {
+    if incarnation::is_exempt(request.uri().path()) {
+        return Ok(());
+    }
+    let own = gate.restores.incarnation().0;
+    match incarnation::of_headers(request.headers())? {
+        required if required > own => Err(incarnation::too_old("this node", own, required)),
+        _ => Ok(()),
+    }
+}
