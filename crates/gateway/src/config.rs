@@ -72,7 +72,8 @@
 //! Beside these: `http = "127.0.0.1:9120"`, where `/healthz`, `/readyz` and `/metrics` are (by default nowhere);
 //! `allow_plaintext = true`, without which every MLLP address must be on loopback or require TLS, and `shutdown_ms`
 //! (10,000), how long messages in flight may take to finish when the gateway stops; `state`, a folder of this gateway's
-//! own in which its list of refused messages survives a restart; without one the list ends with the process.
+//! own in which its list of refused messages survives a restart; without one the list ends with the process;
+//! `min_incarnation` (1), below which no node is used.
 //!
 //! # TLS and credentials
 //! - `[credentials]`, for the cluster: `ca`, `certificate`, `key`, `server_name`, `token_file`.
@@ -128,6 +129,8 @@ pub struct GatewayConfig {
     /// Addresses of any of the cluster's nodes. [`Gateway::start`](crate::gateway::Gateway::start) is handed its
     /// cluster and does not look here.
     pub cluster: Vec<String>,
+    /// No node with a lower incarnation is used. Like `cluster`, it is for whoever creates the client.
+    pub min_incarnation: u32,
     /// Credentials for the cluster. [`Gateway::start`](crate::gateway::Gateway::start) only reports on their files.
     pub credentials: Option<CredentialsConfig>,
     /// Confirms that MLLP in plaintext on addresses other than loopback is intended.
@@ -476,6 +479,7 @@ impl Default for GatewayConfig {
     fn default() -> Self {
         Self {
             cluster: Vec::new(),
+            min_incarnation: 1,
             credentials: None,
             allow_plaintext: false,
             http: None,

@@ -13,7 +13,7 @@ use ordo_client::proto::{self, NodeRole};
 use security::{ClusterSecurity, NodeSecurity};
 use serde::Serialize;
 
-use super::{bytes, span, uuid, word};
+use super::{bytes, span, unless_zero, uuid, word};
 use crate::commands::now_ms;
 use crate::escape::one_line;
 use crate::output::{Card, Row, table};
@@ -25,6 +25,10 @@ pub type Answers = BTreeMap<String, Result<proto::GetClusterStatusResponse, Stri
 #[derive(Debug, Serialize)]
 pub struct Status {
     cluster_id: String,
+    /// 1 until the first restore; 0 without a cluster.
+    incarnation: u32,
+    /// Interfaces whose ingest or delivery is held since a restore.
+    held_interfaces: u64,
     /// True if a quorum confirms all this. Otherwise it is the latest knowledge of one node.
     confirmed: bool,
     /// Number of the leader that a quorum knows; 0 for none.
@@ -106,17 +110,15 @@ impl Status {
     /// Summarizes the answers: the view of the leader that a quorum confirms. `named` are the addresses given by the
     /// caller.
     pub fn new(named: &[String], mut answers: Answers) -> Self {
-        let confirmed = answers
-            .values()
-            .flatten()
-            .filter(|answer| answer.leader_confirmed);
+        // Nodes from before a restore may still have a quorum. Those of version 0.1 report no incarnation.
+        let all = || answers.values().flatten();
+        let incarnation = all().map(|answer| answer.incarnation).fold(1, u32::max);
+        let newest = || all().filter(|answer| answer.incarnation.max(1) == incarnation);
+        let confirmed = newest().filter(|answer| answer.leader_confirmed);
         let confirmed = confirmed.max_by_key(|answer| answer.term).cloned();
         // Without a confirmed leader, the node that is furthest ahead is the best source.
         let known = || {
-            let members = answers
-                .values()
-                .flatten()
-                .filter(|answer| !answer.nodes.is_empty());
+            let members = newest().filter(|answer| !answer.nodes.is_empty());
             members
                 .max_by_key(|answer| (answer.committed_index, answer.term))
                 .cloned()
@@ -128,7 +130,7 @@ impl Status {
         let of_cluster = answered.filter(|answer| answer.cluster_id == whole.cluster_id);
         let agreements = of_cluster.filter_map(|answer| answer.state_agreement);
         let agreement = agreements.max_by_key(|agreement| agreement.index);
-        let mut problems = Vec::new();
+        let mut problems: Vec<String> = old_nodes(&answers, &whole).collect();
         let nodes: Vec<Member> = whole
             .nodes
             .iter()
@@ -147,6 +149,8 @@ impl Status {
         });
         Self {
             cluster_id: uuid(&whole.cluster_id),
+            incarnation,
+            held_interfaces: whole.held_interfaces,
             confirmed: confirmed.is_some(),
             leader_id: confirmed.map_or(0, |leader| leader.node_id),
             told_by: whole.node_id,
@@ -185,6 +189,8 @@ impl Status {
         });
         Self {
             cluster_id: String::new(),
+            incarnation: 0,
+            held_interfaces: 0,
             confirmed: false,
             leader_id: 0,
             told_by: 0,
@@ -204,6 +210,25 @@ impl Status {
             security: ClusterSecurity::default(),
         }
     }
+}
+
+/// A problem for each node that belongs to the cluster from before a restore.
+fn old_nodes<'a>(
+    answers: &'a Answers,
+    newest: &'a proto::GetClusterStatusResponse,
+) -> impl Iterator<Item = String> + 'a {
+    answers.iter().filter_map(move |(address, answer)| {
+        let answer = answer.as_ref().ok()?;
+        let incarnation = answer.incarnation.max(1);
+        let is_other = !answer.cluster_id.is_empty() && answer.cluster_id != newest.cluster_id;
+        (is_other && incarnation < newest.incarnation).then(|| {
+            format!(
+                "{address} belongs to cluster {}, with the older incarnation {incarnation}; stop that node, since \
+                 clients that have not seen the restored cluster would use it",
+                uuid(&answer.cluster_id)
+            )
+        })
+    })
 }
 
 impl Member {
@@ -428,6 +453,14 @@ impl Card for Status {
         };
         vec![
             ("cluster", self.cluster_id.clone()),
+            (
+                "incarnation",
+                match self.incarnation {
+                    0 | 1 => String::new(),
+                    incarnation => format!("{incarnation} (restored)"),
+                },
+            ),
+            ("held interfaces", unless_zero(self.held_interfaces)),
             ("leader", leader),
             (
                 "log",
@@ -515,6 +548,28 @@ mod tests {
         let text = crate::output::properties(&status.properties());
         let text = format!("{text}\n{}", status.below().unwrap_or_default());
         (status, text)
+    }
+
+    #[test]
+    fn a_restored_cluster_is_shown_rather_than_an_old_one_that_still_has_a_leader() {
+        let old = proto::GetClusterStatusResponse {
+            term: 9,
+            ..answer(2, true)
+        };
+        let restored = proto::GetClusterStatusResponse {
+            cluster_id: vec![2; 16].into(),
+            incarnation: 77,
+            held_interfaces: 3,
+            nodes: vec![node(1, NodeRole::Leader)],
+            ..answer(1, true)
+        };
+        let (status, text) = status([("n1", Ok(restored)), ("n2", Ok(old))]);
+        assert_eq!(
+            (status.leader_id, status.incarnation, status.held_interfaces),
+            (1, 77, 3)
+        );
+        assert!(text.contains("77 (restored)"), "{text}");
+        assert!(text.contains("n2 belongs to cluster 01010101"), "{text}");
     }
 
     #[test]
