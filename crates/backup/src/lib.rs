@@ -1,1 +1,41 @@
-//! The backup repository.
+//! The backup repository: backups and archived log, in a directory or an S3 bucket.
+//!
+//! A [`Repository`] has one [`ClusterFolder`] for each cluster. Its [`Writer`] uploads snapshots and log segments, and
+//! its [`Reader`] downloads and verifies them. Files and log entries are opaque to this crate. The layout is described
+//! in `docs/internals/backup-format.md`.
+
+mod cipher;
+mod document;
+mod error;
+mod folder;
+mod inventory;
+mod keys;
+mod limits;
+mod location;
+mod log_reader;
+mod manifest;
+mod progress;
+mod prune;
+mod reader;
+mod repository;
+mod s3;
+mod segment;
+mod store;
+mod writer;
+
+pub use error::{Error, Result, SourceError};
+pub use folder::{Backups, ClusterFolder, Gap, Unreadable};
+pub use inventory::{Inventory, Plan, Span, Until};
+pub use keys::{GeneratedKey, Identities, Recipients, generate_key};
+pub use limits::SEGMENT_BYTES_MAX;
+pub use location::Location;
+pub use log_reader::LogReader;
+pub use manifest::{Manifest, SnapshotFile, SnapshotInfo, StoredFile};
+pub use object_store;
+pub use progress::Progress;
+pub use prune::{Pruned, Retention};
+pub use reader::Reader;
+pub use repository::{Claim, Repository};
+pub use s3::S3Settings;
+pub use segment::{ENTRY_OVERHEAD_BYTES, Entry, Segment};
+pub use writer::{BackupOptions, Created, SnapshotSource, Writer};

@@ -1,0 +1,51 @@
+//! The JSON objects of a repository, each with a checksum and a format version.
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::error::{Error, Result, check_format};
+use crate::limits::FORMAT;
+
+#[derive(Serialize)]
+struct Versioned<'a, T> {
+    format: u32,
+    #[serde(flatten)]
+    fields: &'a T,
+}
+
+#[derive(Deserialize)]
+struct Version {
+    #[serde(default)]
+    format: u64,
+}
+
+/// Encodes a struct. The first field is the checksum of all bytes after that field.
+pub(crate) fn encode<T: Serialize>(fields: &T) -> Bytes {
+    let format = FORMAT;
+    let text = serde_json::to_string_pretty(&Versioned { format, fields })
+        .expect("documents are structs with text keys");
+    let rest = format!("{}\n", &text[1..]);
+    (opening(rest.as_bytes()) + &rest).into()
+}
+
+pub(crate) fn decode<T: DeserializeOwned>(object: &str, bytes: &[u8]) -> Result<T> {
+    // The parser's own text may quote the object, which could be anything.
+    let invalid = |error: serde_json::Error| match error.is_eof() {
+        true => Error::truncated(object, bytes.len() as u64),
+        false => Error::damaged(object, format!("line {} is invalid", error.line())),
+    };
+    // The version comes first, since a later format may have another checksum.
+    let version: Version = serde_json::from_slice(bytes).map_err(invalid)?;
+    check_format(object, version.format)?;
+    match bytes.split_at_checked(opening(&[]).len()) {
+        Some((start, rest)) if start == opening(rest).as_bytes() => {
+            serde_json::from_slice(bytes).map_err(invalid)
+        }
+        _ => Err(Error::damaged(object, "its checksum is wrong")),
+    }
+}
+
+fn opening(rest: &[u8]) -> String {
+    format!("{{\n  \"checksum\": \"{:08x}\",", crc32c::crc32c(rest))
+}

@@ -1,0 +1,232 @@
+//! The folder of one cluster, and what can be read from it without a key.
+
+use std::fmt;
+
+use futures_util::future::join_all;
+use serde::Serialize;
+use uuid::Uuid;
+
+use crate::document;
+use crate::error::{Error, Result};
+use crate::inventory::Inventory;
+use crate::keys::{Identities, Recipients};
+use crate::limits::READS_MAX;
+use crate::manifest::{Manifest, Pending, is_id};
+use crate::reader::Reader;
+use crate::segment::Segment;
+use crate::store::{Listed, Store};
+use crate::writer::Writer;
+
+pub(crate) const BACKUPS: &str = "backups";
+pub(crate) const FILES: &str = "files";
+pub(crate) const GAPS: &str = "gaps";
+pub(crate) const LOG: &str = "log";
+pub(crate) const PENDING: &str = "pending";
+
+/// The backups and the archive of one cluster. Nothing that is reached through it touches another cluster's.
+#[derive(Debug, Clone)]
+pub struct ClusterFolder {
+    pub(crate) store: Store,
+    id: Uuid,
+}
+
+/// The finished backups of a cluster.
+#[derive(Debug, Default)]
+pub struct Backups {
+    /// Ordered by log index, then by id: the newest is last.
+    pub readable: Vec<Manifest>,
+    /// Ordered by id.
+    pub unreadable: Vec<Unreadable>,
+}
+
+/// A backup whose manifest is damaged or has a newer format.
+#[derive(Debug)]
+pub struct Unreadable {
+    /// The backup's id.
+    pub id: String,
+    /// What is wrong.
+    pub error: Error,
+}
+
+/// Log entries that the cluster dropped before it could archive them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct Gap {
+    /// The first missing index.
+    pub first: u64,
+    /// The last missing index.
+    pub last: u64,
+    /// When the gap was recorded, in milliseconds since 1970.
+    pub recorded_ms: u64,
+}
+
+impl ClusterFolder {
+    pub(crate) fn new(store: Store, id: Uuid) -> Self {
+        Self { store, id }
+    }
+
+    /// The cluster's id.
+    pub fn id(&self) -> Uuid {
+        self.id
+    }
+
+    /// Writes to the folder, encrypting for these recipients.
+    pub fn writer(&self, recipients: Recipients) -> Writer {
+        Writer::new(self.clone(), recipients)
+    }
+
+    /// Reads from the folder, decrypting with these identities.
+    pub fn reader(&self, identities: Identities) -> Reader {
+        Reader::new(self.clone(), identities)
+    }
+
+    /// Reads all manifests.
+    pub async fn backups(&self) -> Result<Backups> {
+        let mut backups = Backups::default();
+        for ids in self.backup_ids().await?.chunks(READS_MAX) {
+            let reads: Vec<_> = ids.iter().map(|id| self.manifest(id)).collect();
+            for (id, result) in ids.iter().cloned().zip(join_all(reads).await) {
+                match result {
+                    Ok(manifest) => backups.readable.push(manifest),
+                    // Pruned meanwhile.
+                    Err(Error::Missing { .. }) => {}
+                    Err(
+                        error @ (Error::Truncated { .. }
+                        | Error::Damaged { .. }
+                        | Error::NewerFormat { .. }),
+                    ) => backups.unreadable.push(Unreadable { id, error }),
+                    Err(error) => return Err(error),
+                }
+            }
+        }
+        backups.readable.sort_by_key(|it| it.snapshot.index);
+        Ok(backups)
+    }
+
+    /// The recorded gaps, in ascending order.
+    pub async fn gaps(&self) -> Result<Vec<Gap>> {
+        let listed = self.list(GAPS).await?;
+        Ok(listed
+            .iter()
+            .filter_map(|it| Gap::parse(&it.name))
+            .collect())
+    }
+
+    /// The highest archived index. Only the segments from `hint` on are listed, unless there are none.
+    pub async fn archive_end(&self, hint: u64) -> Result<Option<u64>> {
+        let mut segments = self.segments_from(hint).await?;
+        if segments.is_empty() && hint > 0 {
+            segments = self.segments_from(0).await?;
+        }
+        Ok(segments.last().map(|segment| segment.last))
+    }
+
+    /// Lists the backups, the segments and the gaps.
+    pub async fn inventory(&self) -> Result<Inventory> {
+        Ok(Inventory {
+            folder: self.to_string(),
+            backups: self.backups().await?,
+            segments: self.segments_from(0).await?,
+            gaps: self.gaps().await?,
+        })
+    }
+
+    /// The segments that end at `index` or later, ordered by their ends.
+    pub(crate) async fn segments_from(&self, index: u64) -> Result<Vec<Segment>> {
+        let after = match index {
+            0 => String::new(),
+            index => format!("{index:020}"),
+        };
+        let listed = self.store.list(&self.folder(LOG), &after).await?;
+        let segments = listed.iter().map(|it| Segment::parse(&it.name, it.bytes));
+        Ok(segments.flatten().collect())
+    }
+
+    pub(crate) async fn backup_ids(&self) -> Result<Vec<String>> {
+        self.ids(BACKUPS).await
+    }
+
+    /// The backups that are in progress or were interrupted, by id.
+    pub(crate) async fn pending(&self) -> Result<Vec<(String, Pending)>> {
+        let mut pending = Vec::new();
+        for id in self.ids(PENDING).await? {
+            let name = self.object(PENDING, &json_name(&id));
+            match self.store.get(&name).await {
+                Ok(bytes) => {
+                    pending.push((id, document::decode(&self.store.describe(&name), &bytes)?))
+                }
+                Err(Error::Missing { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(pending)
+    }
+
+    async fn ids(&self, folder: &str) -> Result<Vec<String>> {
+        let listed = self.list(folder).await?;
+        let ids = listed.iter().filter_map(|it| it.name.strip_suffix(".json"));
+        Ok(ids.filter(|id| is_id(id)).map(str::to_owned).collect())
+    }
+
+    async fn manifest(&self, id: &str) -> Result<Manifest> {
+        let name = self.object(BACKUPS, &json_name(id));
+        let object = self.store.describe(&name);
+        let manifest: Manifest = document::decode(&object, &self.store.get(&name).await?)?;
+        let checked = if manifest.cluster_id != self.id {
+            Err(format!("it belongs to the cluster {}", manifest.cluster_id))
+        } else if manifest.id != id {
+            Err("it was written under another name".to_owned())
+        } else {
+            manifest.check()
+        };
+        checked.map_err(|what| Error::damaged(&object, what))?;
+        Ok(manifest)
+    }
+
+    pub(crate) async fn list(&self, folder: &str) -> Result<Vec<Listed>> {
+        self.store.list(&self.folder(folder), "").await
+    }
+
+    pub(crate) async fn delete(&self, folder: &str, names: Vec<String>) -> Result<()> {
+        self.store.delete(&self.folder(folder), names).await
+    }
+
+    /// The store's name for one of the cluster's folders.
+    pub(crate) fn folder(&self, folder: &str) -> String {
+        format!("{}/{folder}", self.id)
+    }
+
+    /// The store's name for an object in one of the cluster's folders.
+    pub(crate) fn object(&self, folder: &str, name: &str) -> String {
+        format!("{}/{folder}/{name}", self.id)
+    }
+}
+
+impl fmt::Display for ClusterFolder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.store.describe(&self.id.to_string()))
+    }
+}
+
+impl Gap {
+    /// Its name in `gaps/`, which says everything.
+    pub(crate) fn name(&self) -> String {
+        let (first, last) = (self.first, self.last);
+        format!("{last:020}-{first:020}-{}.json", self.recorded_ms)
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let mut numbers = name.strip_suffix(".json")?.split('-');
+        let mut next = || numbers.next()?.parse::<u64>().ok();
+        let gap = Self {
+            last: next()?,
+            first: next()?,
+            recorded_ms: next()?,
+        };
+        (gap.name() == name).then_some(gap)
+    }
+}
+
+/// The name of a backup's manifest, and of its record in `pending/`.
+pub(crate) fn json_name(id: &str) -> String {
+    format!("{id}.json")
+}

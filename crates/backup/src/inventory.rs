@@ -1,0 +1,238 @@
+//! What a cluster's folder has, and which of it a restore needs.
+
+use crate::error::{Error, Result};
+use crate::folder::{Backups, Gap};
+use crate::manifest::{Manifest, SnapshotInfo, time_text};
+use crate::segment::Segment;
+
+/// The contents of a cluster's folder.
+#[derive(Debug)]
+pub struct Inventory {
+    /// The folder's path or URL.
+    pub folder: String,
+    /// The finished backups.
+    pub backups: Backups,
+    /// The segments, ordered by their last index. They may overlap.
+    pub segments: Vec<Segment>,
+    /// The gaps that the cluster has recorded.
+    pub gaps: Vec<Gap>,
+}
+
+/// Where a restore stops.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Until {
+    /// At the end of the archive.
+    End,
+    /// After the entry with this index.
+    Index(u64),
+    /// Before the first entry with a later wall time, in milliseconds since 1970.
+    Time(u64),
+}
+
+/// What a restore reads.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Plan {
+    /// The backup to start from.
+    pub manifest: Manifest,
+    /// The segments that continue it without a gap, in order.
+    pub segments: Vec<Segment>,
+    /// Where to stop.
+    pub until: Until,
+}
+
+/// Consecutive log indexes, and their wall times in milliseconds since 1970, or 0 where none is known.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Span {
+    /// The first index.
+    pub first: u64,
+    /// The last index.
+    pub last: u64,
+    /// The earliest time.
+    pub earliest_ms: u64,
+    /// The latest time.
+    pub latest_ms: u64,
+}
+
+impl Inventory {
+    /// The ranges of the log that the archive has, in ascending order. Between two of them is a gap.
+    pub fn archived(&self) -> Vec<Span> {
+        let spans = self.segments.iter().map(|segment| Span {
+            first: segment.first,
+            last: segment.last,
+            earliest_ms: segment.earliest_ms,
+            latest_ms: segment.latest_ms,
+        });
+        merge(spans.collect())
+    }
+
+    /// The ranges of points that can be restored, in ascending order. Each begins with a backup.
+    pub fn restorable(&self) -> Vec<Span> {
+        let archived = self.archived();
+        let spans = self.backups.readable.iter().map(|backup| {
+            let (index, time_ms) = (backup.snapshot.index, backup.snapshot.wall_time_ms);
+            let log = (archived.iter()).find(|it| it.last > index && it.first <= index + 1);
+            Span {
+                first: index,
+                last: log.map_or(index, |log| log.last),
+                earliest_ms: time_ms,
+                latest_ms: log.map_or(0, |log| log.latest_ms).max(time_ms),
+            }
+        });
+        merge(spans.collect())
+    }
+
+    /// Chooses the given backup, or else the newest that is not after `until`, and the segments that follow it.
+    ///
+    /// # Errors
+    /// If there is no such backup, if a later manifest is unreadable, if the archive has a gap before `until`, or if it
+    /// ends before an index. A time after the end of the archive is no error, since an idle cluster writes no entries.
+    pub fn plan(&self, backup: Option<&str>, until: Until) -> Result<Plan> {
+        let manifest = match backup {
+            Some(id) => self.named(id, until)?,
+            None => self.newest(until)?,
+        };
+        let (mut index, mut time_ms) = (manifest.snapshot.index, manifest.snapshot.wall_time_ms);
+        let mut later: Vec<&Segment> = self.segments.iter().collect();
+        later.sort_by_key(|segment| (segment.first, std::cmp::Reverse(segment.last)));
+        let mut segments = Vec::new();
+        let mut is_complete = until == Until::Index(index);
+        for segment in later {
+            if is_complete {
+                break;
+            }
+            if segment.last <= index {
+                continue;
+            }
+            if segment.first > index + 1 {
+                if until == Until::Time(time_ms) {
+                    break;
+                }
+                return Err(Error::Gap {
+                    object: self.folder.clone(),
+                    first: index + 1,
+                    last: segment.first - 1,
+                });
+            }
+            segments.push(*segment);
+            (index, time_ms) = (segment.last, segment.latest_ms.max(time_ms));
+            is_complete = until.is_before(index.saturating_add(1), time_ms);
+        }
+        if matches!(until, Until::Index(_)) && !is_complete {
+            let what = format!(
+                "the log after the backup {} ends at index {index}",
+                manifest.id
+            );
+            return Err(self.out_of_range(until, &what));
+        }
+        Ok(Plan {
+            manifest: manifest.clone(),
+            segments,
+            until,
+        })
+    }
+
+    fn named(&self, id: &str, until: Until) -> Result<&Manifest> {
+        if let Some(unreadable) = self.backups.unreadable.iter().find(|it| it.id == id) {
+            return Err(copy_of(&unreadable.error));
+        }
+        match self.backups.readable.iter().find(|it| it.id == id) {
+            Some(backup) if until.precedes(&backup.snapshot) => {
+                Err(self.out_of_range(until, &format!("the backup {id} is later")))
+            }
+            Some(backup) => Ok(backup),
+            None => Err(Error::NotFound(format!(
+                "{} has no backup {id:?}; `ordo backup list` shows those that it has",
+                self.folder
+            ))),
+        }
+    }
+
+    fn newest(&self, until: Until) -> Result<&Manifest> {
+        let Backups {
+            readable,
+            unreadable,
+        } = &self.backups;
+        let chosen = readable.iter().rfind(|it| !until.precedes(&it.snapshot));
+        // Falling back to an older backup could lose data silently, unless a readable one shows that it is too late.
+        let newer = (unreadable.iter()).rfind(|unreadable| {
+            let is_too_late = |it: &Manifest| it.id < unreadable.id && until.precedes(&it.snapshot);
+            chosen.is_none_or(|it| it.id < unreadable.id) && !readable.iter().any(is_too_late)
+        });
+        match (chosen, newer) {
+            (_, Some(unreadable)) => Err(copy_of(&unreadable.error)),
+            (Some(backup), None) => Ok(backup),
+            (None, None) if readable.is_empty() => Err(Error::NotFound(format!(
+                "{} has no finished backup",
+                self.folder
+            ))),
+            (None, None) => Err(self.out_of_range(until, "every backup is later")),
+        }
+    }
+
+    fn out_of_range(&self, until: Until, what: &str) -> Error {
+        let ranges = self.restorable().into_iter().map(|span| {
+            let (from, to) = (time_text(span.earliest_ms), time_text(span.latest_ms));
+            format!("\n  index {} to {}, {from} to {to}", span.first, span.last)
+        });
+        Error::NotFound(format!(
+            "cannot restore until {until}: {what}; {} can restore:{}",
+            self.folder,
+            ranges.collect::<String>()
+        ))
+    }
+}
+
+impl Until {
+    /// Returns true if a restore stops before an entry with this index and wall time.
+    pub(crate) fn is_before(self, index: u64, wall_time_ms: u64) -> bool {
+        match self {
+            Self::End => false,
+            Self::Index(last) => last < index,
+            Self::Time(last_ms) => last_ms < wall_time_ms,
+        }
+    }
+
+    fn precedes(self, snapshot: &SnapshotInfo) -> bool {
+        self.is_before(snapshot.index, snapshot.wall_time_ms)
+    }
+}
+
+impl std::fmt::Display for Until {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::End => f.write_str("the end of the archive"),
+            Self::Index(index) => write!(f, "index {index}"),
+            Self::Time(ms) => f.write_str(&time_text(*ms)),
+        }
+    }
+}
+
+/// Joins spans that overlap or touch.
+fn merge(mut spans: Vec<Span>) -> Vec<Span> {
+    spans.sort_by_key(|span| span.first);
+    spans.dedup_by(|next, span| {
+        let touches = next.first <= span.last.saturating_add(1);
+        if touches {
+            span.last = span.last.max(next.last);
+            span.latest_ms = span.latest_ms.max(next.latest_ms);
+            if span.earliest_ms == 0 {
+                span.earliest_ms = next.earliest_ms;
+            }
+        }
+        touches
+    });
+    spans
+}
+
+/// Repeats the error of an unreadable manifest.
+fn copy_of(error: &Error) -> Error {
+    match error {
+        Error::Truncated { object, bytes } => Error::truncated(object, *bytes),
+        Error::Damaged { object, what } => Error::damaged(object, what),
+        Error::NewerFormat { object, format } => Error::NewerFormat {
+            object: object.clone(),
+            format: *format,
+        },
+        other => Error::Invalid(other.to_string()),
+    }
+}

@@ -1,0 +1,114 @@
+//! Reading the archived log in order.
+
+use std::collections::VecDeque;
+
+use tokio::task::JoinHandle;
+
+use crate::error::{Error, Result};
+use crate::folder::{ClusterFolder, LOG};
+use crate::inventory::{Plan, Until};
+use crate::keys::Identities;
+use crate::limits::{PREFETCH_BYTES, READS_MAX};
+use crate::segment::{self, Entry, Segment};
+use crate::store::joined;
+
+/// The entries after a backup: consecutive, each once, and up to the plan's end. Segments are fetched ahead in tasks.
+#[derive(Debug)]
+pub struct LogReader {
+    folder: ClusterFolder,
+    identities: Identities,
+    until: Until,
+    /// The last index that was returned, or the backup's.
+    index: u64,
+    waiting: VecDeque<Segment>,
+    fetching: VecDeque<(Segment, JoinHandle<Result<Vec<Entry>>>)>,
+}
+
+impl LogReader {
+    pub(crate) fn new(folder: ClusterFolder, identities: Identities, plan: &Plan) -> Self {
+        Self {
+            folder,
+            identities,
+            until: plan.until,
+            index: plan.manifest.snapshot.index,
+            waiting: plan.segments.iter().copied().collect(),
+            fetching: VecDeque::new(),
+        }
+    }
+
+    /// The next entries, at least one; `None` at the end. After an error, the next call tries the same segment again.
+    pub async fn next(&mut self) -> Result<Option<Vec<Entry>>> {
+        loop {
+            self.prefetch();
+            let Some((segment, task)) = self.fetching.front_mut() else {
+                return Ok(None);
+            };
+            let next = self.index.saturating_add(1);
+            if segment.first > next {
+                return Err(Error::Gap {
+                    object: self.folder.to_string(),
+                    first: next,
+                    last: segment.first - 1,
+                });
+            }
+            let mut entries = match joined(task).await {
+                Ok(entries) => entries,
+                Err(error) => {
+                    self.stop_fetching();
+                    return Err(error);
+                }
+            };
+            self.fetching.pop_front();
+            entries.retain(|entry| entry.index >= next);
+            let is_late = |entry: &Entry| self.until.is_before(entry.index, entry.wall_time_ms);
+            if let Some(end) = entries.iter().position(is_late) {
+                entries.truncate(end);
+                self.stop_fetching();
+                self.waiting.clear();
+            }
+            if let Some(last) = entries.last() {
+                self.index = last.index;
+                self.prefetch();
+                return Ok(Some(entries));
+            }
+        }
+    }
+
+    fn prefetch(&mut self) {
+        let mut bytes: u64 = self.fetching.iter().map(|(it, _)| it.stored_bytes).sum();
+        while self.fetching.len() < READS_MAX
+            && bytes < PREFETCH_BYTES
+            && let Some(segment) = self.waiting.pop_front()
+        {
+            bytes += segment.stored_bytes;
+            let task = fetch(self.folder.clone(), self.identities.clone(), segment);
+            self.fetching.push_back((segment, tokio::spawn(task)));
+        }
+    }
+
+    /// Puts the segments that are being fetched back into the queue.
+    fn stop_fetching(&mut self) {
+        while let Some((segment, task)) = self.fetching.pop_back() {
+            task.abort();
+            self.waiting.push_front(segment);
+        }
+    }
+}
+
+impl Drop for LogReader {
+    fn drop(&mut self) {
+        self.stop_fetching();
+    }
+}
+
+async fn fetch(
+    folder: ClusterFolder,
+    identities: Identities,
+    segment: Segment,
+) -> Result<Vec<Entry>> {
+    let name = folder.object(LOG, &segment.name());
+    let (object, id) = (folder.store.describe(&name), folder.id());
+    let bytes = folder.store.get(&name).await?;
+    let decode = move || segment::decode(&object, id, &segment, bytes, &identities);
+    folder.store.run(decode).await
+}

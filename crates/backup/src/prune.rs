@@ -1,0 +1,190 @@
+//! Deleting old backups, and the files and log that only they need.
+//!
+//! There is no lock. A backup records itself as pending, and then reuses only files that a manifest names. A prune
+//! deletes manifests, and then reads what is pending. So either the backup does not see the manifest, or the prune sees
+//! the backup. Since manifests go first, an interrupted prune leaves only complete backups.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::error::{Error, Result, check_length};
+use crate::folder::{BACKUPS, ClusterFolder, FILES, GAPS, Gap, LOG, PENDING, json_name};
+use crate::limits::ABANDONED_AFTER_MS;
+use crate::manifest::{Manifest, Pending, content_of};
+use crate::segment::Segment;
+
+/// Which backups to keep: those that either rule keeps, and always the newest.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Retention {
+    /// Keeps this many of the newest backups.
+    pub keep: Option<u32>,
+    /// Keeps what is needed to restore any point in this time before now, which includes the last backup before it.
+    pub keep_for_ms: Option<u64>,
+}
+
+/// What a prune deleted, or would delete.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Pruned {
+    /// The ids of the remaining backups, oldest first.
+    pub kept: Vec<String>,
+    /// The ids of the deleted backups, oldest first.
+    pub backups: Vec<String>,
+    /// The number of deleted files.
+    pub files: u64,
+    /// The number of deleted log segments.
+    pub segments: u64,
+    /// The total length of those files and segments.
+    pub bytes: u64,
+}
+
+/// What finished and pending backups need.
+#[derive(Default)]
+struct Needed {
+    objects: BTreeSet<String>,
+    /// Any upload of these files may be in use.
+    contents: BTreeSet<String>,
+    /// The lowest index of a finished backup.
+    finished_index: Option<u64>,
+    /// The lowest index of a pending backup.
+    pending_index: Option<u64>,
+}
+
+impl ClusterFolder {
+    /// Deletes the backups that `retention` does not keep, and then the files and log that no backup needs. The last
+    /// segment stays, since it marks the end of the archive.
+    ///
+    /// # Errors
+    /// Nothing is deleted if a manifest is unreadable, or if a file of the newest backup is missing or truncated.
+    pub async fn prune(&self, retention: Retention, now_ms: u64, dry_run: bool) -> Result<Pruned> {
+        retention.check()?;
+        let backups = self.all_manifests().await?;
+        // Only objects that are listed here are deleted, so none of a backup that starts later.
+        let listed = self.list(FILES).await?;
+        let mut files: BTreeMap<_, _> = listed.into_iter().map(|it| (it.name, it.bytes)).collect();
+        if let Some(newest) = backups.last() {
+            self.check_files(newest, &files)?;
+        }
+        let (old, kept) = backups.split_at(retention.first_kept(&backups, now_ms));
+        let abandoned_ms = now_ms.saturating_sub(ABANDONED_AFTER_MS);
+        let (abandoned, pending): (Vec<_>, Vec<_>) = (self.pending().await?.into_iter())
+            .partition(|(_, pending)| pending.created_ms < abandoned_ms);
+
+        let mut needed = Needed::default();
+        needed.add_finished(kept);
+        needed.add_pending(&pending);
+        if !dry_run {
+            let names = old.iter().map(|it| json_name(&it.id)).collect();
+            self.delete(BACKUPS, names).await?;
+            let names = abandoned.iter().map(|(id, _)| json_name(id)).collect();
+            self.delete(PENDING, names).await?;
+            // A backup writes its manifest before it stops being pending, so it is seen at least once.
+            needed.add_pending(&self.pending().await?);
+            needed.add_finished(&self.all_manifests().await?);
+        }
+        files.retain(|name, _| !needed.has_file(name));
+        let (segments, gaps) = self.unneeded_log(&needed).await?;
+        let segment_bytes: u64 = segments.iter().map(|it| it.stored_bytes).sum();
+        let pruned = Pruned {
+            kept: kept.iter().map(|it| it.id.clone()).collect(),
+            backups: old.iter().map(|it| it.id.clone()).collect(),
+            files: files.len() as u64,
+            segments: segments.len() as u64,
+            bytes: files.values().sum::<u64>() + segment_bytes,
+        };
+        if !dry_run {
+            self.delete(FILES, files.into_keys().collect()).await?;
+            let names = segments.iter().map(Segment::name).collect();
+            self.delete(LOG, names).await?;
+            let names = gaps.iter().map(Gap::name).collect();
+            self.delete(GAPS, names).await?;
+            for folder in [BACKUPS, FILES, GAPS, LOG, PENDING] {
+                self.store.sweep(&self.folder(folder), abandoned_ms).await?;
+            }
+        }
+        Ok(pruned)
+    }
+
+    /// Fails if a manifest is unreadable, since it may need any file.
+    async fn all_manifests(&self) -> Result<Vec<Manifest>> {
+        let mut backups = self.backups().await?;
+        match backups.unreadable.pop() {
+            Some(unreadable) => Err(unreadable.error),
+            None => Ok(backups.readable),
+        }
+    }
+
+    fn check_files(&self, backup: &Manifest, lengths: &BTreeMap<String, u64>) -> Result<()> {
+        backup.files.iter().try_for_each(|file| {
+            let name = backup.object_name(file);
+            let object = self.store.describe(&self.object(FILES, &name));
+            match lengths.get(&name) {
+                Some(bytes) => check_length(&object, *bytes, file.stored_bytes),
+                None => Err(Error::Missing { object }),
+            }
+        })
+    }
+
+    /// The segments and gaps that end before every backup; none until there is a finished one.
+    async fn unneeded_log(&self, needed: &Needed) -> Result<(Vec<Segment>, Vec<Gap>)> {
+        let Some(finished) = needed.finished_index else {
+            return Ok(Default::default());
+        };
+        let index = finished.min(needed.pending_index.unwrap_or(u64::MAX));
+        let (mut segments, mut gaps) = (self.segments_from(0).await?, self.gaps().await?);
+        let end = segments.last().map_or(0, |segment| segment.last);
+        segments.retain(|segment| segment.last <= index && segment.last < end);
+        gaps.retain(|gap| gap.last <= index && gap.last < end);
+        Ok((segments, gaps))
+    }
+}
+
+impl Retention {
+    fn check(self) -> Result<()> {
+        let text = match (self.keep, self.keep_for_ms) {
+            (None, None) => "a prune needs a number of backups to keep, or a time to keep them for",
+            (Some(0), _) => "the number of backups to keep is 0; the minimum is 1",
+            _ => return Ok(()),
+        };
+        Err(Error::Invalid(text.to_owned()))
+    }
+
+    /// The place of the oldest backup to keep. All later ones are kept too.
+    fn first_kept(self, backups: &[Manifest], now_ms: u64) -> usize {
+        let by_count = backups
+            .len()
+            .saturating_sub(self.keep.unwrap_or(1) as usize);
+        let by_time = self.keep_for_ms.map_or(usize::MAX, |keep_for_ms| {
+            let start_ms = now_ms.saturating_sub(keep_for_ms);
+            let is_before = |backup: &&Manifest| backup.snapshot.wall_time_ms <= start_ms;
+            backups
+                .iter()
+                .take_while(is_before)
+                .count()
+                .saturating_sub(1)
+        });
+        by_count.min(by_time)
+    }
+}
+
+impl Needed {
+    fn add_finished(&mut self, backups: &[Manifest]) {
+        for backup in backups {
+            let names = backup.files.iter().map(|file| backup.object_name(file));
+            self.objects.extend(names);
+        }
+        let indexes = backups.iter().map(|backup| backup.snapshot.index);
+        self.finished_index = indexes.chain(self.finished_index).min();
+    }
+
+    fn add_pending(&mut self, backups: &[(String, Pending)]) {
+        for (_, backup) in backups {
+            self.contents.extend(backup.files.iter().cloned());
+        }
+        let indexes = backups.iter().map(|(_, backup)| backup.index);
+        self.pending_index = indexes.chain(self.pending_index).min();
+    }
+
+    /// Also true for an object that no backup wrote.
+    fn has_file(&self, name: &str) -> bool {
+        self.objects.contains(name) || content_of(name).is_none_or(|it| self.contents.contains(it))
+    }
+}

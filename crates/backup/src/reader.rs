@@ -1,0 +1,236 @@
+//! Downloading a backup.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+
+use crate::cipher::Decrypter;
+use crate::error::{Error, Result, check_length};
+use crate::folder::{BACKUPS, ClusterFolder, FILES, json_name};
+use crate::inventory::Plan;
+use crate::keys::Identities;
+use crate::limits::DOWNLOADS_MAX;
+use crate::log_reader::LogReader;
+use crate::manifest::{Manifest, StoredFile};
+use crate::progress::Progress;
+use crate::store::sync_directory;
+
+/// Reads the backups and the log of one cluster.
+#[derive(Debug, Clone)]
+pub struct Reader {
+    folder: ClusterFolder,
+    identities: Identities,
+}
+
+/// What the downloads of one backup share.
+struct Transfer<'a> {
+    manifest: &'a Manifest,
+    directory: &'a Path,
+    progress: &'a Progress,
+    /// Stops the others once one has failed. They are not dropped, since their threads would go on writing.
+    has_failed: AtomicBool,
+}
+
+/// A file that is being downloaded.
+struct Target {
+    object: String,
+    expected: StoredFile,
+    decrypter: Option<Decrypter>,
+    file: File,
+    path: Unfinished,
+    bytes: u64,
+    crc32c: u32,
+}
+
+/// A file that is deleted when this is dropped, unless the path has been taken.
+struct Unfinished(PathBuf);
+
+impl Reader {
+    pub(crate) fn new(folder: ClusterFolder, identities: Identities) -> Self {
+        Self { folder, identities }
+    }
+
+    /// The folder that is read.
+    pub fn folder(&self) -> &ClusterFolder {
+        &self.folder
+    }
+
+    /// Fails if the backup is encrypted and none of the identities opens it.
+    pub fn check_key(&self, manifest: &Manifest) -> Result<()> {
+        let object = format!("the backup {} in {}", manifest.id, self.folder);
+        self.identities.check(&object, &manifest.recipients)
+    }
+
+    /// The entries that follow the plan's backup.
+    pub fn log(&self, plan: &Plan) -> LogReader {
+        LogReader::new(self.folder.clone(), self.identities.clone(), plan)
+    }
+
+    /// Downloads, verifies and syncs the files of a backup, into a directory that exists and has none of their names. A
+    /// failure leaves the directory as it was.
+    pub async fn download(
+        &self,
+        manifest: &Manifest,
+        directory: &Path,
+        progress: &Progress,
+    ) -> Result<()> {
+        let store = &self.folder.store;
+        manifest.check().map_err(|what| {
+            let name = self.folder.object(BACKUPS, &json_name(&manifest.id));
+            Error::damaged(&store.describe(&name), what)
+        })?;
+        self.check_key(manifest)?;
+        progress.start(manifest.bytes());
+        let transfer = Transfer {
+            manifest,
+            directory,
+            progress,
+            has_failed: AtomicBool::new(false),
+        };
+        let (mut waiting, mut running) = (manifest.files.iter(), FuturesUnordered::new());
+        let (mut finished, mut failure) = (Vec::new(), None);
+        loop {
+            while running.len() < DOWNLOADS_MAX
+                && failure.is_none()
+                && let Some(file) = waiting.next()
+            {
+                running.push(self.download_file(&transfer, file));
+            }
+            match running.next().await {
+                Some(Ok(file)) => finished.extend(file),
+                Some(Err(error)) => {
+                    transfer.has_failed.store(true, Ordering::Relaxed);
+                    failure.get_or_insert(error);
+                }
+                None => break,
+            }
+        }
+        let directory = directory.to_owned();
+        store
+            .run(move || {
+                failure.map_or_else(|| sync_directory(&directory), Err)?;
+                finished.into_iter().for_each(Unfinished::keep);
+                Ok(())
+            })
+            .await
+    }
+
+    /// Returns `None` if it stopped because another file has failed.
+    async fn download_file(
+        &self,
+        transfer: &Transfer<'_>,
+        file: &StoredFile,
+    ) -> Result<Option<Unfinished>> {
+        let (store, manifest) = (&self.folder.store, transfer.manifest);
+        let name = self.folder.object(FILES, &manifest.object_name(file));
+        let object = store.describe(&name);
+        let mut download = store.download(&name).await?;
+        check_length(&object, download.bytes, file.stored_bytes)?;
+        let decrypter =
+            (manifest.is_encrypted()).then(|| Decrypter::new(&object, &self.identities));
+        let (expected, path) = (file.clone(), transfer.directory.join(&file.name));
+        let create = move || Target::create(object, expected, decrypter, path);
+        let mut target = store.run(create).await?;
+        while !transfer.has_failed.load(Ordering::Relaxed) {
+            let chunk = download.next().await?;
+            let (before, is_last) = (target.bytes, chunk.is_empty());
+            target = store.run(move || target.write(chunk, is_last)).await?;
+            transfer.progress.advance(target.bytes - before);
+            if is_last {
+                return store.run(move || target.finish()).await.map(Some);
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Target {
+    fn create(
+        object: String,
+        expected: StoredFile,
+        decrypter: Option<Decrypter>,
+        path: PathBuf,
+    ) -> Result<Self> {
+        let mut options = File::options();
+        let file = options.write(true).create_new(true).mode(0o600).open(&path);
+        Ok(Self {
+            object,
+            expected,
+            decrypter,
+            file: file.map_err(|error| Error::io("create", path.display(), &error))?,
+            path: Unfinished(path),
+            bytes: 0,
+            crc32c: 0,
+        })
+    }
+
+    fn write(mut self, chunk: Bytes, is_last: bool) -> Result<Self> {
+        let chunk = match &mut self.decrypter {
+            Some(decrypter) => decrypter.push(&chunk, is_last)?,
+            None => chunk,
+        };
+        self.bytes += chunk.len() as u64;
+        if is_last || self.bytes > self.expected.bytes {
+            check_length(&self.object, self.bytes, self.expected.bytes)?;
+        }
+        self.crc32c = crc32c::crc32c_append(self.crc32c, &chunk);
+        let written = self.file.write_all(&chunk);
+        written.map_err(|error| Error::io("write", self.path.0.display(), &error))?;
+        Ok(self)
+    }
+
+    fn finish(self) -> Result<Unfinished> {
+        if self.crc32c != self.expected.crc32c {
+            return Err(Error::damaged(&self.object, "its checksum is wrong"));
+        }
+        let synced = self.file.sync_all();
+        synced.map_err(|error| Error::io("write", self.path.0.display(), &error))?;
+        Ok(self.path)
+    }
+}
+
+impl Unfinished {
+    fn keep(mut self) {
+        self.0.clear();
+    }
+}
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        if !self.0.as_os_str().is_empty() {
+            // The error that led here is the one to report.
+            let _ = fs::remove_file(&self.0);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    #[test]
+    fn a_full_disk_names_the_file_and_removes_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("1.sst");
+        let expected = StoredFile {
+            name: "1.sst".to_owned(),
+            bytes: 4,
+            crc32c: 0,
+            uploaded_by: String::new(),
+            stored_bytes: 4,
+        };
+        let mut target = Target::create("object".to_owned(), expected, None, path.clone()).unwrap();
+        target.file = File::options().write(true).open("/dev/full").unwrap();
+        let error = target.write("data".into(), false).err().unwrap();
+        assert!(matches!(&error, Error::Full { object, .. } if object.ends_with("1.sst")));
+        assert!(!path.exists());
+    }
+}

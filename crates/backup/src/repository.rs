@@ -1,0 +1,146 @@
+//! A location with the backups of one or more clusters.
+
+use std::fmt;
+use std::sync::Arc;
+
+use object_store::ObjectStore;
+use serde::Serialize;
+use uuid::Uuid;
+
+use crate::document;
+use crate::error::{Error, Result};
+use crate::folder::ClusterFolder;
+use crate::location::Location;
+use crate::s3::S3Settings;
+use crate::store::{Bucket, Directory, Store};
+
+const CLAIMS: &str = "incarnations";
+/// Clusters that an error describes.
+const CLUSTERS_SHOWN_MAX: usize = 20;
+
+/// An opened location.
+#[derive(Debug, Clone)]
+pub struct Repository {
+    store: Store,
+}
+
+/// A restore's claim of an incarnation, which no other restore from the repository may then use.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub struct Claim {
+    /// The new incarnation.
+    pub incarnation: u64,
+    /// The cluster that is restored.
+    pub old_cluster_id: Uuid,
+    /// The cluster that the restore creates.
+    pub new_cluster_id: Uuid,
+    /// The time of the restore, in milliseconds since 1970.
+    pub claimed_ms: u64,
+}
+
+impl Repository {
+    /// Checks the settings, and reads the credentials and the CAs. The location itself is not accessed yet.
+    pub fn open(location: &Location, settings: &S3Settings) -> Result<Self> {
+        settings.check(location)?;
+        let store = match location {
+            Location::Directory(path) => Store::Directory(Directory::new(path)?),
+            Location::S3 { bucket, prefix } => {
+                let (client, secrets) = settings.connect(bucket)?;
+                Store::Bucket(Arc::new(Bucket {
+                    store: Arc::new(client),
+                    prefix: prefix.clone(),
+                    url: location.to_string(),
+                    secrets,
+                    uses_threads: true,
+                }))
+            }
+        };
+        Ok(Self { store })
+    }
+
+    /// A repository on any store, for simulations. It starts no threads, and uses randomness only to encrypt.
+    pub fn on_store(store: Arc<dyn ObjectStore>) -> Self {
+        let store = Store::Bucket(Arc::new(Bucket {
+            store,
+            prefix: String::new(),
+            url: "store:".to_owned(),
+            secrets: Vec::new(),
+            uses_threads: false,
+        }));
+        Self { store }
+    }
+
+    /// The folder of a cluster, which need not exist yet. The first write creates it, and the repository's directory if
+    /// its parent exists.
+    pub fn cluster(&self, id: Uuid) -> ClusterFolder {
+        ClusterFolder::new(self.store.clone(), id)
+    }
+
+    /// The clusters that have a folder. Fails if the directory or the bucket does not exist.
+    pub async fn clusters(&self) -> Result<Vec<Uuid>> {
+        let folders = self.store.folders().await?;
+        let mut ids: Vec<Uuid> = (folders.iter())
+            .filter_map(|name| {
+                name.parse()
+                    .ok()
+                    .filter(|id: &Uuid| id.to_string() == *name)
+            })
+            .collect();
+        ids.sort_unstable();
+        Ok(ids)
+    }
+
+    /// The existing folder of the given cluster, or of the only one.
+    pub async fn find_cluster(&self, id: Option<Uuid>) -> Result<ClusterFolder> {
+        let ids = self.clusters().await?;
+        match (id, &ids[..]) {
+            (None, [only]) => Ok(self.cluster(*only)),
+            (Some(id), _) if ids.contains(&id) => Ok(self.cluster(id)),
+            (_, []) => Err(Error::NotFound(format!(
+                "{self} has no backups; a location is the folder that contains the folders named by cluster ids"
+            ))),
+            (Some(id), _) => Err(Error::NotFound(format!(
+                "{self} has no backups of the cluster {id}, only of:{}",
+                self.describe(&ids).await?
+            ))),
+            (None, _) => Err(Error::Invalid(format!(
+                "{self} has backups of {} clusters; choose one with --cluster-id:{}",
+                ids.len(),
+                self.describe(&ids).await?
+            ))),
+        }
+    }
+
+    /// One line for each cluster.
+    async fn describe(&self, ids: &[Uuid]) -> Result<String> {
+        let mut text = String::new();
+        for id in ids.iter().take(CLUSTERS_SHOWN_MAX) {
+            text += &match self.cluster(*id).backup_ids().await?.last() {
+                Some(newest) => format!("\n  {id}  last backup {newest}"),
+                None => format!("\n  {id}  no backup"),
+            };
+        }
+        if ids.len() > CLUSTERS_SHOWN_MAX {
+            text += &format!("\n  and {} more", ids.len() - CLUSTERS_SHOWN_MAX);
+        }
+        Ok(text)
+    }
+
+    /// The incarnations that restores have claimed, in ascending order.
+    pub async fn claims(&self) -> Result<Vec<u64>> {
+        let listed = self.store.list(CLAIMS, "").await?;
+        let claims = listed.iter().filter_map(|it| it.name.strip_suffix(".json"));
+        Ok(claims.filter_map(|number| number.parse().ok()).collect())
+    }
+
+    /// Claims an incarnation. Returns false if it has been claimed before.
+    pub async fn claim(&self, claim: &Claim) -> Result<bool> {
+        let name = format!("{CLAIMS}/{:020}.json", claim.incarnation);
+        self.store.create(&name, document::encode(claim)).await
+    }
+}
+
+impl fmt::Display for Repository {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.store.describe(""))
+    }
+}

@@ -1,0 +1,217 @@
+//! A segment of the archived log: its name and its bytes.
+
+use bytes::{Buf, BufMut, Bytes};
+use uuid::Uuid;
+
+use crate::cipher::{Decrypter, Encrypter};
+use crate::error::{Error, Result, check_format, check_length};
+use crate::keys::{FINGERPRINT_BYTES, Identities, Recipients};
+use crate::limits::{FORMAT, SEGMENT_BYTES_MAX};
+
+/// Bytes that a segment adds to each entry: its length and its wall time.
+pub const ENTRY_OVERHEAD_BYTES: usize = 12;
+
+const MAGIC: &[u8; 8] = b"ORDOARCH";
+const HEADER_BYTES: usize = 76;
+/// Where the bytes begin that the checksum covers.
+const CHECKED_FROM: usize = 16;
+
+/// A committed log entry.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Entry {
+    /// Its log index.
+    pub index: u64,
+    /// Its wall time in milliseconds since 1970; 0 if it has none.
+    pub wall_time_ms: u64,
+    /// Its encoding, which is opaque to the repository.
+    pub data: Bytes,
+}
+
+impl std::fmt::Debug for Entry {
+    /// Leaves out the data, which has payloads.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "entry {} of {} bytes", self.index, self.data.len())
+    }
+}
+
+/// A segment, as a listing shows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Segment {
+    /// The index of its first entry.
+    pub first: u64,
+    /// The index of its last entry.
+    pub last: u64,
+    /// The lowest wall time of its entries; 0 if none has one.
+    pub earliest_ms: u64,
+    /// The highest wall time of its entries; 0 if none has one.
+    pub latest_ms: u64,
+    /// The length of its object.
+    pub stored_bytes: u64,
+}
+
+impl Segment {
+    /// Its name in `log/`. The last index comes first, so that a listing from an index on has all later entries.
+    pub(crate) fn name(&self) -> String {
+        format!(
+            "{:020}-{:020}-{}-{}.seg",
+            self.last, self.first, self.earliest_ms, self.latest_ms
+        )
+    }
+
+    /// The reverse of [`name`](Self::name).
+    pub(crate) fn parse(name: &str, stored_bytes: u64) -> Option<Self> {
+        let mut numbers = name.strip_suffix(".seg")?.split('-');
+        let mut next = || numbers.next()?.parse::<u64>().ok();
+        let segment = Self {
+            last: next()?,
+            first: next()?,
+            earliest_ms: next()?,
+            latest_ms: next()?,
+            stored_bytes,
+        };
+        let is_range = segment.first <= segment.last && segment.last < u64::MAX;
+        (is_range && segment.name() == name).then_some(segment)
+    }
+
+    fn numbers(&self) -> [u64; 4] {
+        [self.first, self.last, self.earliest_ms, self.latest_ms]
+    }
+}
+
+pub(crate) fn encode(
+    cluster_id: Uuid,
+    entries: &[Entry],
+    recipients: &Recipients,
+) -> Result<(Segment, Bytes)> {
+    let body = encode_entries(entries)?;
+    let mut encrypter = Encrypter::new(recipients);
+    let body = [encrypter.push(body), encrypter.finish()];
+    let fingerprints = recipients.fingerprints();
+    let stored_bytes =
+        HEADER_BYTES + fingerprints.len() * FINGERPRINT_BYTES + body[0].len() + body[1].len();
+    let times = || {
+        entries
+            .iter()
+            .map(|it| it.wall_time_ms)
+            .filter(|ms| *ms > 0)
+    };
+    let segment = Segment {
+        first: entries[0].index,
+        last: entries[entries.len() - 1].index,
+        earliest_ms: times().min().unwrap_or(0),
+        latest_ms: times().max().unwrap_or(0),
+        stored_bytes: stored_bytes as u64,
+    };
+
+    let mut bytes = Vec::with_capacity(stored_bytes);
+    bytes.put_slice(MAGIC);
+    bytes.put_u32_le(FORMAT);
+    bytes.put_u32_le(0);
+    bytes.put_u64_le(segment.stored_bytes);
+    bytes.put_slice(cluster_id.as_bytes());
+    for number in segment.numbers() {
+        bytes.put_u64_le(number);
+    }
+    bytes.put_u32_le(fingerprints.len() as u32);
+    bytes.put_slice(fingerprints.concat().as_bytes());
+    bytes.put_slice(&body[0]);
+    bytes.put_slice(&body[1]);
+    assert_eq!(bytes.len(), stored_bytes, "the header has a fixed length");
+    let checksum = crc32c::crc32c(&bytes[CHECKED_FROM..]);
+    bytes[CHECKED_FROM - 4..CHECKED_FROM].copy_from_slice(&checksum.to_le_bytes());
+    Ok((segment, bytes.into()))
+}
+
+fn encode_entries(entries: &[Entry]) -> Result<Bytes> {
+    if entries.is_empty() {
+        return Err(Error::Invalid("a segment needs an entry".to_owned()));
+    }
+    let is_break = |pair: &&[Entry]| pair[0].index.checked_add(1) != Some(pair[1].index);
+    if let Some([before, after]) = entries.windows(2).find(is_break) {
+        return Err(Error::Invalid(format!(
+            "a segment's entries must be consecutive, but {} follows {}",
+            after.index, before.index
+        )));
+    }
+    let lengths = entries.iter().map(|entry| entry.data.len());
+    let length = lengths.sum::<usize>() + entries.len() * ENTRY_OVERHEAD_BYTES;
+    if length > SEGMENT_BYTES_MAX {
+        return Err(Error::Invalid(format!(
+            "a segment has {length} bytes; the limit is {SEGMENT_BYTES_MAX}"
+        )));
+    }
+    let mut body = Vec::with_capacity(length);
+    for entry in entries {
+        body.put_u32_le(entry.data.len() as u32);
+        body.put_u64_le(entry.wall_time_ms);
+        body.put_slice(&entry.data);
+    }
+    Ok(body.into())
+}
+
+/// Decodes the object that is stored under the name of `segment` in the folder of `cluster_id`.
+pub(crate) fn decode(
+    object: &str,
+    cluster_id: Uuid,
+    segment: &Segment,
+    bytes: Bytes,
+    identities: &Identities,
+) -> Result<Vec<Entry>> {
+    let mut rest = check_frame(object, bytes)?;
+    let owner = Uuid::from_u128(rest.get_u128());
+    if owner != cluster_id {
+        let what = format!("it belongs to the cluster {owner}");
+        return Err(Error::damaged(object, what));
+    }
+    let numbers: [u64; 4] = std::array::from_fn(|_| rest.get_u64_le());
+    if numbers != segment.numbers() {
+        let [first, last, ..] = numbers;
+        let what = format!("it was written under another name, for entries {first} to {last}");
+        return Err(Error::damaged(object, what));
+    }
+    let keys_bytes = rest.get_u32_le() as usize * FINGERPRINT_BYTES;
+    let malformed = || Error::damaged(object, "its contents do not match its header");
+    let fingerprints: Vec<String> = (rest.get(..keys_bytes).ok_or_else(malformed)?)
+        .chunks(FINGERPRINT_BYTES)
+        .map(|digits| digits.escape_ascii().to_string())
+        .collect();
+    rest.advance(keys_bytes);
+    identities.check(object, &fingerprints)?;
+    if !fingerprints.is_empty() {
+        rest = Decrypter::new(object, identities).push(&rest, true)?;
+    }
+    decode_entries(segment, rest).ok_or_else(malformed)
+}
+
+/// Checks the format, the length and the checksum, and returns the bytes after them.
+fn check_frame(object: &str, bytes: Bytes) -> Result<Bytes> {
+    if bytes.len() < HEADER_BYTES {
+        return Err(Error::truncated(object, bytes.len() as u64));
+    }
+    let mut rest = bytes.clone();
+    if rest.split_to(MAGIC.len()) != MAGIC[..] {
+        return Err(Error::damaged(object, "it is not a log segment"));
+    }
+    check_format(object, rest.get_u32_le().into())?;
+    let checksum = rest.get_u32_le();
+    check_length(object, bytes.len() as u64, rest.get_u64_le())?;
+    match crc32c::crc32c(&bytes[CHECKED_FROM..]) == checksum {
+        true => Ok(rest),
+        false => Err(Error::damaged(object, "its checksum is wrong")),
+    }
+}
+
+fn decode_entries(segment: &Segment, mut body: Bytes) -> Option<Vec<Entry>> {
+    let mut entries = Vec::new();
+    for index in segment.first..=segment.last {
+        let length = body.try_get_u32_le().ok()? as usize;
+        let wall_time_ms = body.try_get_u64_le().ok()?;
+        let data = (length <= body.len()).then(|| body.split_to(length))?;
+        entries.push(Entry {
+            index,
+            wall_time_ms,
+            data,
+        });
+    }
+    body.is_empty().then_some(entries)
+}

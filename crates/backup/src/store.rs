@@ -1,0 +1,231 @@
+//! Objects by name, in a directory or a bucket. Names are relative to the repository, with `/` between folders.
+
+mod bucket;
+mod directory;
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+
+pub(crate) use bucket::{Bucket, root_cause};
+pub(crate) use directory::{Directory, sync_directory};
+
+use crate::error::{Error, Result, check_length};
+use crate::limits::{CHUNK_BYTES, LISTED_MAX, OBJECT_BYTES_MAX};
+
+/// Where objects are kept. An object appears completely or not at all, and is durable once its write has returned.
+#[derive(Clone)]
+pub(crate) enum Store {
+    Directory(Directory),
+    Bucket(Arc<Bucket>),
+}
+
+/// An object in a listing.
+pub(crate) struct Listed {
+    /// Its name within the folder.
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
+}
+
+/// An object that is being read.
+pub(crate) struct Download {
+    pub(crate) bytes: u64,
+    chunks: BoxStream<'static, Result<Bytes>>,
+}
+
+/// An object that is being written. Dropping it discards what was written.
+pub(crate) enum Upload {
+    Directory(directory::Upload),
+    Bucket(bucket::Upload),
+}
+
+impl Store {
+    /// The path or URL of an object, for people; of the repository for an empty name.
+    pub(crate) fn describe(&self, name: &str) -> String {
+        match self {
+            Self::Directory(directory) => directory.path(name).display().to_string(),
+            Self::Bucket(bucket) => bucket.describe(name),
+        }
+    }
+
+    /// Runs work that blocks or computes for long: on another thread, except in a simulation.
+    pub(crate) async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> T {
+        match self {
+            Self::Bucket(bucket) if !bucket.uses_threads => work(),
+            _ => blocking(work).await,
+        }
+    }
+
+    /// The folders at the top. Fails if the directory or the bucket does not exist.
+    pub(crate) async fn folders(&self) -> Result<Vec<String>> {
+        match self {
+            Self::Directory(directory) => directory.folders().await,
+            Self::Bucket(bucket) => bucket.folders().await,
+        }
+    }
+
+    /// The objects in a folder whose names sort after `after`, ordered by name. A missing folder is empty.
+    pub(crate) async fn list(&self, folder: &str, after: &str) -> Result<Vec<Listed>> {
+        let mut listed = match self {
+            Self::Directory(directory) => directory.list(folder, after).await?,
+            Self::Bucket(bucket) => bucket.list(folder, after).await?,
+        };
+        if listed.len() > LISTED_MAX {
+            return Err(Error::Io {
+                action: "list",
+                object: self.describe(folder),
+                cause: format!("it has more than {LISTED_MAX} objects"),
+            });
+        }
+        listed.sort_unstable_by(|a, b| a.name.cmp(&b.name));
+        Ok(listed)
+    }
+
+    /// Starts to read an object. Fails with [`Error::Missing`] if there is none.
+    pub(crate) async fn download(&self, name: &str) -> Result<Download> {
+        match self {
+            Self::Directory(directory) => directory.download(name).await,
+            Self::Bucket(bucket) => bucket.download(name).await,
+        }
+    }
+
+    /// Reads a whole object.
+    pub(crate) async fn get(&self, name: &str) -> Result<Bytes> {
+        let object = self.describe(name);
+        let mut download = self.download(name).await?;
+        if download.bytes > OBJECT_BYTES_MAX as u64 {
+            let what = format!(
+                "it has {} bytes; the limit is {OBJECT_BYTES_MAX}",
+                download.bytes
+            );
+            return Err(Error::damaged(&object, what));
+        }
+        let bytes = download.read(download.bytes as usize).await?;
+        check_length(&object, bytes.len() as u64, download.bytes)?;
+        Ok(bytes)
+    }
+
+    pub(crate) async fn exists(&self, name: &str) -> Result<bool> {
+        match self.download(name).await {
+            Ok(_) => Ok(true),
+            Err(Error::Missing { .. }) => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Starts to write an object, which replaces any of that name.
+    pub(crate) async fn upload(&self, name: &str) -> Result<Upload> {
+        Ok(match self {
+            Self::Directory(directory) => Upload::Directory(directory.upload(name).await?),
+            Self::Bucket(bucket) => Upload::Bucket(bucket.upload(name)),
+        })
+    }
+
+    /// Writes a whole object, which replaces any of that name.
+    pub(crate) async fn put(&self, name: &str, bytes: Bytes) -> Result<()> {
+        let mut upload = self.upload(name).await?;
+        let written = upload.write(bytes).await;
+        upload.end(written).await
+    }
+
+    /// Writes a small object unless the name is taken. Returns true if it did.
+    pub(crate) async fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
+        match self {
+            Self::Directory(directory) => directory.create(name, bytes).await,
+            Self::Bucket(bucket) => bucket.create(name, bytes).await,
+        }
+    }
+
+    /// Deletes objects of a folder, durably. Those that do not exist are skipped.
+    pub(crate) async fn delete(&self, folder: &str, names: Vec<String>) -> Result<()> {
+        match self {
+            _ if names.is_empty() => Ok(()),
+            Self::Directory(directory) => directory.delete(folder, names).await,
+            Self::Bucket(bucket) => bucket.delete(folder, names).await,
+        }
+    }
+
+    /// Deletes what writers that crashed before this time have left in a folder.
+    pub(crate) async fn sweep(&self, folder: &str, before_ms: u64) -> Result<()> {
+        match self {
+            Self::Directory(directory) => directory.sweep(folder, before_ms).await,
+            // The client cannot list unfinished multipart uploads; a lifecycle rule of the bucket removes them.
+            Self::Bucket(_) => Ok(()),
+        }
+    }
+}
+
+impl std::fmt::Debug for Store {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.describe(""))
+    }
+}
+
+impl Download {
+    /// The next chunk; empty at the end.
+    pub(crate) async fn next(&mut self) -> Result<Bytes> {
+        self.read(CHUNK_BYTES).await
+    }
+
+    /// Reads at least this many bytes, or all that remain.
+    async fn read(&mut self, bytes: usize) -> Result<Bytes> {
+        let mut gathered = BytesMut::new();
+        while gathered.len() < bytes
+            && let Some(chunk) = self.chunks.next().await.transpose()?
+        {
+            if gathered.is_empty() && chunk.len() >= bytes {
+                return Ok(chunk);
+            }
+            gathered.reserve(bytes - gathered.len());
+            gathered.extend_from_slice(&chunk);
+        }
+        Ok(gathered.freeze())
+    }
+}
+
+impl Upload {
+    pub(crate) async fn write(&mut self, chunk: Bytes) -> Result<()> {
+        match self {
+            Self::Directory(upload) => upload.write(chunk).await,
+            Self::Bucket(upload) => upload.write(chunk).await,
+        }
+    }
+
+    /// Gives the object its name if `written` is a success, and discards it otherwise.
+    pub(crate) async fn end<T>(self, written: Result<T>) -> Result<T> {
+        match self {
+            Self::Directory(upload) => {
+                let value = written?;
+                upload.finish(true).await?;
+                Ok(value)
+            }
+            Self::Bucket(mut upload) => {
+                let finished = match written {
+                    Ok(value) => upload.finish().await.map(|()| value),
+                    failed => failed,
+                };
+                upload.abort().await;
+                finished
+            }
+        }
+    }
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    joined(tokio::task::spawn_blocking(work)).await
+}
+
+/// Awaits a task that nobody aborts, and passes on its panic.
+pub(crate) async fn joined<T>(task: impl Future<Output = Result<T, tokio::task::JoinError>>) -> T {
+    match task.await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(value) => value,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down, and will drop the caller too.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}

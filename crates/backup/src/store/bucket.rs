@@ -1,0 +1,265 @@
+//! Objects in an object store.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use object_store::path::Path;
+use object_store::{
+    MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutPayload, PutPayloadMut,
+};
+
+use super::{Download, Listed};
+use crate::error::{Error, Result};
+use crate::limits::{LISTED_MAX, PART_BYTES};
+
+/// Characters of a server's text that an error repeats.
+const QUOTED_MAX: usize = 300;
+
+/// A prefix in an object store.
+pub(crate) struct Bucket {
+    pub(crate) store: Arc<dyn ObjectStore>,
+    /// Without slashes around it; may be empty.
+    pub(crate) prefix: String,
+    /// The location, for people.
+    pub(crate) url: String,
+    /// Texts that are removed from errors.
+    pub(crate) secrets: Vec<String>,
+    pub(crate) uses_threads: bool,
+}
+
+/// An object that is written with one request if it is small, and in parts otherwise.
+pub(crate) struct Upload {
+    bucket: Arc<Bucket>,
+    name: String,
+    part: PutPayloadMut,
+    multipart: Option<Box<dyn MultipartUpload>>,
+}
+
+impl Bucket {
+    pub(super) fn describe(&self, name: &str) -> String {
+        match name {
+            "" => self.url.clone(),
+            name => format!("{}/{name}", self.url),
+        }
+    }
+
+    fn path(&self, name: &str) -> Result<Path> {
+        Path::parse(format!("{}/{name}", self.prefix))
+            .map_err(|_| Error::Invalid(format!("{:?} is not a valid name", self.describe(name))))
+    }
+
+    pub(super) async fn folders(&self) -> Result<Vec<String>> {
+        let listed = self.store.list_with_delimiter(Some(&self.path("")?)).await;
+        let listed = listed.map_err(|error| self.failed("list", "", &error))?;
+        let names = listed.common_prefixes.iter().filter_map(Path::filename);
+        Ok(names.map(str::to_owned).collect())
+    }
+
+    pub(super) async fn list(&self, folder: &str, after: &str) -> Result<Vec<Listed>> {
+        let path = self.path(folder)?;
+        let mut objects = match after {
+            "" => self.store.list(Some(&path)),
+            after => (self.store).list_with_offset(Some(&path), &path.clone().join(after)),
+        };
+        let mut listed = Vec::new();
+        while listed.len() <= LISTED_MAX
+            && let Some(object) = objects.next().await
+        {
+            let object = object.map_err(|error| self.failed("list", folder, &error))?;
+            if object.location.parent().as_ref() == Some(&path) {
+                listed.extend(object.location.filename().map(|name| Listed {
+                    name: name.to_owned(),
+                    bytes: object.size,
+                }));
+            }
+        }
+        Ok(listed)
+    }
+
+    pub(super) async fn download(self: &Arc<Self>, name: &str) -> Result<Download> {
+        let found = self.store.get(&self.path(name)?).await;
+        let found = found.map_err(|error| self.failed("read", name, &error))?;
+        let (bucket, name, bytes) = (Arc::clone(self), name.to_owned(), found.meta.size);
+        let chunks =
+            (found.into_stream()).map_err(move |error| bucket.failed("read", &name, &error));
+        let chunks = chunks.fuse().boxed();
+        Ok(Download { bytes, chunks })
+    }
+
+    pub(super) fn upload(self: &Arc<Self>, name: &str) -> Upload {
+        Upload {
+            bucket: Arc::clone(self),
+            name: name.to_owned(),
+            part: PutPayloadMut::new(),
+            multipart: None,
+        }
+    }
+
+    pub(super) async fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
+        let (path, mode) = (self.path(name)?, PutMode::Create.into());
+        match self.store.put_opts(&path, bytes.into(), mode).await {
+            Ok(_) => Ok(true),
+            Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
+            Err(error) => Err(self.failed("write", name, &error)),
+        }
+    }
+
+    pub(super) async fn delete(&self, folder: &str, names: Vec<String>) -> Result<()> {
+        let path = self.path(folder)?;
+        let paths = stream::iter(names).map(move |name| Ok(Path::parse(format!("{path}/{name}"))?));
+        let mut deleted = self.store.delete_stream(paths.boxed());
+        while let Some(result) = deleted.next().await {
+            match result.map_err(|error| self.failed("delete from", folder, &error)) {
+                Ok(_) | Err(Error::Missing { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Classifies an error. The client keeps the status and the body of an answer only in its text. Of the body, only
+    /// the code and the message are repeated: the rest may echo the request with its session token.
+    fn failed(&self, action: &'static str, name: &str, error: &object_store::Error) -> Error {
+        use object_store::Error as Failure;
+        let (object, text) = (self.describe(name), error.to_string());
+        let status = between(&text, "status code: ", ":");
+        // A refused deletion is one item of a successful answer.
+        let code = between(&text, "<Code>", "</Code>").or_else(|| between(&text, "(code: ", ")"));
+        let cause = match status.or(code) {
+            Some(_) => {
+                let parts = [status, code, between(&text, "<Message>", "</Message>")];
+                let parts: Vec<&str> = parts.into_iter().flatten().collect();
+                format!("the bucket answered {}", self.quote(&parts.join(": ")))
+            }
+            None => self.quote(&root_cause(error)),
+        };
+        let number = status.and_then(|status| status.get(..3)?.parse::<u16>().ok());
+        let is_denied = matches!(
+            error,
+            Failure::PermissionDenied { .. } | Failure::Unauthenticated { .. }
+        ) || matches!(number, Some(401 | 403))
+            || matches!(code, Some("AccessDenied" | "ExpiredToken" | "InvalidToken"));
+        match (number, code) {
+            (_, Some("NoSuchBucket")) => Error::NotFound(format!(
+                "the bucket of {} does not exist: {cause}",
+                self.url
+            )),
+            (Some(507), _) | (_, Some("QuotaExceeded")) => Error::Full { object, cause },
+            _ if is_denied => Error::Denied {
+                action,
+                object,
+                cause,
+            },
+            _ if matches!(error, Failure::NotFound { .. }) && action != "write" => {
+                Error::Missing { object }
+            }
+            (None, None) if cause.contains("certificate") => Error::Denied {
+                action,
+                object,
+                cause: format!("{cause} (a private CA must be given as the S3 CA)"),
+            },
+            (None, None) | (Some(408 | 429 | 500 | 502..), _) => Error::Unavailable {
+                action,
+                object,
+                cause,
+            },
+            _ => Error::Io {
+                action,
+                object,
+                cause,
+            },
+        }
+    }
+
+    /// Makes a server's text short, printable and free of secrets.
+    fn quote(&self, text: &str) -> String {
+        let hide = |text: String, secret: &String| text.replace(secret, "[secret]");
+        let text = self.secrets.iter().fold(text.to_owned(), hide);
+        let printable = |c: char| if c.is_ascii_graphic() { c } else { ' ' };
+        text.chars().take(QUOTED_MAX).map(printable).collect()
+    }
+}
+
+impl Upload {
+    pub(super) async fn write(&mut self, mut chunk: Bytes) -> Result<()> {
+        while !chunk.is_empty() {
+            if self.part.content_length() == PART_BYTES {
+                self.send_part().await?;
+            }
+            // Some servers require parts of equal length.
+            let room = PART_BYTES - self.part.content_length();
+            self.part.push(chunk.split_to(room.min(chunk.len())));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn finish(&mut self) -> Result<()> {
+        if self.multipart.is_some() {
+            self.send_part().await?;
+        }
+        let (path, part) = (self.bucket.path(&self.name)?, self.take_part());
+        let finished = match &mut self.multipart {
+            Some(multipart) => multipart.complete().await,
+            None => self.bucket.store.put(&path, part).await,
+        };
+        finished.map_err(|error| self.bucket.failed("write", &self.name, &error))?;
+        self.multipart = None;
+        Ok(())
+    }
+
+    /// Discards the parts of an unfinished upload.
+    pub(super) async fn abort(&mut self) {
+        if let Some(multipart) = self.multipart.take() {
+            abort(Arc::clone(&self.bucket), self.name.clone(), multipart).await;
+        }
+    }
+
+    fn take_part(&mut self) -> PutPayload {
+        std::mem::take(&mut self.part).freeze()
+    }
+
+    async fn send_part(&mut self) -> Result<()> {
+        let (path, part) = (self.bucket.path(&self.name)?, self.take_part());
+        let failed = |error| self.bucket.failed("write", &self.name, &error);
+        let multipart = match &mut self.multipart {
+            Some(multipart) => multipart,
+            None => {
+                let started = self.bucket.store.put_multipart(&path).await;
+                self.multipart.insert(started.map_err(failed)?)
+            }
+        };
+        multipart.put_part(part).await.map_err(failed)
+    }
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        if let Some(multipart) = self.multipart.take()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(abort(
+                Arc::clone(&self.bucket),
+                self.name.clone(),
+                multipart,
+            ));
+        }
+    }
+}
+
+async fn abort(bucket: Arc<Bucket>, name: String, mut multipart: Box<dyn MultipartUpload>) {
+    if let Err(error) = multipart.abort().await {
+        let error = bucket.failed("abort the upload of", &name, &error);
+        tracing::warn!(%error, "the parts of an upload remain in the bucket");
+    }
+}
+
+/// The text of the innermost cause, such as "Connection refused".
+pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
+    let causes = std::iter::successors(Some(error), |error| error.source());
+    causes.last().unwrap_or(error).to_string()
+}
+
+fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
+    Some(text.split_once(start)?.1.split_once(end)?.0)
+}

@@ -1,0 +1,237 @@
+//! Objects as files.
+//!
+//! `object_store` has a local file system too, but it leaves the permissions to the umask and reads 8 KiB at a time.
+
+use std::fs::{self, DirBuilder, DirEntry, File};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use tempfile::NamedTempFile;
+
+use super::{Download, Listed, blocking};
+use crate::error::{Error, Result};
+use crate::limits::{CHUNK_BYTES, LISTED_MAX};
+
+/// Begins the name of a file that is not complete yet.
+const TEMPORARY: &str = ".ordo-partial-";
+
+/// A repository's directory. Its folders get mode 0700, and its files 0600.
+#[derive(Clone)]
+pub(crate) struct Directory(Arc<Path>);
+
+/// A file under a temporary name.
+pub(crate) struct Upload {
+    file: Arc<NamedTempFile>,
+    path: PathBuf,
+}
+
+impl Directory {
+    pub(crate) fn new(root: &Path) -> Result<Self> {
+        let root = std::path::absolute(root).map_err(failed("find", root))?;
+        Ok(Self(root.into()))
+    }
+
+    pub(super) fn path(&self, name: &str) -> PathBuf {
+        match name {
+            "" => self.0.to_path_buf(),
+            name => self.0.join(name),
+        }
+    }
+
+    pub(super) async fn folders(&self) -> Result<Vec<String>> {
+        let root = self.path("");
+        blocking(move || {
+            if !root.try_exists().map_err(failed("list", &root))? {
+                let text = format!("the directory {} does not exist", root.display());
+                return Err(Error::NotFound(text));
+            }
+            scan(&root, |name, entry| {
+                Ok(entry.path().is_dir().then_some(name))
+            })
+        })
+        .await
+    }
+
+    pub(super) async fn list(&self, folder: &str, after: &str) -> Result<Vec<Listed>> {
+        let (folder, after) = (self.path(folder), after.to_owned());
+        blocking(move || {
+            scan(&folder, |name, entry| {
+                if name <= after || name.starts_with('.') {
+                    return Ok(None);
+                }
+                let metadata = fs::metadata(entry.path())?;
+                let bytes = metadata.len();
+                Ok(metadata.is_file().then_some(Listed { name, bytes }))
+            })
+        })
+        .await
+    }
+
+    pub(super) async fn download(&self, name: &str) -> Result<Download> {
+        let path = self.path(name);
+        blocking(move || {
+            let file = File::open(&path).map_err(|error| match error.kind() {
+                ErrorKind::NotFound => Error::Missing {
+                    object: path.display().to_string(),
+                },
+                _ => failed("read", &path)(error),
+            })?;
+            let bytes = file.metadata().map_err(failed("read", &path))?.len();
+            let chunks = stream::try_unfold((file, path), move |(file, path)| {
+                blocking(move || {
+                    let mut chunk = Vec::with_capacity(bytes.min(CHUNK_BYTES as u64) as usize);
+                    let read = (&file).take(CHUNK_BYTES as u64).read_to_end(&mut chunk);
+                    let is_more = read.map_err(failed("read", &path))? > 0;
+                    Ok(is_more.then(|| (Bytes::from(chunk), (file, path))))
+                })
+            });
+            let chunks = chunks.fuse().boxed();
+            Ok(Download { bytes, chunks })
+        })
+        .await
+    }
+
+    pub(super) async fn upload(&self, name: &str) -> Result<Upload> {
+        let (root, path) = (self.path(""), self.path(name));
+        blocking(move || {
+            let folder = folder_of(&path);
+            create_folder(&root, folder)?;
+            let file = NamedTempFile::with_prefix_in(TEMPORARY, folder);
+            let file = Arc::new(file.map_err(failed("write", &path))?);
+            Ok(Upload { file, path })
+        })
+        .await
+    }
+
+    pub(super) async fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
+        let upload = self.upload(name).await?;
+        upload.write(bytes).await?;
+        upload.finish(false).await
+    }
+
+    pub(super) async fn delete(&self, folder: &str, names: Vec<String>) -> Result<()> {
+        let folder = self.path(folder);
+        blocking(move || {
+            for name in names {
+                let path = folder.join(name);
+                unless_missing(fs::remove_file(&path)).map_err(failed("delete", &path))?;
+            }
+            sync_directory(&folder)
+        })
+        .await
+    }
+
+    pub(super) async fn sweep(&self, folder: &str, before_ms: u64) -> Result<()> {
+        let (path, before) = (self.path(folder), Duration::from_millis(before_ms));
+        let names = blocking(move || {
+            scan(&path, |name, entry| {
+                let is_abandoned = name.starts_with(TEMPORARY)
+                    && (entry.metadata()?.modified()?.duration_since(UNIX_EPOCH))
+                        .is_ok_and(|modified| modified < before);
+                Ok(is_abandoned.then_some(name))
+            })
+        })
+        .await?;
+        match names.is_empty() {
+            true => Ok(()),
+            false => self.delete(folder, names).await,
+        }
+    }
+}
+
+impl Upload {
+    pub(super) async fn write(&self, chunk: Bytes) -> Result<()> {
+        let file = Arc::clone(&self.file);
+        let written = blocking(move || file.as_file().write_all(&chunk)).await;
+        written.map_err(failed("write", &self.path))
+    }
+
+    /// Syncs the file and renames it. Returns false if the name is taken and `replace` is not set.
+    pub(super) async fn finish(self, replace: bool) -> Result<bool> {
+        let Self { file, path } = self;
+        let file = Arc::into_inner(file).expect("every write has ended");
+        blocking(move || {
+            file.as_file().sync_all().map_err(failed("write", &path))?;
+            let renamed = match replace {
+                true => file.persist(&path),
+                false => file.persist_noclobber(&path),
+            };
+            match renamed {
+                Ok(_) => sync_directory(folder_of(&path)).map(|()| true),
+                Err(refused) if !replace && refused.error.kind() == ErrorKind::AlreadyExists => {
+                    Ok(false)
+                }
+                Err(refused) => Err(failed("write", &path)(refused.error)),
+            }
+        })
+        .await
+    }
+}
+
+pub(crate) fn sync_directory(path: &Path) -> Result<()> {
+    let synced = File::open(path).and_then(|directory| directory.sync_all());
+    synced.map_err(failed("sync", path))
+}
+
+/// Creates a folder and those above it, up to the root. The root's parent is not created: if it is missing, a volume is
+/// probably not mounted, and the backup would fill the disk below it.
+fn create_folder(root: &Path, folder: &Path) -> Result<()> {
+    if folder.is_dir() {
+        return Ok(());
+    }
+    let parent = folder_of(folder);
+    if folder != root {
+        create_folder(root, parent)?;
+    }
+    match DirBuilder::new().mode(0o700).create(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => Err(Error::NotFound(format!(
+            "cannot create {}: the directory {} does not exist; create or mount it",
+            folder.display(),
+            parent.display()
+        ))),
+        Err(error) if !folder.is_dir() => Err(failed("create the directory", folder)(error)),
+        _ => sync_directory(parent),
+    }
+}
+
+/// Collects what `pick` returns for a folder's entries, up to one more than the limit.
+fn scan<T>(
+    folder: &Path,
+    pick: impl Fn(String, &DirEntry) -> io::Result<Option<T>>,
+) -> Result<Vec<T>> {
+    let collect = || -> io::Result<Vec<T>> {
+        let mut picked = Vec::new();
+        for entry in unless_missing(fs::read_dir(folder))?.into_iter().flatten() {
+            let entry = entry?;
+            if let Ok(name) = entry.file_name().into_string() {
+                // An entry may be deleted meanwhile.
+                picked.extend(unless_missing(pick(name, &entry))?.flatten());
+            }
+            if picked.len() > LISTED_MAX {
+                break;
+            }
+        }
+        Ok(picked)
+    };
+    collect().map_err(failed("list", folder))
+}
+
+fn unless_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().unwrap_or(path)
+}
+
+fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
+    move |error| Error::io(action, path.display(), &error)
+}

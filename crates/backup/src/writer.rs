@@ -1,0 +1,366 @@
+//! Writing backups, segments and gaps.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::BoxStream;
+use tokio::time::Instant;
+
+use crate::cipher::Encrypter;
+use crate::error::{Error, Result, SourceError};
+use crate::folder::{BACKUPS, ClusterFolder, FILES, GAPS, Gap, LOG, PENDING, json_name};
+use crate::keys::Recipients;
+use crate::limits::ID_ATTEMPTS_MAX;
+use crate::manifest::{
+    Manifest, Pending, SnapshotFile, SnapshotInfo, StoredFile, check_names, content_name, id_at,
+};
+use crate::progress::Progress;
+use crate::segment::{Entry, Segment};
+use crate::store::Upload;
+use crate::{document, segment};
+
+/// The CRC-32C of every file that ends with the CRC-32C of its other bytes, as a snapshot's own manifest does. It says
+/// nothing about the contents, so such a file is never reused.
+const CRC32C_RESIDUE: u32 = 0x4867_4bc7;
+
+/// Time that a throttled upload may catch up on after a delay.
+const BURST: Duration = Duration::from_millis(250);
+
+/// The files of a snapshot, on this machine or on a node.
+pub trait SnapshotSource: Send {
+    /// All files.
+    fn files(&self) -> Vec<SnapshotFile>;
+
+    /// The contents of one file. Files are read one at a time and in order; those that can be reused are skipped.
+    fn read<'a>(&'a mut self, file: &'a SnapshotFile) -> BoxStream<'a, Result<Bytes, SourceError>>;
+}
+
+/// How a backup is uploaded.
+#[derive(Debug, Clone, Default)]
+pub struct BackupOptions {
+    /// Most bytes per second that are read from the source.
+    pub rate: Option<NonZeroU64>,
+    /// Uploads every file, even if an earlier backup has it.
+    pub full: bool,
+    /// Counts the bytes of the files that are uploaded.
+    pub progress: Progress,
+}
+
+/// A backup that was just written.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Created {
+    /// Its manifest.
+    pub manifest: Manifest,
+    /// Files that were uploaded.
+    pub uploaded_files: u64,
+    /// Their total length.
+    pub uploaded_bytes: u64,
+    /// Files that it shares with earlier backups.
+    pub reused_files: u64,
+    /// Their total length.
+    pub reused_bytes: u64,
+}
+
+/// Writes to the folder of one cluster.
+#[derive(Debug, Clone)]
+pub struct Writer {
+    folder: ClusterFolder,
+    recipients: Recipients,
+}
+
+impl Writer {
+    pub(crate) fn new(folder: ClusterFolder, recipients: Recipients) -> Self {
+        Self { folder, recipients }
+    }
+
+    /// The folder that is written.
+    pub fn folder(&self) -> &ClusterFolder {
+        &self.folder
+    }
+
+    /// Archives consecutive entries as one segment. It may repeat entries of other segments.
+    pub async fn append(&self, entries: Vec<Entry>) -> Result<Segment> {
+        let (store, id, recipients) = (
+            &self.folder.store,
+            self.folder.id(),
+            self.recipients.clone(),
+        );
+        let encode = move || segment::encode(id, &entries, &recipients);
+        let (segment, bytes) = store.run(encode).await?;
+        let name = self.folder.object(LOG, &segment.name());
+        store.put(&name, bytes).await?;
+        Ok(segment)
+    }
+
+    /// Records that entries will never be archived.
+    pub async fn record_gap(&self, gap: Gap) -> Result<()> {
+        if gap.first > gap.last {
+            let text = format!("a gap cannot be from {} to {}", gap.first, gap.last);
+            return Err(Error::Invalid(text));
+        }
+        let name = self.folder.object(GAPS, &gap.name());
+        self.folder.store.put(&name, document::encode(&gap)).await
+    }
+
+    /// Uploads the files that no earlier backup has, and then the manifest. `now_ms` gives the backup its id.
+    ///
+    /// A failed backup deletes its files if it can. Otherwise, or if the future is dropped, a later prune does.
+    pub async fn backup(
+        &self,
+        source: &mut dyn SnapshotSource,
+        info: SnapshotInfo,
+        now_ms: u64,
+        options: &BackupOptions,
+    ) -> Result<Created> {
+        let files = source.files();
+        check_names(files.iter().map(|file| file.name.as_str()))
+            .map_err(|what| Error::Invalid(format!("the snapshot is invalid: {what}")))?;
+        let mut manifest = Manifest {
+            id: self.begin(&files, info.index, now_ms).await?,
+            cluster_id: self.folder.id(),
+            created_ms: now_ms,
+            snapshot: info,
+            recipients: self.recipients.fingerprints(),
+            files: Vec::with_capacity(files.len()),
+        };
+        if let Err(error) = self.add_files(&mut manifest, source, &files, options).await {
+            self.discard(&manifest).await;
+            return Err(error);
+        }
+        self.commit(&manifest).await?;
+
+        let uploaded = (manifest.files.iter()).filter(|file| file.uploaded_by == manifest.id);
+        let (uploaded_files, uploaded_bytes) = uploaded.fold((0, 0), |(count, bytes), file| {
+            (count + 1, bytes + file.bytes)
+        });
+        Ok(Created {
+            uploaded_files,
+            uploaded_bytes,
+            reused_files: manifest.files.len() as u64 - uploaded_files,
+            reused_bytes: manifest.bytes() - uploaded_bytes,
+            manifest,
+        })
+    }
+
+    /// Takes an id, and tells prunes which files to keep. That must precede the choice of files to reuse.
+    async fn begin(&self, files: &[SnapshotFile], index: u64, now_ms: u64) -> Result<String> {
+        let pending = document::encode(&Pending {
+            created_ms: now_ms,
+            index,
+            files: files.iter().map(|file| self.content_name(file)).collect(),
+        });
+        let (folder, store) = (&self.folder, &self.folder.store);
+        for attempt in 0..ID_ATTEMPTS_MAX {
+            let id = id_at(now_ms.saturating_add(attempt * 1_000));
+            let name = json_name(&id);
+            if store
+                .create(&folder.object(PENDING, &name), pending.clone())
+                .await?
+            {
+                if !store.exists(&folder.object(BACKUPS, &name)).await? {
+                    return Ok(id);
+                }
+                folder.delete(PENDING, vec![name]).await?;
+            }
+        }
+        Err(self.interrupted(format!(
+            "{ID_ATTEMPTS_MAX} other backups started at the same time"
+        )))
+    }
+
+    async fn add_files(
+        &self,
+        manifest: &mut Manifest,
+        source: &mut dyn SnapshotSource,
+        files: &[SnapshotFile],
+        options: &BackupOptions,
+    ) -> Result<()> {
+        let mut reusable = match options.full {
+            true => BTreeMap::new(),
+            false => self.reusable().await?,
+        };
+        let is_new = |file: &&SnapshotFile| !reusable.contains_key(&self.content_name(file));
+        let lengths = files.iter().filter(is_new).map(|file| file.bytes);
+        options.progress.start(lengths.fold(0, u64::saturating_add));
+        let mut pace = Pace {
+            options,
+            due: Instant::now(),
+        };
+        for file in files {
+            if let Some(stored) = reusable.remove(&self.content_name(file)) {
+                manifest.files.push(stored);
+                continue;
+            }
+            let mut stored = StoredFile {
+                name: file.name.clone(),
+                bytes: file.bytes,
+                crc32c: file.crc32c,
+                uploaded_by: manifest.id.clone(),
+                stored_bytes: 0,
+            };
+            let name = self.folder.object(FILES, &manifest.object_name(&stored));
+            let mut upload = self.folder.store.upload(&name).await?;
+            let copied = self.copy(source, file, &mut upload, &mut pace).await;
+            stored.stored_bytes = upload.end(copied).await?;
+            manifest.files.push(stored);
+        }
+        self.check_pending(&manifest.id).await
+    }
+
+    /// The files of finished backups whose objects exist with the right length, by content name. Other objects are not
+    /// reused, because a prune may be deleting them.
+    async fn reusable(&self) -> Result<BTreeMap<String, StoredFile>> {
+        let backups = self.folder.backups().await?.readable;
+        let listed = self.folder.list(FILES).await?;
+        let lengths: BTreeMap<_, _> = listed.into_iter().map(|it| (it.name, it.bytes)).collect();
+        let mut reusable = BTreeMap::new();
+        // The newest upload wins, so that a full backup replaces a damaged object for later ones.
+        for backup in &backups {
+            for file in &backup.files {
+                let name = content_name(&file.name, file.bytes, file.crc32c, &backup.recipients);
+                let is_newer = |known: &StoredFile| known.uploaded_by < file.uploaded_by;
+                if file.crc32c != CRC32C_RESIDUE
+                    && lengths.get(&backup.object_name(file)) == Some(&file.stored_bytes)
+                    && reusable.get(&name).is_none_or(is_newer)
+                {
+                    reusable.insert(name, file.clone());
+                }
+            }
+        }
+        Ok(reusable)
+    }
+
+    /// Copies a file and checks it against its description. Returns the length of its object.
+    async fn copy(
+        &self,
+        source: &mut dyn SnapshotSource,
+        file: &SnapshotFile,
+        upload: &mut Upload,
+        pace: &mut Pace<'_>,
+    ) -> Result<u64> {
+        let (store, recipients) = (&self.folder.store, self.recipients.clone());
+        let mut encrypter = store.run(move || Encrypter::new(&recipients)).await;
+        let (mut bytes, mut crc32c, mut stored_bytes) = (0, 0, 0);
+        let mut chunks = source.read(file);
+        while let Some(chunk) = chunks.next().await {
+            let chunk = chunk.map_err(|cause| Error::of_source(&file.name, cause))?;
+            let length = chunk.len() as u64;
+            bytes += length;
+            if bytes > file.bytes {
+                let what = format!("it is longer than {} bytes", file.bytes);
+                return Err(Error::of_source(&file.name, what));
+            }
+            let stored;
+            (crc32c, stored, encrypter) = store
+                .run(move || {
+                    let crc32c = crc32c::crc32c_append(crc32c, &chunk);
+                    (crc32c, encrypter.push(chunk), encrypter)
+                })
+                .await;
+            stored_bytes += stored.len() as u64;
+            upload.write(stored).await?;
+            pace.advance(length).await;
+        }
+        if bytes < file.bytes {
+            let what = format!("it ends after {bytes} of {} bytes", file.bytes);
+            return Err(Error::of_source(&file.name, what));
+        }
+        if crc32c != file.crc32c {
+            let what = "its checksum is wrong; check the node's disk, and back up another node";
+            return Err(Error::of_source(&file.name, what));
+        }
+        let rest = encrypter.finish();
+        stored_bytes += rest.len() as u64;
+        upload.write(rest).await?;
+        Ok(stored_bytes)
+    }
+
+    /// Writes the manifest.
+    async fn commit(&self, manifest: &Manifest) -> Result<()> {
+        let (folder, name) = (&self.folder, json_name(&manifest.id));
+        let object = folder.object(BACKUPS, &name);
+        if let Err(error) = folder.store.put(&object, document::encode(manifest)).await {
+            // After any other failure the manifest may exist, or appear later.
+            if matches!(error, Error::Full { .. } | Error::Denied { .. })
+                && matches!(folder.store.exists(&object).await, Ok(false))
+            {
+                self.discard(manifest).await;
+            }
+            return Err(error);
+        }
+        // A prune that has given up on this backup may have read the manifests before this one appeared.
+        let pending = folder.object(PENDING, &name);
+        if !folder.store.exists(&pending).await? {
+            folder.delete(BACKUPS, vec![name]).await?;
+            return Err(self.abandoned());
+        }
+        // Credentials that may not delete are enough for a backup.
+        if let Err(error) = folder.delete(PENDING, vec![name]).await {
+            tracing::debug!(%error, "a finished backup stays marked as pending until a prune");
+        }
+        Ok(())
+    }
+
+    async fn check_pending(&self, id: &str) -> Result<()> {
+        let name = self.folder.object(PENDING, &json_name(id));
+        match self.folder.store.exists(&name).await? {
+            true => Ok(()),
+            false => Err(self.abandoned()),
+        }
+    }
+
+    /// Deletes what a backup without a manifest has written.
+    async fn discard(&self, manifest: &Manifest) {
+        let own = (manifest.files.iter()).filter(|file| file.uploaded_by == manifest.id);
+        let names: Vec<String> = own.map(|file| manifest.object_name(file)).collect();
+        let discard = async {
+            self.folder.delete(FILES, names).await?;
+            let pending = vec![json_name(&manifest.id)];
+            self.folder.delete(PENDING, pending).await
+        };
+        if let Err(error) = discard.await {
+            tracing::warn!(%error, "the files of a failed backup remain until a prune");
+        }
+    }
+
+    fn content_name(&self, file: &SnapshotFile) -> String {
+        let recipients = self.recipients.fingerprints();
+        content_name(&file.name, file.bytes, file.crc32c, &recipients)
+    }
+
+    fn abandoned(&self) -> Error {
+        self.interrupted(
+            "a prune removed it because it started more than a day ago; check the clocks, or raise the rate".to_owned(),
+        )
+    }
+
+    fn interrupted(&self, cause: String) -> Error {
+        Error::Unavailable {
+            action: "finish the backup in",
+            object: self.folder.to_string(),
+            cause,
+        }
+    }
+}
+
+/// Reports the progress of an upload, and keeps it to its rate.
+struct Pace<'a> {
+    options: &'a BackupOptions,
+    /// When the bytes so far may have been read.
+    due: Instant,
+}
+
+impl Pace<'_> {
+    async fn advance(&mut self, bytes: u64) {
+        self.options.progress.advance(bytes);
+        if let Some(rate) = self.options.rate {
+            let now = Instant::now();
+            self.due = self.due.max(now.checked_sub(BURST).unwrap_or(now))
+                + Duration::from_secs_f64(bytes as f64 / rate.get() as f64);
+            tokio::time::sleep_until(self.due).await;
+        }
+    }
+}
