@@ -12,6 +12,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "ordo/v1/work.proto",
         "ordo/v1/delivery.proto",
         "ordo/v1/orders.proto",
+        "ordo/v1/backup.proto",
         "ordo/v1/admin.proto",
         "ordo/v1/watch.proto",
         "ordo/v1/access.proto",

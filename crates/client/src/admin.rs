@@ -2,6 +2,7 @@
 
 mod access;
 mod audit;
+mod backup;
 mod call;
 mod cluster_admin;
 mod dead_letters;
@@ -14,6 +15,7 @@ mod producers;
 
 pub use access::CreatedToken;
 pub use audit::AuditCheck;
+pub use backup::BackupReader;
 pub(crate) use call::Kind;
 pub use messages::MessageSelector;
 

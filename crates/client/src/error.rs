@@ -128,6 +128,7 @@ impl Refusal {
             | Reason::Quarantined
             | Reason::EarlierRefused
             | Reason::NodeFull
+            | Reason::Backup
             | Reason::RateLimited
             | Reason::NotLeader
             | Reason::Superseded

@@ -30,7 +30,7 @@ mod session;
 mod watch;
 mod worker;
 
-pub use admin::{Admin, AuditCheck, CreatedToken, MessageSelector};
+pub use admin::{Admin, AuditCheck, BackupReader, CreatedToken, MessageSelector};
 pub use bytes::Bytes;
 pub use cluster::{Cluster, ClusterBuilder};
 pub use connector::{Connect, TcpConnector, endpoint};

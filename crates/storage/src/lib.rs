@@ -26,7 +26,7 @@ pub use machine::raft::Builder as SnapshotBuilder;
 pub use machine::{
     ApplyBatch, Machine, MachineHandle, MachineOptions, Observer, Step, StepWatch, Stopped, View,
 };
-pub use raft_log::{APPEND_BYTES, LogEntries, RaftLog};
+pub use raft_log::{APPEND_BYTES, LogEntries, RaftLog, decode_record};
 pub use runtime::OrdoRuntime;
 pub use snapshot::Sending;
 pub use snapshot::receive::{ReceivedSnapshot, SnapshotHeld, SnapshotReceiver};

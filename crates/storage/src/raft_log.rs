@@ -166,6 +166,18 @@ fn encode(entry: Entry) -> Result<Record, LogError> {
     })
 }
 
+/// Decodes the payload of the log record at `index`, which is also the form in which entries are archived.
+///
+/// # Errors
+/// [`LogError::Unreadable`] if it is too short, or of an unknown version or kind.
+pub fn decode_record(index: u64, payload: Bytes) -> Result<Entry, LogError> {
+    decode(Record {
+        index,
+        head: Head::EMPTY,
+        body: payload,
+    })
+}
+
 fn decode(record: Record) -> Result<Entry, LogError> {
     let Record { index, head, body } = record;
     let unreadable = |what: &str| LogError::Unreadable {

@@ -127,6 +127,7 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::OrderExpired => Code::FailedPrecondition,
         Reason::NotLeader | Reason::Superseded | Reason::OutcomeUnknown => Code::Unavailable,
         Reason::Replaced => Code::Aborted,
+        Reason::Backup => Code::Unavailable,
         Reason::Unauthenticated | Reason::CredentialsExpired | Reason::CredentialsRevoked => {
             Code::Unauthenticated
         }

@@ -83,6 +83,7 @@ impl Membership {
             feature_level: levels.cluster.get().0,
             feature_level_max: SUPPORTED,
             security: Some(self.security.status()),
+            backup: None,
             caller: String::new(),
         }
     }

@@ -85,6 +85,7 @@ classify! {
     InitClusterResponse { cluster_id }
     GetClusterStatusResponse {
         cluster_id node_id leader_id term last_log_index committed_index applied_index snapshot_index nodes state_hash
+        backup
         version leader_confirmed storage_id configured_addresses problems feature_level feature_level_max security
         caller
     }
