@@ -36,13 +36,13 @@ impl Encrypter {
             return chunk;
         };
         writer.write_all(&chunk).expect(IN_MEMORY);
-        output.take()
+        output.drain()
     }
 
     /// Returns the rest.
     pub(crate) fn finish(self) -> Bytes {
         self.0.map_or_else(Bytes::new, |(writer, _)| {
-            writer.finish().expect(IN_MEMORY).take()
+            writer.finish().expect(IN_MEMORY).drain()
         })
     }
 }
@@ -107,7 +107,7 @@ impl Pipe {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn take(&self) -> Bytes {
+    fn drain(&self) -> Bytes {
         Vec::from(std::mem::take(&mut self.lock().bytes)).into()
     }
 }

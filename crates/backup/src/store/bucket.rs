@@ -98,11 +98,22 @@ impl Bucket {
 
     pub(super) async fn create(&self, name: &str, bytes: Bytes) -> Result<bool> {
         let (path, mode) = (self.path(name)?, PutMode::Create.into());
-        match self.store.put_opts(&path, bytes.into(), mode).await {
-            Ok(_) => Ok(true),
-            Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
-            Err(error) => Err(self.failed("write", name, &error)),
-        }
+        let written = match self.store.put_opts(&path, bytes.clone().into(), mode).await {
+            Err(object_store::Error::AlreadyExists { .. }) => return Ok(false),
+            // The server has no conditional writes. Only two writers at the same moment can both succeed then.
+            Err(error) if error.to_string().contains("status code: 501") => {
+                match self.store.head(&path).await {
+                    Err(object_store::Error::NotFound { .. }) => {
+                        self.store.put(&path, bytes.into()).await
+                    }
+                    Err(error) => Err(error),
+                    Ok(_) => return Ok(false),
+                }
+            }
+            written => written,
+        };
+        written.map_err(|error| self.failed("write", name, &error))?;
+        Ok(true)
     }
 
     pub(super) async fn delete(&self, folder: &str, names: Vec<String>) -> Result<()> {
