@@ -9,9 +9,9 @@ use ordo_demo as demo;
 
 use crate::args::Global;
 use crate::commands::{
-    access, audit, cancel, cert, cluster, completions, config, consume, context, delivery, dlq,
-    gateway, held, interface, message, order, produce, resend, resolve, serve, token, watch, why,
-    work,
+    access, audit, backup, cancel, cert, cluster, completions, config, consume, context, delivery,
+    dlq, gateway, held, interface, message, order, produce, resend, resolve, serve, token, watch,
+    why, work,
 };
 
 /// Ordo: a clustered sequencer. Messages are processed in any order and delivered in order.
@@ -82,6 +82,9 @@ pub enum Command {
     /// Manage the cluster's members and its leader.
     #[command(subcommand)]
     Cluster(cluster::Command),
+    /// Create, list, verify and prune backups.
+    #[command(subcommand)]
+    Backup(backup::Command),
     /// Create a CA and certificates for nodes, clients and gateways.
     #[command(subcommand)]
     Cert(cert::Command),
@@ -128,6 +131,7 @@ impl Cli {
             Command::Dlq(command) => dlq::run(global, command).await?,
             Command::Delivery(command) => delivery::run(global, command).await?,
             Command::Cluster(command) => cluster::run(global, command).await?,
+            Command::Backup(command) => backup::run(global, command).await?,
             Command::Cert(command) => cert::run(global, command)?,
             Command::Token(command) => token::run(global, command).await?,
             Command::Context(command) => context::run(global, command)?,

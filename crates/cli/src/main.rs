@@ -79,7 +79,8 @@ fn exit_status(error: &anyhow::Error) -> u8 {
     let node = error
         .chain()
         .find_map(|cause| cause.downcast_ref::<ServeError>());
-    node.map_or_else(|| Exit::of(error) as u8, ServeError::exit_status)
+    let other = || commands::backup::repository::exit_of(error).unwrap_or_else(|| Exit::of(error));
+    node.map_or_else(|| other() as u8, ServeError::exit_status)
 }
 
 /// If no node was reached, names the addresses that were tried; for a feature that is not enabled, the command; for

@@ -2,6 +2,7 @@
 
 mod access;
 mod audit;
+mod backup;
 mod certificate;
 mod cluster;
 mod context;
@@ -17,6 +18,7 @@ mod watch;
 
 pub use access::{AccessList, GrantRow, TOKEN_PREFIX, TokenRow};
 pub use audit::{Account, AuditRow, ExportedAuditRow};
+pub use backup::{BackupList, CreatedBackup, PrunedBackups};
 pub use certificate::CertificateCard;
 pub use cluster::{Answers, Reclaimed, Status};
 pub use context::ContextRow;

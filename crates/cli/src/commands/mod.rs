@@ -11,6 +11,7 @@ use crate::output;
 
 pub mod access;
 pub mod audit;
+pub mod backup;
 pub mod cancel;
 pub mod cert;
 pub mod cluster;

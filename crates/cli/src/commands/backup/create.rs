@@ -1,0 +1,145 @@
+//! `ordo backup create`.
+
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::{self, BoxStream};
+use ordo_backup::{
+    BackupOptions, Created, Recipients, SnapshotFile, SnapshotInfo, SnapshotSource, SourceError,
+    Writer,
+};
+use ordo_cli_support::shutdown::Signals;
+use ordo_client::{BackupReader, Uuid};
+
+use super::progress;
+use super::repository::S3;
+use crate::args::{self, Global};
+use crate::commands::now_ms;
+use crate::output::Output;
+use crate::views::CreatedBackup;
+
+/// A node gives up on a caller that reads much slower.
+const RATE_MIN: u64 = 1_024;
+/// Time that an interrupted backup has to delete its files.
+const CLEAN_UP_WITHIN: Duration = Duration::from_secs(5);
+
+/// Arguments of `create`.
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    /// Location of the backups: a directory on this machine, or s3://bucket/prefix. The directory is created if its
+    /// parent exists.
+    #[arg(long, value_name = "LOCATION")]
+    to: String,
+    /// Read this node's state. Default: the first follower that answers, or else another member.
+    #[arg(long, value_name = "ID")]
+    node: Option<u64>,
+    /// Most bytes per second, such as 32MiB; at least 1KiB. Default: no limit.
+    #[arg(long, value_name = "SIZE", value_parser = rate)]
+    rate: Option<NonZeroU64>,
+    /// Encrypt for this public key, from `ordo backup keygen`. Repeat it for up to 16 keys, each of which can read the
+    /// backup. Default: no encryption.
+    #[arg(long, value_name = "KEY")]
+    recipient: Vec<String>,
+    /// Encrypt for the public keys in this file, one on each line.
+    #[arg(long, value_name = "FILE", conflicts_with = "recipient")]
+    recipients_file: Option<PathBuf>,
+    /// Upload every file, even those that earlier backups have. Use it if `ordo backup verify` has found damage.
+    #[arg(long)]
+    full: bool,
+    #[command(flatten)]
+    s3: S3,
+}
+
+/// A snapshot that a node sends.
+struct RemoteSnapshot<'a> {
+    reader: BackupReader,
+    is_interrupted: &'a AtomicBool,
+}
+
+pub async fn run(global: &Global, args: Args) -> Result<()> {
+    let recipients = match &args.recipients_file {
+        Some(path) => Recipients::read(path)?,
+        None => Recipients::parse(&args.recipient)?,
+    };
+    let repository = args.s3.open(&args.to)?;
+    let reader = global.admin()?.read_backup(args.node).await?;
+    let cluster_id = Uuid::from_slice(&reader.snapshot().cluster_id)
+        .context("the node sent an invalid cluster id")?;
+    let writer = repository.cluster(cluster_id).writer(recipients);
+    let options = BackupOptions {
+        rate: args.rate,
+        full: args.full,
+        ..BackupOptions::default()
+    };
+    let upload = upload(&writer, reader, &options);
+    let created = progress::show("uploading", &options.progress, upload).await?;
+    let view = CreatedBackup::new(repository.to_string(), &created);
+    Output::new(global.output).done(&view.text(), &view)
+}
+
+/// Uploads the snapshot. A signal makes its source fail, so that the backup deletes what it has written.
+async fn upload(writer: &Writer, reader: BackupReader, options: &BackupOptions) -> Result<Created> {
+    let snapshot = reader.snapshot();
+    let info = SnapshotInfo {
+        index: snapshot.index,
+        term: snapshot.term,
+        wall_time_ms: snapshot.taken_at_ms,
+        incarnation: snapshot.incarnation,
+        level: snapshot.feature_level,
+        node_id: snapshot.node_id,
+    };
+    let (mut signals, is_interrupted) = (Signals::new()?, AtomicBool::new(false));
+    let mut source = RemoteSnapshot {
+        reader,
+        is_interrupted: &is_interrupted,
+    };
+    let mut backup = pin!(writer.backup(&mut source, info, now_ms(), options));
+    tokio::select! {
+        created = &mut backup => return Ok(created?),
+        () = signals.arrived() => is_interrupted.store(true, Ordering::Relaxed),
+    }
+    match tokio::time::timeout(CLEAN_UP_WITHIN, backup).await {
+        Ok(Ok(created)) => Ok(created),
+        _ => bail!("interrupted before the backup was finished"),
+    }
+}
+
+impl SnapshotSource for RemoteSnapshot<'_> {
+    fn files(&self) -> Vec<SnapshotFile> {
+        let files = self.reader.snapshot().files.iter();
+        let files = files.map(|file| SnapshotFile {
+            name: file.name.clone(),
+            bytes: file.bytes,
+            crc32c: file.crc32c,
+        });
+        files.collect()
+    }
+
+    fn read<'a>(&'a mut self, file: &'a SnapshotFile) -> BoxStream<'a, Result<Bytes, SourceError>> {
+        let is_interrupted = self.is_interrupted;
+        let start = (&mut self.reader, Some(&file.name));
+        stream::try_unfold(start, move |(reader, unrequested)| async move {
+            if is_interrupted.load(Ordering::Relaxed) {
+                return Err(SourceError::from("interrupted"));
+            }
+            if let Some(name) = unrequested {
+                reader.request(name).await?;
+            }
+            let chunk = reader.next_chunk().await?;
+            Ok(chunk.map(|chunk| (chunk, (reader, None))))
+        })
+        .boxed()
+    }
+}
+
+fn rate(text: &str) -> Result<NonZeroU64, String> {
+    NonZeroU64::new(args::size(text)?)
+        .filter(|rate| rate.get() >= RATE_MIN)
+        .ok_or_else(|| "the minimum is 1KiB".to_owned())
+}

@@ -1,0 +1,28 @@
+//! A progress bar for a transfer.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use ordo_backup::Progress;
+
+const REDRAW_EVERY: Duration = Duration::from_millis(100);
+
+/// Awaits a transfer, and meanwhile draws its progress if standard error is a terminal.
+pub async fn show<T>(label: &'static str, progress: &Progress, work: impl Future<Output = T>) -> T {
+    let template = "{msg} {wide_bar} {bytes}/{total_bytes}  {bytes_per_sec}  {eta}";
+    let bar = ProgressBar::no_length()
+        .with_style(ProgressStyle::with_template(template).expect("the template is well formed"))
+        .with_message(label)
+        .with_finish(ProgressFinish::AndClear);
+    let mut work = pin!(work);
+    loop {
+        if let Ok(result) = tokio::time::timeout(REDRAW_EVERY, &mut work).await {
+            return result;
+        }
+        if progress.total() > 0 {
+            bar.set_length(progress.total());
+            bar.set_position(progress.done());
+        }
+    }
+}

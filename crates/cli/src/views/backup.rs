@@ -1,0 +1,359 @@
+//! Backups and the archived log.
+
+use ordo_backup::{Created, Gap, Inventory, Manifest, Pruned, Span};
+use ordo_client::Uuid;
+use serde::Serialize;
+
+use super::{bytes, time};
+use crate::output::{self, Row};
+
+/// A backup.
+#[derive(Serialize)]
+struct BackupRow {
+    id: String,
+    index: u64,
+    term: u64,
+    taken_at_ms: u64,
+    incarnation: u64,
+    feature_level: u32,
+    node_id: u64,
+    files: usize,
+    bytes: u64,
+    /// Fingerprints; empty if the backup is not encrypted.
+    keys: Vec<String>,
+}
+
+/// A backup that was just taken.
+#[derive(Serialize)]
+pub struct CreatedBackup {
+    location: String,
+    cluster_id: String,
+    #[serde(flatten)]
+    backup: BackupRow,
+    uploaded_files: u64,
+    uploaded_bytes: u64,
+    reused_files: u64,
+    reused_bytes: u64,
+}
+
+/// Everything that a repository has of one cluster.
+#[derive(Serialize)]
+pub struct BackupList {
+    cluster_id: String,
+    backups: Vec<BackupRow>,
+    unreadable: Vec<UnreadableBackup>,
+    archive: Vec<Range>,
+    archive_segments: usize,
+    archive_bytes: u64,
+    gaps: Vec<GapRange>,
+    restorable: Vec<Range>,
+}
+
+#[derive(Serialize)]
+struct UnreadableBackup {
+    id: String,
+    error: String,
+}
+
+#[derive(Serialize)]
+struct Range {
+    first_index: u64,
+    last_index: u64,
+    first_time_ms: u64,
+    last_time_ms: u64,
+}
+
+#[derive(Serialize)]
+struct GapRange {
+    first_index: u64,
+    last_index: u64,
+    /// Null if the cluster has not recorded the gap: segments were probably deleted.
+    recorded_at_ms: Option<u64>,
+}
+
+/// The result of a prune.
+#[derive(Serialize)]
+pub struct PrunedBackups {
+    cluster_id: String,
+    dry_run: bool,
+    kept_backups: Vec<String>,
+    deleted_backups: Vec<String>,
+    deleted_files: u64,
+    deleted_segments: u64,
+    deleted_bytes: u64,
+}
+
+impl From<&Manifest> for BackupRow {
+    fn from(manifest: &Manifest) -> Self {
+        let snapshot = manifest.snapshot;
+        Self {
+            id: manifest.id.clone(),
+            index: snapshot.index,
+            term: snapshot.term,
+            taken_at_ms: snapshot.wall_time_ms,
+            incarnation: snapshot.incarnation,
+            feature_level: snapshot.level,
+            node_id: snapshot.node_id,
+            files: manifest.files.len(),
+            bytes: manifest.bytes(),
+            keys: manifest.recipients.clone(),
+        }
+    }
+}
+
+impl Row for BackupRow {
+    const HEADINGS: &'static [&'static str] = &[
+        "backup", "taken", ">index", ">node", ">files", ">size", "key",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.id.clone(),
+            time(self.taken_at_ms),
+            self.index.to_string(),
+            self.node_id.to_string(),
+            self.files.to_string(),
+            bytes(self.bytes),
+            self.keys_text(),
+        ]
+    }
+}
+
+impl BackupRow {
+    fn keys_text(&self) -> String {
+        match self.keys.is_empty() {
+            true => "not encrypted".to_owned(),
+            false => self.keys.join(", "),
+        }
+    }
+}
+
+impl CreatedBackup {
+    pub fn new(location: String, created: &Created) -> Self {
+        Self {
+            location,
+            cluster_id: created.manifest.cluster_id.to_string(),
+            backup: BackupRow::from(&created.manifest),
+            uploaded_files: created.uploaded_files,
+            uploaded_bytes: created.uploaded_bytes,
+            reused_files: created.reused_files,
+            reused_bytes: created.reused_bytes,
+        }
+    }
+
+    pub fn text(&self) -> String {
+        let backup = &self.backup;
+        let amount = |files, size| format!("{}, {}", counted(files, "file"), bytes(size));
+        let state = format!(
+            "index {} of node {}, at {}",
+            backup.index,
+            backup.node_id,
+            time(backup.taken_at_ms)
+        );
+        output::properties(&[
+            ("backup", backup.id.clone()),
+            ("location", self.location.clone()),
+            ("cluster", self.cluster_id.clone()),
+            ("state", state),
+            ("key", backup.keys_text()),
+            ("uploaded", amount(self.uploaded_files, self.uploaded_bytes)),
+            ("reused", amount(self.reused_files, self.reused_bytes)),
+        ])
+    }
+}
+
+impl BackupList {
+    pub fn new(cluster_id: Uuid, inventory: &Inventory) -> Self {
+        let unreadable = inventory.backups.unreadable.iter();
+        let unreadable = unreadable.map(|it| UnreadableBackup {
+            id: it.id.clone(),
+            error: it.error.to_string(),
+        });
+        let archived = inventory.archived();
+        Self {
+            cluster_id: cluster_id.to_string(),
+            backups: inventory.backups.readable.iter().map(Into::into).collect(),
+            unreadable: unreadable.collect(),
+            archive: archived.iter().map(Into::into).collect(),
+            archive_segments: inventory.segments.len(),
+            archive_bytes: inventory.segments.iter().map(|it| it.stored_bytes).sum(),
+            gaps: gaps(&inventory.gaps, &archived),
+            restorable: inventory.restorable().iter().map(Into::into).collect(),
+        }
+    }
+
+    pub fn text(&self) -> String {
+        let ranges = |ranges: &[Range], nothing: &str| match ranges {
+            [] => nothing.to_owned(),
+            ranges => lines(ranges.iter().map(Range::text)),
+        };
+        let size = match self.archive_segments as u64 {
+            0 => String::new(),
+            count => format!(
+                "{} in {}",
+                bytes(self.archive_bytes),
+                counted(count, "segment")
+            ),
+        };
+        let properties = output::properties(&[
+            ("cluster", self.cluster_id.clone()),
+            ("archive", ranges(&self.archive, "none")),
+            ("archive size", size),
+            ("gaps", lines(self.gaps.iter().map(GapRange::text))),
+            (
+                "unreadable",
+                lines(self.unreadable.iter().map(|it| it.id.clone())),
+            ),
+            ("restorable", ranges(&self.restorable, "nothing")),
+        ]);
+        match self.backups.is_empty() {
+            true => format!("no backups\n\n{properties}"),
+            false => format!("{}\n\n{properties}", output::table(&self.backups)),
+        }
+    }
+}
+
+/// The recorded gaps that no segment has filled, and the holes in the archive that they do not explain.
+fn gaps(recorded: &[Gap], archived: &[Span]) -> Vec<GapRange> {
+    let is_filled =
+        |gap: &Gap| (archived.iter()).any(|it| it.first <= gap.first && gap.last <= it.last);
+    let open = recorded.iter().filter(|gap| !is_filled(gap));
+    let mut gaps: Vec<GapRange> = open
+        .map(|gap| GapRange {
+            first_index: gap.first,
+            last_index: gap.last,
+            recorded_at_ms: Some(gap.recorded_ms),
+        })
+        .collect();
+    for pair in archived.windows(2) {
+        let (first_index, last_index) = (pair[0].last + 1, pair[1].first - 1);
+        let explained = (recorded.iter()).fold(first_index, |next, gap| match gap.first <= next {
+            true => next.max(gap.last.saturating_add(1)),
+            false => next,
+        });
+        if explained <= last_index {
+            gaps.push(GapRange {
+                first_index,
+                last_index,
+                recorded_at_ms: None,
+            });
+        }
+    }
+    gaps.sort_by_key(|gap| gap.first_index);
+    gaps
+}
+
+impl From<&Span> for Range {
+    fn from(span: &Span) -> Self {
+        Self {
+            first_index: span.first,
+            last_index: span.last,
+            first_time_ms: span.earliest_ms,
+            last_time_ms: span.latest_ms,
+        }
+    }
+}
+
+impl Range {
+    fn text(&self) -> String {
+        let (from, to) = (time(self.first_time_ms), time(self.last_time_ms));
+        match (self.first_index, self.last_index) {
+            (first, last) if to.is_empty() => format!("index {first} to {last}"),
+            (first, last) if first == last => format!("{to} (index {last})"),
+            (first, last) => format!("{from} to {to} (index {first} to {last})"),
+        }
+    }
+}
+
+impl GapRange {
+    fn text(&self) -> String {
+        let why = match self.recorded_at_ms {
+            Some(ms) => format!("dropped by the cluster, recorded at {}", time(ms)),
+            None => "segments are missing".to_owned(),
+        };
+        format!("index {} to {}: {why}", self.first_index, self.last_index)
+    }
+}
+
+impl PrunedBackups {
+    pub fn new(cluster_id: Uuid, pruned: Pruned, dry_run: bool) -> Self {
+        Self {
+            cluster_id: cluster_id.to_string(),
+            dry_run,
+            kept_backups: pruned.kept,
+            deleted_backups: pruned.backups,
+            deleted_files: pruned.files,
+            deleted_segments: pruned.segments,
+            deleted_bytes: pruned.bytes,
+        }
+    }
+
+    pub fn text(&self) -> String {
+        let (deleted, kept) = match self.dry_run {
+            true => ("would delete", "would keep"),
+            false => ("deleted", "kept"),
+        };
+        let each = (self.deleted_backups.iter()).map(|id| format!("{deleted} backup {id}"));
+        let total = format!(
+            "{deleted} {}, {} and {} ({}); {kept} {}",
+            counted(self.deleted_backups.len() as u64, "backup"),
+            counted(self.deleted_files, "file"),
+            counted(self.deleted_segments, "log segment"),
+            bytes(self.deleted_bytes),
+            counted(self.kept_backups.len() as u64, "backup"),
+        );
+        lines(each.chain([total]))
+    }
+}
+
+fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+fn lines(lines: impl Iterator<Item = String>) -> String {
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use ordo_backup::{Backups, Segment};
+
+    use super::*;
+
+    #[test]
+    fn a_list_tells_recorded_gaps_from_missing_segments() {
+        let segment = |first, last| Segment {
+            first,
+            last,
+            earliest_ms: first * 1_000,
+            latest_ms: last * 1_000,
+            stored_bytes: 100,
+        };
+        let gap = |first, last| Gap {
+            first,
+            last,
+            recorded_ms: 1_000,
+        };
+        let inventory = Inventory {
+            folder: String::new(),
+            backups: Backups::default(),
+            segments: vec![segment(1, 9), segment(20, 29), segment(40, 49)],
+            gaps: vec![gap(10, 19), gap(41, 42)],
+        };
+        let text = BackupList::new(Uuid::nil(), &inventory).text();
+        for part in [
+            "no backups",
+            "1970-01-01 00:00:20.000 UTC to 1970-01-01 00:00:29.000 UTC (index 20 to 29)",
+            "300 B in 3 segments",
+            "index 10 to 19: dropped by the cluster",
+            "index 30 to 39: segments are missing",
+            "restorable    nothing",
+        ] {
+            assert!(text.contains(part), "{part} is not in {text}");
+        }
+        assert!(
+            !text.contains("41") && !text.contains("19: segments"),
+            "{text}"
+        );
+    }
+}
