@@ -29,3 +29,13 @@ impl Driver {
         }
     }
 }
+
+/// Lowers the CPU priority of the calling thread, and of the threads that it starts, by `niceness`. Does nothing on
+/// systems where only a whole process has a priority.
+pub fn lower_priority(niceness: i32) {
+    if cfg!(target_os = "linux")
+        && let Err(error) = rustix::process::nice(niceness)
+    {
+        tracing::debug!(%error, "cannot lower the priority of a thread");
+    }
+}

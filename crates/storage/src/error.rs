@@ -136,6 +136,11 @@ pub enum StoreError {
     /// A peer sent something else than it had announced. Only the transfer is void.
     #[error("the snapshot received is not usable: {0}")]
     Transfer(String),
+    /// A pinned snapshot was removed while it was being read. Only its backup is void.
+    #[error(
+        "its snapshot was removed because the node needs the disk space; free some, or enlarge the disk"
+    )]
+    Released,
     /// A file operation failed.
     #[error("cannot {action} {path}: {error}")]
     Io {
@@ -230,6 +235,7 @@ impl From<StoreError> for io::Error {
             | StoreError::Invariant { .. }
             | StoreError::Behind { .. } => io::ErrorKind::InvalidData,
             StoreError::Io { error, .. } => error.kind(),
+            StoreError::Released => io::ErrorKind::NotFound,
             StoreError::Engine { .. } | StoreError::Panicked => io::ErrorKind::Other,
             StoreError::Failed(_) | StoreError::Stopped => io::ErrorKind::BrokenPipe,
         };

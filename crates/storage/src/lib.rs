@@ -19,7 +19,7 @@ mod store;
 mod types;
 
 pub use disk::{Disk, DiskFile, FileDisk};
-pub use driver::Driver;
+pub use driver::{Driver, lower_priority};
 pub use error::{LogError, StoreError};
 pub use machine::job_loop::MachineLoop;
 pub use machine::raft::Builder as SnapshotBuilder;
@@ -29,6 +29,8 @@ pub use machine::{
 pub use raft_log::{APPEND_BYTES, LogEntries, RaftLog, decode_record};
 pub use runtime::OrdoRuntime;
 pub use snapshot::Sending;
+pub use snapshot::manifest::SnapshotFile;
+pub use snapshot::pinned::PinnedSnapshot;
 pub use snapshot::receive::{ReceivedSnapshot, SnapshotHeld, SnapshotReceiver};
 pub use snapshot::send::{SnapshotChunk, SnapshotReader};
 pub use store::bodies::Body;

@@ -169,6 +169,14 @@ impl Record {
         self.head.as_slice().len() + self.body.len()
     }
 
+    /// Head and body in one piece, as on the disk.
+    pub fn into_payload(self) -> Bytes {
+        match self.head.as_slice() {
+            [] => self.body,
+            head => [head, &self.body].concat().into(),
+        }
+    }
+
     /// Returns true if the record holds no bytes.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
@@ -311,6 +319,12 @@ impl Log {
     /// Bytes that a purge of all records and [`Log::remove_spares`] would free.
     pub fn reclaimable_bytes(&self) -> u64 {
         self.shared.reclaimable_bytes()
+    }
+
+    /// Bytes on the disk of the records from `index` on. It may be too high by [`LogOptions::index_step_bytes`] and a
+    /// batch.
+    pub fn bytes_from(&self, index: u64) -> u64 {
+        self.shared.lock().bytes_from(index)
     }
 
     /// Removes the files that are kept for reuse, except one. The disk follows in order.

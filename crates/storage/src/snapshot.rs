@@ -6,6 +6,7 @@
 //! snapshots/building                   being made
 //! snapshots/receiving                  coming from the leader, or what came of one before the transfer broke off
 //! snapshots/copying                    being copied from elsewhere
+//! snapshots/pinned-3                   being read for a backup
 //! ```
 //! Installing a snapshot takes these steps: verify every file; rename the received folder to its place here; put hard
 //! links to its table files into a new folder under `state`; load the state from there; and rename that folder, which
@@ -20,6 +21,7 @@
 
 pub(crate) mod manifest;
 mod memory;
+pub(crate) mod pinned;
 pub(crate) mod progress;
 pub(crate) mod receive;
 pub(crate) mod send;
@@ -34,6 +36,7 @@ use crate::store::folder::{
 use crate::store::meta;
 use crate::types::{Snapshot, SnapshotFolder, SnapshotMeta};
 use manifest::Manifest;
+use pinned::{PINNED, Pins};
 use progress::Progress;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -63,6 +66,7 @@ pub(crate) struct SnapshotStore {
     sending: Arc<()>,
     /// The log has to be cut, whoever is being sent a snapshot.
     log_is_long: AtomicBool,
+    pins: Arc<Pins>,
 }
 
 /// Shows that a snapshot is being sent; see [`StateStore::sending`](crate::StateStore::sending).
@@ -99,7 +103,7 @@ impl SnapshotStore {
         for name in list(folder)? {
             // The received part of a snapshot is worth keeping: it may have taken hours on a slow line.
             // RocksDB puts a checkpoint together beside its place, under a longer name.
-            if name.starts_with(BUILDING) || name == COPYING {
+            if name.starts_with(BUILDING) || name.starts_with(PINNED) || name == COPYING {
                 remove_folder(&folder.join(name))?;
             }
         }
@@ -115,6 +119,7 @@ impl SnapshotStore {
             progress: Progress::default(),
             sending: Arc::default(),
             log_is_long: AtomicBool::new(false),
+            pins: Arc::default(),
         };
         if let Some(name) = snapshots.names()?.pop() {
             let path = folder.join(name);

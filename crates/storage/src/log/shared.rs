@@ -248,6 +248,23 @@ impl State {
             .map_or(active_segment, |entry| entry.position.segment)
     }
 
+    pub fn bytes_from(&self, index: u64) -> u64 {
+        let index = index.max(self.first_index);
+        let at = self
+            .index
+            .partition_point(|entry| entry.first_index <= index);
+        let entry = self.index.get(at.saturating_sub(1));
+        let Some(entry) = entry.filter(|_| index < self.next_index) else {
+            return 0;
+        };
+        let (start, end) = (entry.position, self.written_end);
+        let segments = self.segments.iter();
+        let full =
+            segments.filter(|segment| (start.segment..end.segment).contains(&segment.number));
+        let bytes = full.map(|segment| segment.end()).sum::<u64>() + end.offset;
+        bytes.saturating_sub(start.offset)
+    }
+
     /// Gathers everything that a read needs, so that it can run without the lock.
     pub fn plan_read(&self, start: u64, end: u64, bytes_max: usize) -> ReadPlan {
         let start = start.max(self.first_index);

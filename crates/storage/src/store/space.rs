@@ -22,6 +22,8 @@ pub struct StoreUsage {
     pub table_bytes: u64,
     /// Table files that only a snapshot still needs.
     pub pinned_bytes: u64,
+    /// Table files that only the snapshots of backups still need.
+    pub backup_bytes: u64,
     /// Table files that a compaction or a flush is writing, or has just replaced.
     pub transient_bytes: u64,
     /// Changes in memory, which the next flush writes.
@@ -64,6 +66,8 @@ impl StateStore {
         };
         let newest = self.snapshots().newest_kept();
         let pinned_bytes = newest.map_or(0, |newest| files.add(&newest.path));
+        let backups = self.snapshots().pinned_paths();
+        let backup_bytes = backups.iter().map(|path| files.add(path)).sum();
         files.add_directories(self.snapshots().path());
         let estimated = buffer.estimated();
         let now = |estimated: Estimated, bytes: u64| {
@@ -75,6 +79,7 @@ impl StateStore {
             file_bytes: files.bytes,
             table_bytes: sizes.tables,
             pinned_bytes,
+            backup_bytes,
             transient_bytes: state_tables.saturating_sub(sizes.tables),
             buffered_bytes: buffer.buffered_bytes(),
             live_bytes: estimated.map(|it| now(it, it.live)),

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod access;
+mod backup;
 mod earlier_level;
 mod earlier_version;
 mod log_crash;
