@@ -115,6 +115,7 @@ async fn start(
         wall: Arc::new(move || clock.wall_ms()),
         boot: BootClock::new(move || machine.suspended()),
         resources: None,
+        repository: None,
         seed: Some(boot.seed),
         check_invariants: true,
         storage: Some(SimulatedStorage {

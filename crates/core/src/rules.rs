@@ -259,6 +259,14 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
         cursor
     }
 
+    /// The first entry that a node archives when it takes over: the one after the archive's end, `archive_next`.
+    /// `committed` is the node's own committed index.
+    #[must_use]
+    fn archive_goes_on_from(&self, archive_next: u64, committed: u64) -> u64 {
+        let _ = committed;
+        archive_next
+    }
+
     /// Returns true if an operator's action leaves its audit row; `index` is that of its log entry.
     #[must_use]
     fn keeps_action(&self, index: u64) -> bool {

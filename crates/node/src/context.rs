@@ -1,6 +1,7 @@
 //! State shared by the services of a node.
 
 use crate::access::Gate;
+use crate::backup_status::BackupStatus;
 use crate::config::Config;
 use crate::identity::Identity;
 use crate::ids::draw_uuid;
@@ -48,6 +49,8 @@ pub struct Context {
     pub admission: Arc<Admission>,
     /// Memory and disk of all nodes, as far as they are known.
     pub(crate) resources: Arc<ClusterResources>,
+    /// Backups and the log archive; `None` without a `[backup]` section.
+    pub(crate) backups: Option<Arc<BackupStatus>>,
     /// The cluster's membership.
     pub cluster: Arc<Membership>,
     /// Counters and gauges.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules, lowest first. Outside its tests, a module may only use those before it.
-const LAYERS: [&str; 21] = [
+const LAYERS: [&str; 23] = [
     "limits",
     "fixed_map",
     "log_throttle",
@@ -16,6 +16,7 @@ const LAYERS: [&str; 21] = [
     "metrics",
     "transport",
     "resources",
+    "backup_status",
     "proposer",
     "access",
     "leader",
@@ -24,6 +25,7 @@ const LAYERS: [&str; 21] = [
     "components",
     "error",
     "context",
+    "backup",
     "services",
     "serve",
 ];

@@ -8,6 +8,8 @@
 //! Imports between the top-level modules run one way; `layers.rs` has the order.
 
 mod access;
+mod backup;
+mod backup_status;
 pub mod components;
 pub mod config;
 pub mod context;

@@ -2,10 +2,12 @@
 //! its own.
 
 mod access;
+mod backup;
 mod connections;
 mod interfaces;
 
 pub(crate) use access::AccessMetrics;
+pub(crate) use backup::BackupMetrics;
 pub(crate) use connections::ConnectionMetrics;
 pub use interfaces::InterfaceMetrics;
 pub(crate) use interfaces::Survey;
@@ -75,6 +77,7 @@ pub struct Metrics {
     pub raft: RaftMetrics,
     /// Disk and memory used by storage.
     pub storage: StorageMetrics,
+    pub(crate) backup: BackupMetrics,
     pub(crate) connections: ConnectionMetrics,
     pub(crate) access: AccessMetrics,
 }
@@ -165,6 +168,7 @@ impl Default for Metrics {
             body_read_seconds: Histogram::new(exponential_buckets(0.000_1, 4.0, 10)),
             raft: RaftMetrics::default(),
             storage: StorageMetrics::default(),
+            backup: BackupMetrics::default(),
             connections: ConnectionMetrics::default(),
             access: AccessMetrics::default(),
         };
@@ -182,6 +186,7 @@ impl Metrics {
         self.register_proposals(&mut registry);
         self.raft.register(&mut registry);
         self.storage.register(&mut registry);
+        self.backup.register(&mut registry);
         self.connections.register(&mut registry);
         self.access.register(&mut registry);
         self.registry = registry;
@@ -256,7 +261,7 @@ impl Metrics {
         );
         r.register(
             "streams",
-            "Number of open client streams, by service (ingest, work, delivery or watch)",
+            "Number of open client streams, by service (ingest, work, delivery, watch or backup)",
             self.streams.clone(),
         );
     }

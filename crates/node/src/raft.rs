@@ -38,12 +38,15 @@ pub type Raft = openraft::Raft<TypeConfig, Machine<Event>>;
 
 /// Most entries in one append. The storage's limit in bytes is usually reached first.
 const PAYLOAD_ENTRIES_MAX: u64 = 1_024;
+/// Least number of entries that are purged after a snapshot.
+pub(crate) const PURGE_ENTRIES_MIN: u64 = 256;
 
-/// Configuration of openraft.
+/// Configuration of openraft. On a node that `archives` its log openraft purges only on request, because it does not know
+/// where the archive ends; `serve/compact.rs` applies `raft.keep_entries` there.
 ///
 /// # Panics
 /// Never: the configuration was checked.
-pub(crate) fn settings(node_id: u64, timing: &RaftTiming) -> Arc<openraft::Config> {
+pub(crate) fn settings(node_id: u64, timing: &RaftTiming, archives: bool) -> Arc<openraft::Config> {
     // All nodes have the same entries, and should not all write their state to the disk at once.
     let sooner = timing.snapshot_entries / 5 * (node_id % 3);
     let config = openraft::Config {
@@ -53,8 +56,11 @@ pub(crate) fn settings(node_id: u64, timing: &RaftTiming) -> Arc<openraft::Confi
         election_timeout_max: timing.election_ms_max,
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(timing.snapshot_entries - sooner),
-        max_in_snapshot_log_to_keep: timing.keep_entries,
-        purge_batch_size: 256,
+        max_in_snapshot_log_to_keep: match archives {
+            true => u64::MAX,
+            false => timing.keep_entries,
+        },
+        purge_batch_size: PURGE_ENTRIES_MIN,
         // A follower gets a snapshot when the log no longer has the entries that it lacks, not for being slow: entries
         // are cheaper to send than the whole state.
         replication_lag_threshold: timing.snapshot_entries.saturating_mul(4),
@@ -83,7 +89,7 @@ mod tests {
     #[test]
     fn the_defaults_are_fit_for_openraft_and_replace_a_dead_leader_in_two_seconds() {
         let timing = RaftTiming::default();
-        let config = settings(1, &timing);
+        let config = settings(1, &timing, false);
         assert_eq!(
             (config.enable_pre_vote, config.enable_leader_restore),
             (Some(true), Some(false))

@@ -23,6 +23,7 @@ pub use seams::{Measure, Seams};
 pub use stop::leave;
 pub use storage::SimulatedStorage;
 
+use crate::backup_status::BackupStatus;
 use crate::components::Components;
 use crate::config::{Config, TlsFiles};
 use crate::context::{Context, READERS_MAX};
@@ -157,6 +158,8 @@ pub async fn start_with<P: Components>(
         seams.resources,
         &mut servers,
     );
+    let backups = crate::backup::run(Arc::clone(&context), log.clone(), seams.repository);
+    servers.tasks.spawn(backups);
     context.raft.run();
     tracing::info!(node_id = context.config.node_id, %public, %peer, %http, "this node is serving");
     Ok(ServeHandle {
@@ -219,7 +222,11 @@ impl Basis {
             rng: Arc::clone(&self.rng),
             changing: AsyncMutex::new(()),
         };
+        let backups = self.config.backup.clone().map(|backup| {
+            BackupStatus::new(self.config.node_id, backup, Arc::clone(&self.metrics))
+        });
         Context {
+            backups: backups.map(Arc::new),
             config: self.config,
             identity: self.identity,
             raft,

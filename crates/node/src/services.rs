@@ -30,6 +30,7 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
 use ordo_wire::v1::access_service_server::AccessServiceServer;
 use ordo_wire::v1::admin_service_server::AdminServiceServer;
+use ordo_wire::v1::backup_service_server::BackupServiceServer;
 use ordo_wire::v1::ingest_service_server::IngestServiceServer;
 use ordo_wire::v1::order_service_server::OrderServiceServer;
 use ordo_wire::v1::watch_service_server::WatchServiceServer;
@@ -66,6 +67,7 @@ pub fn router(context: Arc<Context>) -> Routes {
     let watch = WatchServiceServer::new(watch::Watch::new(Arc::clone(&context)));
     let orders = OrderServiceServer::new(admin::Producer::new(Arc::clone(&context)));
     let access = AccessServiceServer::new(access::AccessControl::new(Arc::clone(&context)));
+    let backups = BackupServiceServer::new(admin::Backups::new(Arc::clone(&context)));
     let admin = AdminServiceServer::new(admin::Admin::new(context));
     let ingest = ingest.max_decoding_message_size(FRAME_BYTES_MAX);
     let work = work.max_decoding_message_size(FRAME_BYTES_MAX);
@@ -79,6 +81,7 @@ pub fn router(context: Arc<Context>) -> Routes {
         .add_service(watch.max_encoding_message_size(FRAME_BYTES_MAX))
         .add_service(orders.max_encoding_message_size(FRAME_BYTES_MAX))
         .add_service(access)
+        .add_service(backups)
         .add_service(admin.max_encoding_message_size(FRAME_BYTES_MAX))
 }
 

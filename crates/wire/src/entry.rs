@@ -14,7 +14,7 @@ use crate::tags::internal as tags;
 use bytes::{Buf, Bytes};
 use ordo_core::{ClusterTime, Command, Entry, FeatureLevel, RunPosition, WallTime};
 use prost::Message;
-use prost::encoding::{DecodeContext, decode_key, skip_field, uint32};
+use prost::encoding::{DecodeContext, decode_key, skip_field, uint32, uint64};
 
 /// Version byte at the start of every entry.
 pub const ENTRY_VERSION: u8 = 2;
@@ -143,6 +143,27 @@ pub fn decode(mut bytes: Bytes) -> Result<Entry, DecodeError> {
         commands,
         level,
     })
+}
+
+/// Reads only the wall time of an encoded entry, which precedes its commands. Returns 0 if the field is absent or the
+/// entry is malformed.
+#[must_use]
+pub fn wall_time_of(entry: &[u8]) -> WallTime {
+    let read = |mut fields: &[u8]| {
+        let mut ms = 0;
+        while !fields.is_empty() && ms == 0 {
+            let (tag, wire_type) = decode_key(&mut fields)?;
+            let context = DecodeContext::default();
+            match tag {
+                tags::entry::WALL_TIME_MS => {
+                    uint64::merge(wire_type, &mut ms, &mut fields, context)?
+                }
+                _ => skip_field(wire_type, tag, &mut fields, context)?,
+            }
+        }
+        Ok::<_, prost::DecodeError>(ms)
+    };
+    WallTime(read(entry.get(1..).unwrap_or_default()).unwrap_or(0))
 }
 
 /// Reads only the `rules` field of an encoded entry, and skips its commands. Returns 0 if the field is absent or the

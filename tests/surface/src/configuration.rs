@@ -21,6 +21,8 @@ const NODE_TABLES: &[&str] = &[
     "[tls.peer]",
     "[tls.http]",
     "[access]",
+    "[backup]",
+    "[backup.s3]",
 ];
 const GATEWAY_TABLES: &[&str] = &[
     "",

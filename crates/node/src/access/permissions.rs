@@ -91,6 +91,8 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AdminService/MoveNode", Permission::Cluster(Admin)),
     ("/ordo.v1.AdminService/RaiseFeatureLevel", Permission::Cluster(Admin)),
 
+    ("/ordo.v1.BackupService/ReadBackup", Permission::Cluster(Admin)),
+
     ("/ordo.v1.AccessService/CreateToken", Permission::AccessControl),
     ("/ordo.v1.AccessService/ListTokens", Permission::AccessControl),
     ("/ordo.v1.AccessService/RevokeToken", Permission::AccessControl),

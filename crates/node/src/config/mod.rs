@@ -3,12 +3,14 @@
 //! Every value has a range, and every wrong one is reported, with where it came from and what is allowed.
 
 mod access;
+mod backup;
 mod host_memory;
 mod layers;
 mod read;
 mod tls;
 
 pub use access::{AccessConfig, AccessMode};
+pub use backup::BackupConfig;
 pub use ordo_server::config::{ConfigErrors, Problem};
 pub(crate) use tls::TlsFiles;
 pub use tls::{Port, TlsConfig};
@@ -49,6 +51,8 @@ pub struct Config {
     pub tls: TlsConfig,
     /// Access control on the client port.
     pub access: AccessConfig,
+    /// Scheduled backups and the log archive, if there are any.
+    pub backup: Option<BackupConfig>,
 }
 
 /// One member of the cluster.
@@ -238,6 +242,7 @@ impl Config {
             raft: RaftTiming::default(),
             tls: TlsConfig::default(),
             access: AccessConfig::default(),
+            backup: None,
         }
     }
 
@@ -252,6 +257,9 @@ impl Config {
         self.raft.check(&mut problems);
         self.tls.check(&self.peers, &mut problems);
         self.access.check(&mut problems);
+        if let Some(backup) = &self.backup {
+            backup.check(&self.data_dir, &mut problems);
+        }
         if problems.is_empty() {
             Ok(())
         } else {
@@ -259,7 +267,7 @@ impl Config {
         }
     }
 
-    /// Reads the certificates, keys and the first admin's token, as a node does when it starts.
+    /// Reads the certificates, keys, the first admin's token and the credentials for backups, as a node does when it starts.
     ///
     /// # Errors
     /// Every file that cannot be used, under its key, and a first admin who could not authenticate.
@@ -271,6 +279,9 @@ impl Config {
         let mut problems = Vec::new();
         let files = self.tls.load(self.node_id, &mut problems);
         self.access.check_admin(&self.tls, &mut problems);
+        if let Some(backup) = &self.backup {
+            backup.check_files(&mut problems);
+        }
         match problems.is_empty() {
             true => Ok(files),
             false => Err(ConfigErrors(problems)),

@@ -1,8 +1,8 @@
 //! The keys of a node's configuration, with their ranges.
 
 use super::{
-    AccessConfig, Config, Limits, MEMORY_BYTES_MIN, MIB, PeerConfig, RaftTiming, TlsConfig,
-    dead_letters_for,
+    AccessConfig, BackupConfig, Config, Limits, MEMORY_BYTES_MIN, MIB, PeerConfig, RaftTiming,
+    TlsConfig, dead_letters_for,
 };
 use ordo_server::config::{Table, render};
 use serde::Deserialize;
@@ -23,6 +23,7 @@ pub(super) fn config(mut root: Table<'_>, default_limits: &Limits) -> Option<Con
     let raft = raft(root.table("raft"));
     let tls = TlsConfig::read(root.table("tls"), certificate_names);
     let access = AccessConfig::read(root.table("access"));
+    let backup = BackupConfig::read(&mut root);
     root.finish();
     Some(Config {
         node_id: node_id?,
@@ -36,6 +37,7 @@ pub(super) fn config(mut root: Table<'_>, default_limits: &Limits) -> Option<Con
         raft,
         tls,
         access,
+        backup,
     })
 }
 

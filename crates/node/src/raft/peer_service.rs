@@ -8,6 +8,7 @@ use super::handshake::{
 use super::levels::Levels;
 use super::succession::Succession;
 use super::{Raft, convert, snapshot};
+use crate::backup_status::BackupStatus;
 use crate::config::TlsConfig;
 use crate::identity::{Identity, IdentityError};
 use crate::level::SUPPORTED;
@@ -44,6 +45,7 @@ pub(crate) struct PeerService {
     store: StateStore,
     public: String,
     resources: Arc<ClusterResources>,
+    backups: Option<Arc<BackupStatus>>,
     /// The last refusal logged: a refused node calls again and again, and a stranger may say something else each time.
     refused: std::sync::Mutex<(String, LogThrottle)>,
     /// For snapshots that were not received: a leader tries again every second, for as long as the disk has no room.
@@ -57,6 +59,7 @@ impl PeerService {
         identity: Arc<Identity>,
         store: StateStore,
         public: String,
+        backups: Option<Arc<BackupStatus>>,
         resources: Arc<ClusterResources>,
     ) -> PeerServiceServer<Self> {
         let (raft, peers) = (forwarder.raft.clone(), forwarder.peers.clone());
@@ -70,6 +73,7 @@ impl PeerService {
             levels: peers.levels.clone(),
             store,
             public,
+            backups,
             resources,
             refused: std::sync::Mutex::default(),
             unreceived: Arc::default(),
@@ -377,6 +381,7 @@ impl proto::peer_service_server::PeerService for PeerService {
     ) -> Result<Response<proto::GetRoomResponse>, Status> {
         self.check(&request)?;
         Ok(Response::new(proto::GetRoomResponse {
+            backup: self.backups.as_ref().map(|backups| backups.report()),
             room: Some(self.resources.own().to_proto()),
             rules: SUPPORTED,
         }))

@@ -66,7 +66,7 @@ pub(crate) async fn watch(
         let is_quiet =
             (before.flatten()).is_some_and(|then| log.written_bytes() - then < QUIET_BYTES);
         let (config, store, log) = (Arc::clone(&config), store.clone(), log.clone());
-        let space = spawn_blocking(move || Space::measure(&config, &store, &log));
+        let space = spawn_blocking(move || measure(&config, &store, &log));
         let space = space.await.ok().and_then(Result::ok);
         if let Some(space) = space {
             resources
@@ -79,6 +79,21 @@ pub(crate) async fn watch(
         admission.set_scarce(left(limits, used, disk));
         resources.measured(&raft, used, space.map(|space| space.free));
     }
+}
+
+/// Measures the disk. If it is short, backups lose the table files that only they still need.
+fn measure(config: &Config, store: &StateStore, log: &Log) -> std::io::Result<Space> {
+    let space = Space::measure(config, store, log)?;
+    if !space.is_short() || space.store.backup_bytes == 0 {
+        return Ok(space);
+    }
+    let (backups, bytes) = (store.release_pinned(), space.store.backup_bytes);
+    tracing::warn!(
+        backups,
+        bytes,
+        "backups in progress were given up to free disk space"
+    );
+    Space::measure(config, store, log)
 }
 
 fn show_space(gauges: &StorageMetrics, space: &Space) {

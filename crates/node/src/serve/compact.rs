@@ -1,7 +1,11 @@
 //! Keeps the log below its limit in bytes: openraft only counts entries, which can be large. Also truncates it when its
 //! disk space is needed, or the node is quiet.
+//!
+//! Entries that are retained for the archive are not purged, and do not count towards the limit.
 
+use crate::backup_status::Retained;
 use crate::context::Context;
+use crate::raft::PURGE_ENTRIES_MIN;
 use openraft::async_runtime::WatchReceiver;
 use ordo_storage::log::Log;
 use std::sync::Arc;
@@ -29,13 +33,16 @@ pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationTok
     let mut ticks = interval(EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let (mut asked_at, mut held_up) = (None, 0);
+    let mut routine_upto = None;
     loop {
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
             _ = ticks.tick() => {}
         }
-        let bytes = log.bytes_on_disk();
+        let retained = retained(&context, &log);
+        let retained_bytes = retained.map_or(0, |it| it.bytes);
+        let bytes = log.bytes_on_disk().saturating_sub(retained_bytes);
         let is_beyond = |times| bytes > log_bytes.saturating_mul(times);
         // The log has changed since the measurement if it was just truncated.
         let space = context
@@ -43,7 +50,7 @@ pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationTok
             .disk
             .latest()
             .map(|(mut space, is_quiet)| {
-                space.log_reclaimable = log.reclaimable_bytes();
+                space.log_reclaimable = log.reclaimable_bytes().saturating_sub(retained_bytes);
                 (space, is_quiet)
             });
         let is_wanted = space.is_some_and(|(space, is_quiet)| space.wants_log_truncated(is_quiet));
@@ -52,12 +59,6 @@ pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationTok
             log.remove_spares();
         }
         store.set_log_is_long(is_needed || is_beyond(LONGER_WHILE_SENDING));
-        if store.next_snapshot_waits() || !(is_wanted || is_beyond(1)) {
-            (asked_at, held_up) = (None, 0);
-            continue;
-        }
-        let is_urgent = is_beyond(LONGER_WHILE_READ) || (is_needed && held_up >= HELD_UP_MAX);
-        let can_flush = space.is_none_or(|(space, _)| space.free >= space.flush_needs());
         let (snapshot, applied, purged) = {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
@@ -67,6 +68,22 @@ pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationTok
                 metrics.purged.map(|id| id.index),
             )
         };
+        if context.backups.is_some() {
+            let keep = context.config.raft.keep_entries;
+            let upto = routine_purge(snapshot, keep, purge_limit(retained), purged);
+            if let Some(upto) = upto.filter(|upto| Some(*upto) > routine_upto) {
+                routine_upto = Some(upto);
+                if raft.trigger().purge_log(upto).await.is_err() {
+                    return;
+                }
+            }
+        }
+        if store.next_snapshot_waits() || !(is_wanted || is_beyond(1)) {
+            (asked_at, held_up) = (None, 0);
+            continue;
+        }
+        let is_urgent = is_beyond(LONGER_WHILE_READ) || (is_needed && held_up >= HELD_UP_MAX);
+        let can_flush = space.is_none_or(|(space, _)| space.free >= space.flush_needs());
         if purged >= snapshot {
             held_up = 0;
         }
@@ -79,15 +96,18 @@ pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationTok
                 raft.trigger().snapshot().await
             }
             Step::Purge(upto) => {
+                let Some(limit) = purge_limit(retained) else {
+                    continue;
+                };
                 held_up += 1;
                 if is_urgent {
-                    peers.cut.through(upto);
+                    peers.cut.through(upto.min(limit));
                 } else {
                     asked_at = None;
                 }
                 // As far as the newest snapshot reaches. An index that was named before is ignored, though a follower
                 // may have held it up then.
-                raft.trigger().purge_log(u64::MAX).await
+                raft.trigger().purge_log(limit).await
             }
         };
         // Consensus has stopped, which is reported elsewhere.
@@ -95,6 +115,29 @@ pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationTok
             return;
         }
     }
+}
+
+/// The part of the log that is kept for the archive; `None` without an archive, or if it is more than may be kept.
+pub(super) fn retained(context: &Context, log: &Log) -> Option<Retained> {
+    let space = context.resources.disk.latest().map(|(space, _)| space);
+    context.backups.as_ref()?.retained(log, space.as_ref())
+}
+
+/// The last index that the archive allows to be purged.
+pub(super) fn purge_limit(retained: Option<Retained>) -> Option<u64> {
+    retained.map_or(Some(u64::MAX), |it| it.first_index.checked_sub(1))
+}
+
+/// The index through which openraft would purge after a snapshot, but no further than `limit`.
+fn routine_purge(
+    snapshot: Option<u64>,
+    keep_entries: u64,
+    limit: Option<u64>,
+    purged: Option<u64>,
+) -> Option<u64> {
+    let upto = snapshot?.checked_sub(keep_entries)?.min(limit?);
+    let first = purged.map_or(0, |purged| purged + 1);
+    (upto + 1 >= first + PURGE_ENTRIES_MIN).then_some(upto)
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -127,7 +170,17 @@ fn next(
 
 #[cfg(test)]
 mod tests {
-    use super::{Step, next};
+    use super::{Step, next, routine_purge};
+
+    #[test]
+    fn a_routine_purge_ends_before_the_kept_and_the_unarchived_entries() {
+        let purge = |limit, purged| routine_purge(Some(1_000), 100, limit, purged);
+        assert_eq!(purge(Some(u64::MAX), None), Some(900));
+        assert_eq!(purge(Some(500), None), Some(500));
+        assert_eq!(purge(Some(500), Some(400)), None, "too few entries");
+        assert_eq!(purge(None, None), None, "nothing is archived");
+        assert_eq!(routine_purge(Some(99), 100, Some(u64::MAX), None), None);
+    }
 
     #[test]
     fn a_long_log_is_cut_at_a_new_snapshot() {

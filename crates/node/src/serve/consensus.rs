@@ -51,7 +51,7 @@ pub(super) async fn start_raft(
 ) -> Result<Raft, ServeError> {
     let raft = Raft::build(
         config.node_id,
-        settings(config.node_id, &config.raft),
+        settings(config.node_id, &config.raft, config.backup.is_some()),
         network,
         log,
         machine,

@@ -4,6 +4,7 @@
 //! each step. A range is rewritten only to free a good part of it, so a state that does not change is not rewritten,
 //! and one that drains is rewritten a bounded number of times. `compact.rs` truncates the log.
 
+use super::compact::{purge_limit, retained};
 use crate::context::Context;
 use crate::resources::disk_space::{Reclaimed, Space};
 use openraft::async_runtime::WatchReceiver;
@@ -89,6 +90,13 @@ struct Estimate {
     took: Duration,
 }
 
+/// What a truncation of the log does with entries that are retained for the archive.
+#[derive(Clone, Copy)]
+enum Unarchived {
+    Keep,
+    Purge,
+}
+
 struct HeldBack {
     applied_index: u64,
     at: Instant,
@@ -157,7 +165,7 @@ impl Reclaimer {
     async fn reclaim_all(&mut self) -> Reclaimed {
         let bytes = |space: Space| space.store.file_bytes + space.log;
         let bytes_before = bytes(self.space().await?);
-        self.truncate_log().await?;
+        self.truncate_log(Unarchived::Keep).await?;
         self.estimate().await?;
         self.compact(vec![everything()]).await?;
         Ok(ReclaimDiskResponse {
@@ -230,13 +238,13 @@ impl Reclaimer {
     /// has shrunk, the follower can take that instead, and it is offered only when the log no longer has the entries.
     async fn help_followers(&self) -> Result<(), Failure> {
         match self.context.raft.is_leader() && self.context.resources.another_lacks_disk() {
-            true => self.truncate_log().await,
+            true => self.truncate_log(Unarchived::Purge).await,
             false => Ok(()),
         }
     }
 
     /// Takes a snapshot and truncates the log there, except for what a follower is still reading.
-    async fn truncate_log(&self) -> Result<(), Failure> {
+    async fn truncate_log(&self, unarchived: Unarchived) -> Result<(), Failure> {
         self.log.remove_spares();
         self.flush_log().await?;
         self.check_flush().await?;
@@ -256,8 +264,19 @@ impl Reclaimer {
             raft.trigger().snapshot().await.map_err(failed)?;
             until(EVERY, || indexes()[1] >= applied).await;
         }
-        raft.trigger().purge_log(u64::MAX).await.map_err(failed)?;
-        until(PEERS_WITHIN, || indexes()[2] >= applied).await;
+        if let Some(backups) = &self.context.backups {
+            let snapshot = indexes()[1];
+            backups.want_archived(snapshot);
+            until(PEERS_WITHIN, || backups.archive_next_index() > snapshot).await;
+        }
+        let limit = match unarchived {
+            Unarchived::Keep => purge_limit(retained(&self.context, &self.log)),
+            Unarchived::Purge => Some(u64::MAX),
+        };
+        if let Some(limit) = limit {
+            raft.trigger().purge_log(limit).await.map_err(failed)?;
+            until(PEERS_WITHIN, || indexes()[2] >= applied.min(Some(limit))).await;
+        }
         self.log.remove_spares();
         self.flush_log().await
     }

@@ -1,6 +1,7 @@
 //! Keeps [`ClusterResources`] up to date, and leadership on a node with capacity.
 
 use super::Measure;
+use crate::backup_status::BackupStatus;
 use crate::config::{AccessMode, Config};
 use crate::limits::RESOURCES_ASKED_EVERY;
 use crate::membership::Membership;
@@ -41,6 +42,7 @@ pub(super) async fn measure_by(
 /// Asks the other members about their capacity, until `stop` is cancelled, and checks if they still find this node.
 pub(super) async fn ask_others(
     config: Arc<Config>,
+    backups: Option<Arc<BackupStatus>>,
     resources: Arc<ClusterResources>,
     raft: Raft,
     peers: Peers,
@@ -59,6 +61,9 @@ pub(super) async fn ask_others(
         let mut reached = false;
         for (node_id, answer) in join_all(answers).await {
             reached |= matches!(&answer, Ok(answer) if answer.room.is_some());
+            if let (Some(backups), Ok(answer)) = (&backups, &answer) {
+                backups.hear(node_id, answer);
+            }
             resources.report(node_id, answer.ok().as_ref());
         }
         resources.forget_all_but(&members);

@@ -3,6 +3,7 @@
 use super::storage::SimulatedStorage;
 use crate::proposer::WallClock;
 use crate::transport::net::{Dial, Listening, TcpDial};
+use ordo_backup::Repository;
 use ordo_wire::lease::BootClock;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -35,6 +36,8 @@ pub struct Seams {
     pub resources: Option<Measure>,
     /// Storage for log and state; the data folder by default.
     pub storage: Option<SimulatedStorage>,
+    /// The repository of a node that has a `[backup]` section; the configured one by default.
+    pub repository: Option<Repository>,
 }
 
 impl Default for Seams {
@@ -55,6 +58,7 @@ impl Default for Seams {
             check_invariants: false,
             resources: None,
             storage: None,
+            repository: None,
         }
     }
 }

@@ -54,7 +54,7 @@ const CLIENT_KEEP_ALIVE: Duration = Duration::from_secs(10);
 const OWN_DESCRIPTORS: &str = "the descriptors were made by our own build";
 
 /// The services that reflection and health report on.
-pub(super) const SERVICES: [&str; 7] = [
+pub(super) const SERVICES: [&str; 8] = [
     "ordo.v1.IngestService",
     "ordo.v1.WorkService",
     "ordo.v1.DeliveryService",
@@ -62,6 +62,7 @@ pub(super) const SERVICES: [&str; 7] = [
     "ordo.v1.AdminService",
     "ordo.v1.WatchService",
     "ordo.v1.AccessService",
+    "ordo.v1.BackupService",
 ];
 
 pub(super) struct Listeners {
@@ -204,6 +205,7 @@ fn serve_peers(
         Arc::clone(&context.identity),
         context.store.clone(),
         context.config.public_address(),
+        context.backups.clone(),
         Arc::clone(&context.resources),
     );
     let server = Server::builder()

@@ -95,12 +95,16 @@ fn watch_resources(
             };
             tasks.spawn(monitor::watch(monitor, raft, closing.clone()).map(Ok));
         }
+        // The exchange also carries the status of backups.
+        (None, _) if context.backups.is_some() => {}
         (None, _) => return,
     }
     let (resources, raft) = (Arc::clone(&context.resources), context.raft.clone());
     let (config, peers) = (Arc::clone(&context.config), context.peers.clone());
+    let backups = context.backups.clone();
     tasks.spawn(
-        resource_exchange::ask_others(config, resources, raft, peers, closing.clone()).map(Ok),
+        resource_exchange::ask_others(config, backups, resources, raft, peers, closing.clone())
+            .map(Ok),
     );
     let (resources, raft) = (Arc::clone(&context.resources), context.raft.clone());
     let cluster = Arc::clone(&context.cluster);

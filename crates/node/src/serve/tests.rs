@@ -1,10 +1,11 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod backup;
 mod resources;
 mod tls;
 
 use super::{Measure, Seams, ServeHandle, start};
-use crate::config::{Config, PeerConfig, RaftTiming, TlsConfig};
+use crate::config::{BackupConfig, Config, PeerConfig, RaftTiming, TlsConfig};
 use crate::context::READERS_MAX;
 use crate::error::ServeError;
 use crate::identity::IdentityError;
@@ -43,6 +44,7 @@ struct Cluster {
     peers: Vec<PeerConfig>,
     nodes: BTreeMap<u64, ServeHandle>,
     raft: RaftTiming,
+    backup: Option<BackupConfig>,
     /// The nodes that use TLS when they next start.
     tls: BTreeMap<u64, TlsConfig>,
 }
@@ -101,6 +103,7 @@ impl Cluster {
             peers,
             nodes: BTreeMap::new(),
             raft,
+            backup: None,
             tls,
         };
         for (node_id, (peer, public)) in (1..).zip(listeners) {
@@ -126,6 +129,7 @@ impl Cluster {
         config.peer = own.peer.parse().unwrap();
         config.public = own.public.parse().unwrap();
         config.peers.clone_from(&self.peers);
+        config.backup.clone_from(&self.backup);
         config.tls = self.tls.get(&node_id).cloned().unwrap_or_default();
         config.raft = RaftTiming {
             keep_entries: 0,

@@ -4,6 +4,7 @@
 
 mod account;
 mod audit;
+mod backup;
 mod change;
 mod cluster;
 mod consumer;
@@ -29,6 +30,7 @@ mod repairs;
 mod scope;
 mod update;
 
+pub(super) use backup::Backups;
 pub(super) use change::propose;
 pub(super) use decisions::unexpected;
 pub(super) use operator::Operator;
@@ -378,6 +380,10 @@ impl AdminService for Admin {
         if !caller.may(Role::Viewer, "") {
             status.security = None;
             status.problems.clear();
+        } else if let Some(backups) = &context.backups {
+            let (backup, problems) = backups.show();
+            status.backup = Some(backup);
+            status.problems.extend(problems);
         }
         respond(Ok(status))
     }

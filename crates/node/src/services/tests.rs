@@ -5,6 +5,7 @@
 mod access;
 mod admin;
 mod all_the_way;
+mod backup;
 mod damage;
 mod delivery;
 mod disclosure;

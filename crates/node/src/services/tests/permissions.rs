@@ -44,7 +44,7 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
         &[],
         "DeleteInterface InitCluster AddNode PromoteNode RemoveNode MoveNode RaiseFeatureLevel CreateToken ListTokens \
          RevokeToken GrantRole RevokeRole ListGrants CheckAccess SetCertificateDenied ListDeniedCertificates \
-         SetAuditRetention",
+         SetAuditRetention ReadBackup",
     ),
 ];
 

@@ -1,0 +1,134 @@
+//! The tasks that archive the log and take scheduled backups, and the snapshots that all backups read.
+//!
+//! The tasks decide on the node's own runtime, from [`BackupStatus`]. Reading, checksums, encryption and uploads run on
+//! threads with a lower priority, each operation with a time limit, so nothing else waits for the repository.
+
+mod archiver;
+mod scheduler;
+mod snapshot;
+mod uploader;
+
+pub(crate) use snapshot::BackupSnapshot;
+
+use crate::backup_status::{BackupStatus, Observation};
+use crate::context::Context;
+use crate::error::ServeError;
+use crate::limits::{RESOURCES_ANSWERED_WITHIN, RESOURCES_ASKED_EVERY};
+use crate::metrics::gauge_of;
+use archiver::Archiver;
+use futures_util::future::join;
+use openraft::async_runtime::WatchReceiver;
+use ordo_backup::Repository;
+use ordo_storage::log::Log;
+use ordo_storage::{LogError, StoreError};
+use scheduler::Scheduler;
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+use uploader::Uploader;
+
+/// Interval at which the tasks look for work.
+const TICK: Duration = Duration::from_millis(100);
+/// Niceness of the archive's thread. It is low because the archive must keep up with full load, which takes the same CPU
+/// time at any priority.
+const ARCHIVE_NICENESS: i32 = 2;
+/// Niceness of the thread for full backups, which may take longer under load.
+const BACKUP_NICENESS: i32 = 10;
+
+/// Why archiving, a backup or a prune failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum BackupError {
+    #[error(transparent)]
+    Repository(#[from] ordo_backup::Error),
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Log(#[from] LogError),
+    #[error("the repository did not respond within {} s", .0.as_secs())]
+    Silent(Duration),
+    #[error("it cannot reach a leader with a quorum: {0}")]
+    NoLeader(String),
+    #[error("it lags behind the leader, which is at log index {index}")]
+    Behind { index: u64 },
+    #[error("a snapshot needs {needed} bytes of free disk space, and it has {free}")]
+    NoSpace { needed: u64, free: u64 },
+    #[error("the thread for uploads has ended")]
+    Stopped,
+}
+
+impl BackupError {
+    /// The text with all causes.
+    fn text(&self) -> String {
+        let mut text = self.to_string();
+        let causes = std::iter::successors(self.source(), |&cause| cause.source());
+        for cause in causes.map(ToString::to_string) {
+            if !text.contains(&cause) {
+                text = format!("{text}: {cause}");
+            }
+        }
+        text
+    }
+}
+
+/// Runs until the node stops; not at all without a `[backup]` section. `repository` replaces the configured one.
+pub(crate) async fn run(
+    context: Arc<Context>,
+    log: Log,
+    repository: Option<Repository>,
+) -> Result<(), ServeError> {
+    let Some(status) = &context.backups else {
+        return Ok(());
+    };
+    let uploader = |name, niceness| {
+        let started = Uploader::start(&context, status, repository.clone(), name, niceness);
+        started.map_err(|error| ServeError::Server {
+            server: "backup",
+            error: error.to_string(),
+        })
+    };
+    let archiver = Archiver::new(
+        &context,
+        status,
+        &log,
+        uploader("ordo-archive", ARCHIVE_NICENESS)?,
+    );
+    let scheduler = Scheduler::new(&context, status, uploader("ordo-backup", BACKUP_NICENESS)?);
+    let others = join(observe(&context, status, &log), scheduler.run());
+    join(context.stop.run_until_cancelled(others), archiver.run()).await;
+    Ok(())
+}
+
+/// Keeps the status up to date, also while the other tasks wait for the repository.
+async fn observe(context: &Context, status: &BackupStatus, log: &Log) {
+    loop {
+        let (leader, is_member) = {
+            let metrics = context.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            let own = metrics.membership_config.get_node(&metrics.id);
+            (metrics.current_leader, own.is_some())
+        };
+        let hears_leader = leader.is_some() && !context.resources.is_apart(&context.raft);
+        status.observe(Observation {
+            leader,
+            log_first_index: log.bounds().first,
+            committed_index: log.committed(),
+            is_connected: is_member && hears_leader,
+            wall_ms: (context.wall)(),
+        });
+        let unarchived = log.bytes_from(status.archive_next_index().unwrap_or(0));
+        let gauge = &context.metrics.backup.archive_retained_bytes;
+        gauge.set(gauge_of(unarchived));
+        sleep(TICK).await;
+    }
+}
+
+/// Time after which every other member that is up has been heard from.
+fn exchange_time(context: &Context) -> Duration {
+    let metrics = context.raft.metrics();
+    let is_alone = metrics.borrow_watched().membership_config.nodes().count() == 1;
+    match is_alone {
+        true => Duration::ZERO,
+        false => 2 * RESOURCES_ASKED_EVERY + RESOURCES_ANSWERED_WITHIN,
+    }
+}

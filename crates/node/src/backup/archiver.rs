@@ -1,0 +1,307 @@
+//! Archives committed log entries, by size and by time.
+//!
+//! The leader does it. It asks the repository where the archive ends whenever it takes over, and uploads one segment at
+//! a time, so a failure never leaves a hole. If the leader lacks the next entries, a follower that has them archives
+//! those. If no node has them, the leader records a gap and goes on behind it.
+
+use super::uploader::Uploader;
+use super::{BackupError, TICK, exchange_time};
+use crate::backup_status::BackupStatus;
+use crate::context::Context;
+use crate::log_throttle::LogThrottle;
+use openraft::async_runtime::WatchReceiver;
+use ordo_backup::{Entry, Gap, Writer};
+use ordo_storage::log::{Log, Record};
+use ordo_storage::{EntryPayload, decode_record};
+use ordo_wire::v1::ArchiveGap;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Size up to which a segment grows while the archive is behind, unless `backup.archive_bytes` is more.
+const SEGMENT_BYTES: u64 = 16 << 20;
+const SEGMENT_ENTRIES_MAX: u64 = 100_000;
+/// Time limit of one operation on the repository: enough for a full segment at 1 Mbit/s.
+const OPERATION_WITHIN: Duration = Duration::from_secs(180);
+/// Pause after the first failure. It doubles with each further one.
+const BACKOFF_MIN: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// Time without progress after which the leader stops waiting for a follower that has the entries that it lacks.
+const STAND_IN_WITHIN: Duration = Duration::from_secs(60);
+/// A node that stops archives what is committed if it has archived this recently. It has just handed over leadership,
+/// and the others may be stopping, too.
+const FLUSHES_AFTER: Duration = Duration::from_secs(10);
+const FLUSH_WITHIN: Duration = Duration::from_secs(2);
+
+pub(super) struct Archiver<'a> {
+    context: &'a Context,
+    status: &'a BackupStatus,
+    log: &'a Log,
+    uploader: Uploader,
+    /// `None` until this node has asked the repository in its current role.
+    cursor: Option<Cursor>,
+    /// When this node was last responsible for the archive.
+    responsible_at: Option<Instant>,
+    /// The last pause; `None` if the last attempt succeeded.
+    backoff: Option<Duration>,
+    throttle: LogThrottle,
+}
+
+#[derive(Clone, Copy)]
+struct Cursor {
+    term: u64,
+    /// The next entry to archive.
+    next: u64,
+    /// When the last upload of everything committed began.
+    flushed_at: Option<Instant>,
+    /// When `next` was last set.
+    moved_at: Instant,
+}
+
+impl<'a> Archiver<'a> {
+    pub(super) fn new(
+        context: &'a Context,
+        status: &'a BackupStatus,
+        log: &'a Log,
+        uploader: Uploader,
+    ) -> Self {
+        Self {
+            context,
+            status,
+            log,
+            uploader,
+            cursor: None,
+            responsible_at: None,
+            backoff: None,
+            throttle: LogThrottle::default(),
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        let context = self.context;
+        context.stop.run_until_cancelled(self.archive()).await;
+        let was_responsible = (self.responsible_at).is_some_and(|at| at.elapsed() < FLUSHES_AFTER);
+        if was_responsible
+            && self.backoff.is_none()
+            && !matches!(timeout(FLUSH_WITHIN, self.flush()).await, Ok(Ok(())))
+        {
+            tracing::warn!("the end of the log was not archived; the next leader will do that");
+        }
+    }
+
+    async fn archive(&mut self) {
+        loop {
+            let leads = self.context.raft.is_leader();
+            if !leads && !self.status.stands_in() {
+                (self.cursor, self.backoff) = (None, None);
+                self.status.set_archive_error(None);
+                sleep(TICK).await;
+                continue;
+            }
+            self.responsible_at = Some(Instant::now());
+            match self.step(leads).await {
+                Ok(true) => {}
+                Ok(false) => sleep(TICK).await,
+                Err(error) => sleep(self.failed(&error)).await,
+            }
+        }
+    }
+
+    /// Does what is due. Returns true if there may be more.
+    async fn step(&mut self, leads: bool) -> Result<bool, BackupError> {
+        let cursor = self.current_cursor().await?;
+        let first = self.log.bounds().first;
+        if cursor.next < first {
+            return self.pass_missing(cursor, first, leads).await;
+        }
+        match self.log.committed() {
+            Some(committed) if committed >= cursor.next && self.is_due(cursor) => {
+                self.append(cursor, committed).await
+            }
+            _ => Ok(false),
+        }
+    }
+
+    async fn flush(&mut self) -> Result<(), BackupError> {
+        let Some(committed) = self.log.committed() else {
+            return Ok(());
+        };
+        while self.status.archive_next_index() <= Some(committed) {
+            let cursor = self.current_cursor().await?;
+            if cursor.next > committed || !self.append(cursor, committed).await? {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn is_due(&self, cursor: Cursor) -> bool {
+        let config = &self.status.config;
+        let interval = Duration::from_millis(config.archive_interval_ms);
+        // On a tight disk little may be kept, and the upload must end before that is reached.
+        let space = self.context.resources.disk.latest().map(|(space, _)| space);
+        let kept_max = self.status.retained_bytes_max(space.as_ref());
+        cursor.flushed_at.is_none_or(|at| at.elapsed() >= interval)
+            || self.status.is_wanted(cursor.next)
+            || self.log.bytes_from(cursor.next) >= config.archive_bytes.min(kept_max / 2)
+    }
+
+    async fn current_cursor(&mut self) -> Result<Cursor, BackupError> {
+        let term = self.context.raft.metrics().borrow_watched().current_term;
+        if let Some(cursor) = self.cursor.filter(|cursor| cursor.term == term) {
+            return Ok(cursor);
+        }
+        let first = self.log.bounds().first;
+        let find = move |writer| find_end(writer, first);
+        let (next, gap) = self.uploader.run(OPERATION_WITHIN, find).await?;
+        self.status.archived(next, gap);
+        self.succeeded();
+        let committed = self.log.committed().unwrap_or(0);
+        Ok(*self.cursor.insert(Cursor {
+            term,
+            next: self.context.rules.archive_goes_on_from(next, committed),
+            flushed_at: None,
+            moved_at: Instant::now(),
+        }))
+    }
+
+    /// Uploads the next segment. Returns false if its entries have just been purged.
+    async fn append(&mut self, cursor: Cursor, committed: u64) -> Result<bool, BackupError> {
+        let (began, log, next) = (Instant::now(), self.log.clone(), cursor.next);
+        let end = (committed + 1).min(next + SEGMENT_ENTRIES_MAX);
+        let bytes_max = self.status.config.archive_bytes.max(SEGMENT_BYTES);
+        let upload = move |writer: Writer| async move {
+            let records = log.read(next, end, bytes_max as usize)?;
+            if records.first().is_none_or(|first| first.index != next) {
+                return Ok(None);
+            }
+            let bytes: usize = records.iter().map(Record::len).sum();
+            let entries = records.into_iter().map(entry_of);
+            let entries = entries.collect::<Result<Vec<_>, _>>()?;
+            Ok(Some((writer.append(entries).await?.last, bytes)))
+        };
+        let within = OPERATION_WITHIN * bytes_max.div_ceil(SEGMENT_BYTES) as u32;
+        let Some((last, bytes)) = self.uploader.run(within, upload).await? else {
+            return Ok(false);
+        };
+        let metrics = &self.context.metrics.backup;
+        metrics.archived_bytes.inc_by(bytes as u64);
+        self.status.archived(last + 1, None);
+        self.succeeded();
+        let flushed_at = (last == committed).then_some(began);
+        self.move_to(
+            Cursor {
+                flushed_at,
+                ..cursor
+            },
+            last + 1,
+        );
+        Ok(true)
+    }
+
+    /// Gets past the entries before `first`, which this node no longer has.
+    async fn pass_missing(
+        &mut self,
+        cursor: Cursor,
+        first: u64,
+        leads: bool,
+    ) -> Result<bool, BackupError> {
+        let known = self.status.archive_next_index();
+        if let Some(next) = known.filter(|next| *next > cursor.next) {
+            self.move_to(cursor, next);
+            return Ok(true);
+        }
+        let patience = match self.status.holder_of(cursor.next) {
+            Some(node_id) if node_id != self.context.config.node_id => STAND_IN_WITHIN,
+            _ => exchange_time(self.context),
+        };
+        if !leads || cursor.moved_at.elapsed() < patience {
+            return Ok(false);
+        }
+        let gap = Gap {
+            first: cursor.next,
+            last: first - 1,
+            recorded_ms: (self.context.wall)(),
+        };
+        let record = move |writer: Writer| async move { Ok(writer.record_gap(gap).await?) };
+        self.uploader.run(OPERATION_WITHIN, record).await?;
+        tracing::error!(
+            first_index = gap.first,
+            last_index = gap.last,
+            "log entries were purged before they were archived; the archive has a gap, and a full backup follows"
+        );
+        self.context.metrics.backup.archive_gaps.inc();
+        self.status.archived(first, Some(gap_to_proto(&gap)));
+        self.succeeded();
+        self.move_to(cursor, first);
+        Ok(true)
+    }
+
+    fn move_to(&mut self, cursor: Cursor, next: u64) {
+        self.cursor = Some(Cursor {
+            next,
+            moved_at: Instant::now(),
+            ..cursor
+        });
+    }
+
+    fn succeeded(&mut self) {
+        if self.backoff.take().is_some() {
+            self.status.set_archive_error(None);
+            tracing::info!("the repository of the log archive is available again");
+        }
+    }
+
+    /// Reports a failure, and returns the pause before the next attempt.
+    fn failed(&mut self, error: &BackupError) -> Duration {
+        let error = error.text();
+        if self.throttle.may_log() {
+            tracing::error!(error, "cannot archive the log; this is retried");
+        }
+        self.status.set_archive_error(Some(&error));
+        self.context.metrics.backup.archive_failures.inc();
+        let doubled = self.backoff.map(|last| (2 * last).min(BACKOFF_MAX));
+        *self.backoff.insert(doubled.unwrap_or(BACKOFF_MIN))
+    }
+}
+
+/// The next index to archive, and the last range that the archive lacks before it. The node's log begins at `first`.
+async fn find_end(writer: Writer, first: u64) -> Result<(u64, Option<ArchiveGap>), BackupError> {
+    let folder = writer.folder();
+    let end = folder.archive_end(first.saturating_sub(1)).await?;
+    let gap = folder.gaps().await?.last().map(gap_to_proto);
+    if let Some(last) = end.max(gap.map(|gap| gap.last_index)) {
+        return Ok((last + 1, gap));
+    }
+    // A new archive begins with the node's log, which is a gap only if the newest backup ends before that.
+    let backups = folder.backups().await?.readable;
+    Ok(match backups.last() {
+        Some(newest) => (first.min(newest.snapshot.index + 1), None),
+        None => {
+            let before = first.checked_sub(1).map(|last_index| ArchiveGap {
+                first_index: 0,
+                last_index,
+            });
+            (first, before)
+        }
+    })
+}
+
+const fn gap_to_proto(gap: &Gap) -> ArchiveGap {
+    ArchiveGap {
+        first_index: gap.first,
+        last_index: gap.last,
+    }
+}
+
+fn entry_of(record: Record) -> Result<Entry, BackupError> {
+    let (index, data) = (record.index, record.into_payload());
+    let wall_time_ms = match decode_record(index, data.clone())?.payload {
+        EntryPayload::Normal(entry) => ordo_wire::entry::wall_time_of(&entry.0).0,
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    };
+    Ok(Entry {
+        index,
+        wall_time_ms,
+        data,
+    })
+}

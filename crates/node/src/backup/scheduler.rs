@@ -1,0 +1,189 @@
+//! Takes a full backup when one is due and this node is chosen for it, and prunes afterwards.
+
+use super::uploader::Uploader;
+use super::{BackupError, BackupSnapshot, TICK, exchange_time};
+use crate::backup_status::BackupStatus;
+use crate::context::Context;
+use crate::log_throttle::LogThrottle;
+use ordo_backup::{BackupOptions, Manifest, Progress, Retention, Writer};
+use ordo_wire::v1::LastBackup;
+use std::num::NonZeroU64;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Interval at which the chosen node looks for backups that an operator has made or deleted.
+const LOOK_EVERY: Duration = Duration::from_secs(15 * 60);
+const LOOK_WITHIN: Duration = Duration::from_secs(180);
+/// Time without progress after which a backup is given up.
+const STALLED_AFTER: Duration = Duration::from_secs(10 * 60);
+/// Time limit of a backup. After a day a prune takes it for abandoned.
+const BACKUP_WITHIN: Duration = Duration::from_secs(24 * 3_600);
+const PRUNE_WITHIN: Duration = Duration::from_secs(30 * 60);
+/// Pause after the first failure, in units of the time that another node needs to take over, and at least a second. It
+/// doubles with each further failure.
+const BACKOFF_EXCHANGES: u32 = 4;
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
+
+pub(super) struct Scheduler<'a> {
+    context: &'a Context,
+    status: &'a BackupStatus,
+    uploader: Uploader,
+    looked_at: Instant,
+    /// The last pause; `None` if the last attempt succeeded.
+    backoff: Option<Duration>,
+    throttle: LogThrottle,
+}
+
+impl<'a> Scheduler<'a> {
+    pub(super) fn new(context: &'a Context, status: &'a BackupStatus, uploader: Uploader) -> Self {
+        Self {
+            context,
+            status,
+            uploader,
+            looked_at: Instant::now(),
+            backoff: None,
+            throttle: LogThrottle::default(),
+        }
+    }
+
+    pub(super) async fn run(mut self) {
+        loop {
+            self.wait_for_turn().await;
+            self.looked_at = Instant::now();
+            match self.back_up_if_due().await {
+                Ok(()) => self.backoff = None,
+                Err(error) => self.back_off(&error).await,
+            }
+        }
+    }
+
+    /// Waits until there is something to do, and this node has been the chosen one for long enough to have heard of a
+    /// better one.
+    async fn wait_for_turn(&mut self) {
+        let mut chosen_at = None;
+        loop {
+            sleep(TICK).await;
+            let has_work = self.status.is_backup_due() || self.looked_at.elapsed() >= LOOK_EVERY;
+            if !(has_work && self.status.is_chosen()) {
+                chosen_at = None;
+            } else if chosen_at.get_or_insert_with(Instant::now).elapsed()
+                >= exchange_time(self.context)
+            {
+                return;
+            }
+        }
+    }
+
+    async fn back_up_if_due(&mut self) -> Result<(), BackupError> {
+        let look = |writer: Writer| async move {
+            let backups = writer.folder().backups().await?.readable;
+            Ok(backups.last().map(last_backup))
+        };
+        let newest = self.uploader.run(LOOK_WITHIN, look).await?;
+        let known = self.status.last_backup();
+        let was_deleted = newest.map(|it| it.index) < known.map(|it| it.index);
+        if let Some(newest) = newest {
+            self.status.backed_up(newest);
+        }
+        if was_deleted || self.status.is_backup_due() {
+            self.status.set_running(true);
+            self.back_up().await?;
+            self.prune().await;
+            self.status.set_running(false);
+        }
+        Ok(())
+    }
+
+    async fn back_up(&mut self) -> Result<(), BackupError> {
+        let (context, began) = (self.context, Instant::now());
+        // The backup must reach past any gap, so this node first catches up with the leader.
+        let index = context.forwarder().forward(Vec::new()).await;
+        let index = index.map_err(|status| BackupError::NoLeader(status.message().to_owned()))?;
+        let mut snapshot = BackupSnapshot::take(context, index).await?;
+        let options = BackupOptions {
+            rate: NonZeroU64::new(self.status.config.rate_bytes),
+            ..BackupOptions::default()
+        };
+        let (progress, now_ms) = (options.progress.clone(), (context.wall)());
+        let upload = move |writer: Writer| async move {
+            let info = snapshot.info();
+            Ok(writer.backup(&mut snapshot, info, now_ms, &options).await?)
+        };
+        let created = tokio::select! {
+            biased;
+            created = self.uploader.run(BACKUP_WITHIN, upload) => created?,
+            () = stalled(&progress) => return Err(BackupError::Silent(STALLED_AFTER)),
+        };
+        tracing::info!(
+            id = created.manifest.id,
+            log_index = created.manifest.snapshot.index,
+            uploaded_bytes = created.uploaded_bytes,
+            reused_bytes = created.reused_bytes,
+            seconds = began.elapsed().as_secs_f32(),
+            "a full backup was taken"
+        );
+        context.metrics.backup.backups.inc();
+        self.status.backed_up(LastBackup {
+            taken_at_ms: now_ms,
+            ..last_backup(&created.manifest)
+        });
+        Ok(())
+    }
+
+    async fn prune(&mut self) {
+        let (retention, now_ms) = (self.status.config.retention, (self.context.wall)());
+        if retention == Retention::default() {
+            return;
+        }
+        let prune = move |writer: Writer| async move {
+            Ok(writer.folder().prune(retention, now_ms, false).await?)
+        };
+        match self.uploader.run(PRUNE_WITHIN, prune).await {
+            Ok(pruned) => {
+                let (backups, bytes) = (pruned.backups.len(), pruned.bytes);
+                tracing::info!(backups, bytes, "the repository was pruned");
+            }
+            Err(error) => {
+                let error = error.text();
+                tracing::error!(error, "cannot prune; this is retried after the next backup");
+                self.context.metrics.backup.backup_failures.inc();
+                self.status.prune_failed(&error);
+            }
+        }
+    }
+
+    /// Reports a failure, and lets the other nodes try.
+    async fn back_off(&mut self, error: &BackupError) {
+        let error = error.text();
+        if self.throttle.may_log() {
+            tracing::error!(error, "cannot take a full backup; this is retried");
+        }
+        self.context.metrics.backup.backup_failures.inc();
+        self.status.backup_failed(&error);
+        let first = BACKOFF_MIN.max(BACKOFF_EXCHANGES * exchange_time(self.context));
+        let doubled = self.backoff.map(|last| (2 * last).min(BACKOFF_MAX));
+        sleep(*self.backoff.insert(doubled.unwrap_or(first))).await;
+        self.status.end_backoff();
+    }
+}
+
+fn last_backup(manifest: &Manifest) -> LastBackup {
+    LastBackup {
+        index: manifest.snapshot.index,
+        taken_at_ms: manifest.created_ms,
+        age_ms: 0,
+        node_id: manifest.snapshot.node_id,
+    }
+}
+
+/// Returns once an upload has made no progress for [`STALLED_AFTER`].
+async fn stalled(progress: &Progress) {
+    loop {
+        let before = progress.done();
+        sleep(STALLED_AFTER).await;
+        if progress.done() == before {
+            return;
+        }
+    }
+}

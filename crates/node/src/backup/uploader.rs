@@ -1,0 +1,122 @@
+//! Runs operations on the repository away from the node's runtime, which is a single thread on a small machine.
+
+use super::BackupError;
+use crate::backup_status::BackupStatus;
+use crate::config::BackupConfig;
+use crate::context::Context;
+use crate::identity::Identity;
+use ordo_backup::{Repository, Writer};
+use ordo_storage::{Driver, lower_priority};
+use std::io;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+use tokio::runtime::{Builder, Handle};
+use tokio::time::timeout;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::AbortOnDropHandle;
+
+/// Most threads on which one uploader encrypts, and writes to a directory. A hanging file system keeps one for each
+/// attempt.
+const BLOCKING_THREADS_MAX: usize = 8;
+
+/// A connection to the repository, with a thread and a runtime of its own. In a simulation it has neither.
+pub(super) struct Uploader {
+    config: BackupConfig,
+    identity: Arc<Identity>,
+    /// Replaces the configured repository.
+    given: Option<Repository>,
+    /// Dropped after a failure, so that the next operation reads the credentials again.
+    writer: Option<Writer>,
+    /// The runtime, and the guard that ends its thread. Nobody waits for that.
+    runtime: Option<(Handle, DropGuard)>,
+}
+
+impl Uploader {
+    pub(super) fn start(
+        context: &Context,
+        status: &BackupStatus,
+        given: Option<Repository>,
+        name: &str,
+        niceness: i32,
+    ) -> io::Result<Self> {
+        let runtime = match context.store.driver() {
+            Driver::Threads => Some(spawn_runtime(name, niceness)?),
+            Driver::Tasks => None,
+        };
+        Ok(Self {
+            config: status.config.clone(),
+            identity: Arc::clone(&context.identity),
+            given,
+            writer: None,
+            runtime,
+        })
+    }
+
+    /// Runs `operation` on the cluster's folder. It is canceled after `within`, or if this future is dropped.
+    pub(super) async fn run<T, F>(
+        &mut self,
+        within: Duration,
+        operation: impl FnOnce(Writer) -> F + Send + 'static,
+    ) -> Result<T, BackupError>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, BackupError>> + Send,
+    {
+        let no_cluster = || BackupError::NoLeader("this node has not joined a cluster".to_owned());
+        let cluster_id = self.identity.cluster_id().ok_or_else(no_cluster)?;
+        let (opened, given, config) = (self.writer.take(), self.given.clone(), self.config.clone());
+        let work = async move {
+            let writer = match opened {
+                Some(writer) => writer,
+                None => {
+                    let repository =
+                        given.map_or_else(|| Repository::open(&config.to, &config.s3), Ok)?;
+                    let folder = repository.cluster(cluster_id);
+                    folder.writer(config.load_recipients()?)
+                }
+            };
+            let value = operation(writer.clone()).await?;
+            Ok::<_, BackupError>((writer, value))
+        };
+        let runtime = self.runtime.as_ref().map(|(handle, _)| handle);
+        let done = async {
+            match runtime {
+                Some(runtime) => AbortOnDropHandle::new(runtime.spawn(work))
+                    .await
+                    .map_err(|_| BackupError::Stopped)?,
+                None => work.await,
+            }
+        };
+        let done = timeout(within, done).await;
+        let (writer, value) = done.map_err(|_| BackupError::Silent(within))??;
+        self.writer = Some(writer);
+        Ok(value)
+    }
+}
+
+fn spawn_runtime(name: &str, niceness: i32) -> io::Result<(Handle, DropGuard)> {
+    // The runtime is built on its thread: one cannot be dropped on an async thread, as it would be after an error.
+    let (built, handle) = std::sync::mpsc::channel();
+    let stop = CancellationToken::new();
+    let (stopped, thread_name) = (stop.clone().cancelled_owned(), name.to_owned());
+    let run = move || {
+        let runtime = Builder::new_current_thread()
+            .enable_all()
+            .thread_name(thread_name)
+            .max_blocking_threads(BLOCKING_THREADS_MAX)
+            .build();
+        match runtime {
+            Ok(runtime) => {
+                let _ = built.send(Ok(runtime.handle().clone()));
+                lower_priority(niceness);
+                runtime.block_on(stopped);
+                runtime.shutdown_background();
+            }
+            Err(error) => drop(built.send(Err(error))),
+        }
+    };
+    thread::Builder::new().name(name.to_owned()).spawn(run)?;
+    let handle = handle.recv().map_err(io::Error::other)??;
+    Ok((handle, stop.drop_guard()))
+}

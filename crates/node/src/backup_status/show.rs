@@ -1,0 +1,141 @@
+//! The status of backups for operators: in the cluster's status, as problems, and as metrics.
+
+use super::{BackupStatus, State};
+use crate::metrics::gauge_of;
+use ordo_wire::v1::{self, ArchiveGap, LastBackup};
+use std::time::Duration;
+
+/// The archive's lag is a problem from three of its intervals on, and at the earliest from this one.
+const LAG_MS_MIN: u64 = 30_000;
+/// Time for which a backup may be due before that is a problem.
+const OVERDUE: Duration = Duration::from_secs(3_600);
+
+impl BackupStatus {
+    /// The status, and its problems as sentences. These are the same on all nodes, so that a client that asks several
+    /// can show each once.
+    pub(crate) fn show(&self) -> (v1::BackupStatus, Vec<String>) {
+        let state = self.lock();
+        let status = self.status(&state);
+        let mut problems = state.errors(self.own).concat();
+        let lag_ms_max = LAG_MS_MIN.max(3 * self.config.archive_interval_ms);
+        if status.archive_lag_ms > lag_ms_max {
+            problems.push(format!(
+                "the log archive is more than {} s behind; a restore would lack everything since then",
+                lag_ms_max / 1_000
+            ));
+        }
+        if let Some(gap) = status.gap {
+            problems.push(format!(
+                "the log archive has a gap: entries {} to {} were purged before they were archived, so nothing after \
+                 them can be restored until the next full backup, which is taken as soon as the repository is available",
+                gap.first_index, gap.last_index
+            ));
+        }
+        if state.due_since.is_some_and(|at| at.elapsed() > OVERDUE) {
+            problems.push("a full backup has been due for more than an hour".to_owned());
+        }
+        for (node_id, (report, _)) in &state.others {
+            problems.extend(match report {
+                None => Some(format!(
+                    "node {node_id} has no [backup] section, so the log is not archived while it leads; give all nodes \
+                     the same one"
+                )),
+                Some(report) if report.location != status.location => Some(format!(
+                    "nodes {} and {} differ in backup.to; give all nodes the same [backup] section",
+                    self.own.min(*node_id),
+                    self.own.max(*node_id)
+                )),
+                Some(_) => None,
+            });
+        }
+        (status, problems)
+    }
+
+    fn status(&self, state: &State) -> v1::BackupStatus {
+        let report = &state.report;
+        let next = report.archive_next_index;
+        let committed_next = report.committed_index.map_or(0, |index| index + 1);
+        let oldest = state.samples.front();
+        let [archive_errors, backup_errors] = state.errors(self.own);
+        v1::BackupStatus {
+            location: report.location.clone(),
+            archived_index: next.and_then(|next| next.checked_sub(1)),
+            archive_lag_entries: committed_next
+                .saturating_sub(next.unwrap_or(report.log_first_index)),
+            archive_lag_ms: oldest.map_or(0, |(_, at)| at.elapsed().as_millis() as u64),
+            archive_error: archive_errors.into_iter().next().unwrap_or_default(),
+            last_backup: report.last_backup.map(|last| LastBackup {
+                age_ms: state.wall_ms.saturating_sub(last.taken_at_ms),
+                ..last
+            }),
+            running_on_node_id: state.running_on(self.own).unwrap_or(0),
+            backup_error: backup_errors.into_iter().next().unwrap_or_default(),
+            gap: state.open_gap(self.own),
+        }
+    }
+
+    pub(super) fn update_metrics(&self, state: &State) {
+        let (status, gauges) = (self.status(state), &self.metrics.backup);
+        let age_seconds = match status.last_backup {
+            Some(last) => last.age_ms / 1_000,
+            None => self.started.elapsed().as_secs(),
+        };
+        let gap_entries = |gap: ArchiveGap| gap.last_index.saturating_sub(gap.first_index) + 1;
+        for (gauge, value) in [
+            (&gauges.archive_index, status.archived_index.unwrap_or(0)),
+            (&gauges.archive_lag_entries, status.archive_lag_entries),
+            (&gauges.archive_lag_seconds, status.archive_lag_ms / 1_000),
+            (
+                &gauges.archive_gap_entries,
+                status.gap.map_or(0, gap_entries),
+            ),
+            (
+                &gauges.archive_failing,
+                u64::from(!status.archive_error.is_empty()),
+            ),
+            (&gauges.backup_age_seconds, age_seconds),
+            (&gauges.backup_running, u64::from(state.report.is_running)),
+            (
+                &gauges.backup_failing,
+                u64::from(!status.backup_error.is_empty()),
+            ),
+        ] {
+            gauge.set(gauge_of(value));
+        }
+    }
+}
+
+impl State {
+    /// The errors of all nodes: those of archiving, and those of backups.
+    fn errors(&self, own: u64) -> [Vec<String>; 2] {
+        let own_report = self.own_report();
+        let others = self.reports(own).filter(|(node_id, _)| *node_id != own);
+        let reports = others.map(|(_, report)| report).chain([&own_report]);
+        let mut errors = [Vec::new(), Vec::new()];
+        for report in reports {
+            let texts = [&report.archive_error, &report.backup_error];
+            for (list, text) in errors.iter_mut().zip(texts) {
+                list.extend((!text.is_empty()).then(|| text.clone()));
+            }
+        }
+        errors
+    }
+
+    /// The last gap, unless a later backup exists. It includes one that cannot be recorded yet.
+    fn open_gap(&self, own: u64) -> Option<ArchiveGap> {
+        let first_kept = self.reports(own).map(|(_, it)| it.log_first_index).min()?;
+        let mut gap = match self.report.archive_next_index? {
+            next if next < first_kept => ArchiveGap {
+                first_index: next,
+                last_index: first_kept - 1,
+            },
+            _ => self.report.gap?,
+        };
+        let backed_up = self.report.last_backup.map(|last| last.index);
+        // What precedes the archive's first entry is missing only after an earlier backup.
+        if gap.first_index == 0 {
+            gap.first_index = backed_up? + 1;
+        }
+        (backed_up < Some(gap.last_index)).then_some(gap)
+    }
+}

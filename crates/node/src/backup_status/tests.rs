@@ -1,0 +1,187 @@
+#![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+use super::*;
+use std::time::Duration;
+use tokio::time::advance;
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// Three nodes that exchange their reports when told to. Node 1 leads.
+struct Nodes {
+    nodes: BTreeMap<u64, (BackupStatus, Observation)>,
+}
+
+impl Nodes {
+    fn new() -> Self {
+        let seen = Observation {
+            leader: Some(1),
+            committed_index: Some(100),
+            is_connected: true,
+            wall_ms: 100 * HOUR_MS,
+            ..Observation::default()
+        };
+        let config = BackupConfig::to_directory("backups");
+        let node = |id| (BackupStatus::new(id, config.clone(), Arc::default()), seen);
+        let nodes = Self {
+            nodes: (1..=3).map(|id| (id, node(id))).collect(),
+        };
+        nodes.exchange();
+        nodes
+    }
+
+    fn at(&self, node_id: u64) -> &BackupStatus {
+        &self.nodes[&node_id].0
+    }
+
+    fn change(&mut self, node_ids: &[u64], change: impl Fn(&mut Observation)) {
+        for node_id in node_ids {
+            change(&mut self.nodes.get_mut(node_id).unwrap().1);
+        }
+        self.exchange();
+    }
+
+    fn exchange(&self) {
+        for (from, (status, seen)) in &self.nodes {
+            status.observe(*seen);
+            let answer = GetRoomResponse {
+                backup: Some(status.report()),
+                ..GetRoomResponse::default()
+            };
+            for (_, (other, _)) in self.nodes.iter().filter(|(to, _)| *to != from) {
+                other.hear(*from, &answer);
+            }
+        }
+    }
+
+    fn chosen(&self) -> Vec<u64> {
+        self.exchange();
+        let ids = self.nodes.keys().copied();
+        ids.filter(|id| self.at(*id).is_chosen()).collect()
+    }
+
+    fn backed_up(&self, node_id: u64, index: u64, taken_at_ms: u64) {
+        self.at(node_id).backed_up(LastBackup {
+            index,
+            taken_at_ms,
+            node_id,
+            age_ms: 0,
+        });
+        self.exchange();
+    }
+}
+
+fn gap(first_index: u64, last_index: u64) -> Option<ArchiveGap> {
+    Some(ArchiveGap {
+        first_index,
+        last_index,
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_node_is_chosen_and_the_leader_comes_last() {
+    let mut nodes = Nodes::new();
+    assert_eq!(nodes.chosen(), [2]);
+    nodes.at(2).set_running(true);
+    assert!(nodes.chosen().is_empty());
+    nodes.at(2).backup_failed("no\u{1b}[2J");
+    assert_eq!(nodes.chosen(), [3]);
+    let sentence = "node 2 cannot take a full backup: no [2J";
+    assert_eq!(nodes.at(1).show().1, [sentence]);
+    nodes.change(&[3], |seen| seen.is_connected = false);
+    assert_eq!(nodes.chosen(), [1]);
+
+    nodes.at(2).end_backoff();
+    nodes.change(&[3], |seen| seen.is_connected = true);
+    nodes.backed_up(3, 100, 100 * HOUR_MS);
+    assert_eq!(nodes.chosen(), [3], "its files are in the repository");
+    assert_eq!(nodes.at(1).show().0.backup_error, "");
+
+    nodes.at(3).set_running(true);
+    nodes.exchange();
+    nodes.nodes.remove(&3);
+    advance(RESOURCES_OLD).await;
+    assert_eq!(nodes.chosen(), [2], "node 3 died during its backup");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_backup_is_due_at_first_after_the_interval_and_after_a_gap() {
+    let mut nodes = Nodes::new();
+    nodes.at(1).archived(20, gap(0, 19));
+    assert!(nodes.at(1).is_backup_due());
+    assert_eq!(nodes.at(1).show().0.gap, None, "the archive begins there");
+    nodes.backed_up(2, 10, 100 * HOUR_MS);
+    assert_eq!(nodes.at(3).show().0.gap, gap(11, 19));
+    assert!(nodes.at(3).is_backup_due());
+    nodes.backed_up(2, 19, 100 * HOUR_MS);
+    assert_eq!(nodes.at(3).show().0.gap, None);
+    assert!(!nodes.at(3).is_backup_due());
+
+    nodes.change(&[1, 2, 3], |seen| seen.wall_ms += 24 * HOUR_MS);
+    assert!(nodes.at(3).is_backup_due());
+    nodes.backed_up(2, 30, 9_999 * HOUR_MS);
+    assert!(!nodes.at(3).is_backup_due());
+    nodes.change(&[1, 2, 3], |seen| seen.wall_ms += 24 * HOUR_MS);
+    nodes.backed_up(2, 30, 9_999 * HOUR_MS);
+    assert!(nodes.at(3).is_backup_due(), "a wrong clock stops no backup");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_lag_is_the_wait_of_the_oldest_entry_that_is_not_archived() {
+    let mut nodes = Nodes::new();
+    let lag = |nodes: &Nodes| {
+        let (status, problems) = nodes.at(2).show();
+        let lag = (status.archive_lag_entries, status.archive_lag_ms);
+        (lag, problems.len())
+    };
+    nodes.at(1).archived(101, None);
+    nodes.exchange();
+    advance(Duration::from_secs(100)).await;
+    assert_eq!(lag(&nodes), ((0, 0), 0), "the cluster is idle");
+    for committed in [110, 120] {
+        nodes.change(&[1, 2, 3], |seen| seen.committed_index = Some(committed));
+        advance(Duration::from_secs(20)).await;
+    }
+    assert_eq!(lag(&nodes), ((20, 40_000), 1));
+    nodes.at(1).archived(111, None);
+    nodes.exchange();
+    assert_eq!(lag(&nodes), ((10, 20_000), 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_archives_what_the_leader_lacks() {
+    let mut nodes = Nodes::new();
+    let standing_in = |nodes: &Nodes| [2, 3].map(|id| nodes.at(id).stands_in());
+    nodes.at(1).archived(50, None);
+    nodes.exchange();
+    assert_eq!(standing_in(&nodes), [false, false]);
+    nodes.change(&[1], |seen| seen.log_first_index = 80);
+    assert_eq!(standing_in(&nodes), [true, false]);
+    nodes.change(&[2], |seen| seen.log_first_index = 60);
+    assert_eq!(standing_in(&nodes), [false, true]);
+    assert_eq!(nodes.at(1).show().0.gap, None);
+    nodes.change(&[3], |seen| seen.log_first_index = 70);
+    assert_eq!(nodes.at(1).holder_of(50), None);
+    assert_eq!(nodes.at(1).show().0.gap, gap(50, 59));
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_with_another_repository_or_none_are_reported_and_not_believed() {
+    let nodes = Nodes::new();
+    let elsewhere = BackupReport {
+        location: "elsewhere".to_owned(),
+        archive_next_index: Some(90),
+        ..BackupReport::default()
+    };
+    for (node_id, backup) in [(2, Some(elsewhere)), (3, None)] {
+        let answer = GetRoomResponse {
+            backup,
+            ..GetRoomResponse::default()
+        };
+        nodes.at(1).hear(node_id, &answer);
+    }
+    let (status, problems) = nodes.at(1).show();
+    assert_eq!(status.archived_index, None);
+    assert!(problems[0].starts_with("nodes 1 and 2 differ in backup.to"));
+    assert!(problems[1].starts_with("node 3 has no [backup] section"));
+    assert!(nodes.at(1).is_chosen());
+}

@@ -1,0 +1,266 @@
+//! Scheduled backups and the log archive, with a repository that works, fails or hangs.
+
+use super::{Cluster, PATIENCE, eventually, get, listener};
+use crate::config::{BackupConfig, PeerConfig, RaftTiming};
+use crate::serve::Seams;
+use crate::transport::net::Listening;
+use ordo_backup::object_store::memory::InMemory;
+use ordo_backup::object_store::throttle::{ThrottleConfig, ThrottledStore};
+use ordo_backup::{ClusterFolder, Identities, Repository, Until, generate_key};
+use ordo_storage::decode_record;
+use ordo_wire::v1::BackupStatus;
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::sync::Arc;
+use std::time::Duration;
+use tempfile::TempDir;
+use tokio::time::timeout;
+
+/// A directory for a repository, which can be made to fail.
+struct Mount(TempDir);
+
+impl Mount {
+    fn new() -> Self {
+        let mount = Self(tempfile::tempdir().unwrap());
+        fs::create_dir(mount.0.path().join("directory")).unwrap();
+        fs::write(mount.0.path().join("file"), "").unwrap();
+        mount.set_works(true);
+        mount
+    }
+
+    fn set_works(&self, works: bool) {
+        let next = self.0.path().join("next");
+        symlink(if works { "directory" } else { "file" }, &next).unwrap();
+        fs::rename(next, self.0.path().join("mount")).unwrap();
+    }
+
+    fn config(&self) -> BackupConfig {
+        BackupConfig {
+            archive_interval_ms: 100,
+            ..BackupConfig::to_directory(self.0.path().join("mount/backups"))
+        }
+    }
+}
+
+impl Cluster {
+    /// Starts and initializes nodes that have a `[backup]` section.
+    async fn backed_up(count: u64, backup: BackupConfig, repository: Option<Repository>) -> Self {
+        let mut cluster = Self {
+            folder: tempfile::tempdir().unwrap(),
+            peers: Vec::new(),
+            nodes: BTreeMap::new(),
+            raft: RaftTiming::default(),
+            backup: Some(backup),
+            tls: BTreeMap::new(),
+        };
+        let mut all_seams = Vec::new();
+        for node_id in 1..=count {
+            let peer = Listening::on(listener().await).unwrap();
+            let public = Listening::on(listener().await).unwrap();
+            cluster.peers.push(PeerConfig {
+                node_id,
+                peer: peer.address.to_string(),
+                public: public.address.to_string(),
+            });
+            all_seams.push(Seams {
+                peer: Some(peer),
+                public: Some(public),
+                repository: repository.clone(),
+                ..Seams::default()
+            });
+        }
+        for (node_id, seams) in (1..).zip(all_seams) {
+            cluster.start_node(node_id, seams).await;
+        }
+        cluster.nodes[&1].context().cluster.init().await.unwrap();
+        cluster.leader().await;
+        cluster
+    }
+
+    fn backups(&self, node_id: u64) -> (BackupStatus, Vec<String>) {
+        let status = self.nodes[&node_id].context().backups.as_ref();
+        status.unwrap().show()
+    }
+
+    async fn until(&self, node_id: u64, what: &str, holds: impl Fn(&BackupStatus) -> bool) {
+        eventually(what, || holds(&self.backups(node_id).0)).await;
+    }
+
+    async fn until_archived(&self, node_id: u64, index: u64) {
+        let is_archived = |it: &BackupStatus| it.archived_index >= Some(index);
+        self.until(node_id, "it is archived", is_archived).await;
+    }
+
+    fn repository_folder(&self) -> ClusterFolder {
+        let backup = self.backup.as_ref().unwrap();
+        let node = self.nodes.values().next().unwrap();
+        let repository = Repository::open(&backup.to, &backup.s3).unwrap();
+        repository.cluster(node.context().identity.cluster_id().unwrap())
+    }
+
+    /// Writes entries that take a block of the log each, and returns the last index.
+    async fn write_many(&self, count: usize) -> u64 {
+        let (leader, mut last) = (self.leader_with_quorum().await, 0);
+        for _ in 0..count {
+            last = self.write(leader).await;
+        }
+        last
+    }
+
+    /// Has node 1 take a snapshot, and returns the index through which it then purges its log.
+    async fn purge(&self) -> u64 {
+        let node = &self.nodes[&1];
+        let before = node.log.bounds().first;
+        node.context().raft.trigger().snapshot().await.unwrap();
+        eventually("the log is purged", || node.log.bounds().first > before).await;
+        node.log.bounds().first - 1
+    }
+}
+
+/// Reads the log that follows the newest backup, as a restore does, and returns the index at which it ends.
+async fn restorable_index(folder: &ClusterFolder) -> u64 {
+    let inventory = folder.inventory().await.unwrap();
+    let plan = inventory.plan(None, Until::End).unwrap();
+    let mut last = plan.manifest.snapshot.index;
+    let mut log = folder.reader(Identities::default()).log(&plan);
+    while let Some(entries) = log.next().await.unwrap() {
+        for entry in entries {
+            last += 1;
+            let decoded = decode_record(entry.index, entry.data).unwrap();
+            assert_eq!(decoded.log_id.index, last);
+        }
+    }
+    last
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_takes_the_first_backup_and_the_archive_goes_on_across_leaders() {
+    let mount = Mount::new();
+    let cluster = Cluster::backed_up(3, mount.config(), None).await;
+    let folder = cluster.repository_folder();
+    let (first, term) = (cluster.leader().await, cluster.nodes[&1].term());
+    let has_backup = |it: &BackupStatus| it.last_backup.is_some();
+    cluster.until(first, "there is a backup", has_backup).await;
+    if cluster.nodes[&1].term() == term {
+        assert_ne!(cluster.backups(first).0.last_backup.unwrap().node_id, first);
+    }
+
+    cluster.write_many(3).await;
+    let leader = cluster.nodes[&cluster.leader_with_quorum().await].context();
+    leader.cluster.transfer(None).await.unwrap();
+    let written = cluster.write_many(3).await;
+    for node_id in 1..=3 {
+        cluster.until_archived(node_id, written).await;
+        let is_healthy = || {
+            let (status, problems) = cluster.backups(node_id);
+            (status.archive_lag_entries, status.archive_lag_ms) == (0, 0) && problems.is_empty()
+        };
+        eventually("an idle cluster has no lag", is_healthy).await;
+    }
+    cluster.shutdown().await;
+    assert!(restorable_index(&folder).await >= written);
+    let inventory = folder.inventory().await.unwrap();
+    let spans = inventory.archived();
+    assert_eq!((spans.len(), spans[0].first), (1, 0));
+    assert!(spans[0].latest_ms > 0, "entries carry their wall time");
+}
+
+#[tokio::test]
+async fn unarchived_log_is_kept_up_to_its_limit_and_a_backup_follows_a_gap() {
+    let mount = Mount::new();
+    let config = BackupConfig {
+        unarchived_bytes: 1 << 20,
+        ..mount.config()
+    };
+    let cluster = Cluster::backed_up(1, config, None).await;
+    let is_idle = |it: &BackupStatus| it.last_backup.is_some() && it.running_on_node_id == 0;
+    cluster.until(1, "there is a backup", is_idle).await;
+    let archived = cluster.write_many(260).await;
+    cluster.until_archived(1, archived).await;
+
+    mount.set_works(false);
+    let written = cluster.write_many(10).await;
+    let fails = |it: &BackupStatus| !it.archive_error.is_empty();
+    cluster.until(1, "the failure is reported", fails).await;
+    let (status, problems) = cluster.backups(1);
+    assert!(problems[0].starts_with("node 1 cannot archive the log"));
+    assert!(status.archived_index < Some(written));
+    assert_eq!(Some(cluster.purge().await), status.archived_index);
+
+    let written = cluster.write_many(260).await;
+    let purged = cluster.purge().await;
+    assert!(purged >= written);
+    let has_gap = |it: &BackupStatus| it.gap.is_some_and(|gap| gap.last_index == purged);
+    cluster.until(1, "the gap is reported", has_gap).await;
+    let page = get(cluster.nodes[&1].http, "/metrics").await;
+    assert!(page.contains("\nordo_archive_failing 1\n"), "{page}");
+
+    mount.set_works(true);
+    let is_covered = |it: &BackupStatus| it.last_backup.is_some_and(|last| last.index >= purged);
+    cluster.until(1, "a backup follows", is_covered).await;
+    let written = cluster.write_many(1).await;
+    cluster.until_archived(1, written).await;
+    eventually("all is well", || cluster.backups(1).1.is_empty()).await;
+    let folder = cluster.repository_folder();
+    let gaps = folder.gaps().await.unwrap();
+    let gaps: Vec<_> = gaps.iter().map(|gap| (gap.first, gap.last)).collect();
+    assert_eq!(gaps, [(status.archived_index.unwrap() + 1, purged)]);
+    assert!(restorable_index(&folder).await >= written);
+    cluster.shutdown().await;
+}
+
+#[tokio::test]
+async fn backups_are_encrypted_repeated_and_pruned() {
+    let (mount, key) = (Mount::new(), generate_key());
+    let mut config = mount.config();
+    (config.interval_ms, config.retention.keep) = (1_000, Some(1));
+    config.recipients = vec![key.recipient];
+    let cluster = Cluster::backed_up(1, config, None).await;
+    let metrics = &cluster.nodes[&1].context().metrics.backup;
+    // Each is pruned before the next one begins.
+    eventually("there were three backups", || metrics.backups.get() >= 3).await;
+    assert_eq!(metrics.backup_failures.get(), 0);
+    let folder = cluster.repository_folder();
+    let backups = folder.backups().await.unwrap().readable;
+    assert!(backups.len() <= 2, "{backups:?}");
+    assert!(backups.iter().all(|backup| backup.is_encrypted()));
+    cluster.shutdown().await;
+}
+
+#[tokio::test]
+async fn reclaiming_disk_space_archives_the_log_first() {
+    let mount = Mount::new();
+    let config = BackupConfig {
+        archive_interval_ms: 3_600_000,
+        ..mount.config()
+    };
+    let cluster = Cluster::backed_up(1, config, None).await;
+    cluster.until_archived(1, 0).await;
+    let written = cluster.write_many(3).await;
+    let node = &cluster.nodes[&1];
+    node.context().resources.disk.reclaim_now().await.unwrap();
+    let first = node.log.bounds().first;
+    assert!(cluster.backups(1).0.archived_index >= first.checked_sub(1));
+    cluster.until_archived(1, written).await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test]
+async fn a_hanging_repository_stops_neither_writes_nor_the_shutdown() {
+    let hour = Duration::from_secs(3_600);
+    let hanging = ThrottleConfig {
+        wait_list_per_call: hour,
+        wait_list_with_delimiter_per_call: hour,
+        wait_put_per_call: hour,
+        ..ThrottleConfig::default()
+    };
+    let store = Arc::new(ThrottledStore::new(InMemory::new(), hanging));
+    let config = BackupConfig::to_directory("unused");
+    let cluster = Cluster::backed_up(1, config, Some(Repository::on_store(store))).await;
+    let written = cluster.write_many(3).await;
+    let lags = |it: &BackupStatus| it.archive_lag_entries > written && it.archive_lag_ms > 0;
+    cluster.until(1, "the lag is reported", lags).await;
+    assert_eq!(cluster.backups(1).0.last_backup, None);
+    timeout(PATIENCE, cluster.shutdown()).await.unwrap();
+}

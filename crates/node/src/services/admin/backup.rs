@@ -1,0 +1,176 @@
+//! The Backup service: sends the files of a fresh snapshot to an admin, who uploads them.
+
+use super::super::stream::{ResponseStream, Responses, end, received, spawn, while_permitted};
+use super::super::{not_leader, stopped};
+use super::audit::Actor;
+use crate::access::Caller;
+use crate::backup::BackupSnapshot;
+use crate::context::Context;
+use ordo_wire::request::quoted;
+use ordo_wire::status::Failure;
+use ordo_wire::v1::backup_service_server::BackupService;
+use ordo_wire::v1::read_backup_response::Part;
+use ordo_wire::v1::{self, Reason};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::timeout;
+use tonic::{Request, Response, Status, Streaming};
+
+/// Most backups that clients read from a node at once.
+const BACKUPS_MAX: usize = 2;
+const CHUNK_BYTES: usize = 256 << 10;
+/// Time for which a caller may neither ask nor read. It may be retrying an upload meanwhile.
+const IDLE_MAX: Duration = Duration::from_secs(600);
+
+/// Implements [`BackupService`].
+pub(in crate::services) struct Backups {
+    context: Arc<Context>,
+    slots: Arc<Semaphore>,
+    /// Backups do not take the threads that answer clients' questions.
+    readers: Arc<Semaphore>,
+}
+
+impl Backups {
+    pub(in crate::services) fn new(context: Arc<Context>) -> Self {
+        Self {
+            context,
+            slots: Arc::new(Semaphore::new(BACKUPS_MAX)),
+            readers: Arc::new(Semaphore::new(BACKUPS_MAX)),
+        }
+    }
+
+    /// Commits the audit row, and returns an index that covers it.
+    async fn record(&self, actor: &Actor) -> Result<u64, Failure> {
+        let node_id = self.context.config.node_id;
+        let detail = format!("the whole state, from node {node_id}");
+        let row = actor.records("backup", "", detail);
+        let committed = self.context.forwarder().forward(vec![row]).await;
+        committed.map_err(|status| match not_leader(&self.context) {
+            failure if failure.reason == Reason::NotInitialized => failure,
+            _ => {
+                let text = format!(
+                    "node {node_id} cannot commit the audit row for a backup: {}; check `ordo cluster status`",
+                    status.message()
+                );
+                Failure::new(Reason::Backup, text)
+            }
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl BackupService for Backups {
+    type ReadBackupStream = ResponseStream<v1::ReadBackupResponse>;
+
+    async fn read_backup(
+        &self,
+        request: Request<Streaming<v1::ReadBackupRequest>>,
+    ) -> Result<Response<Self::ReadBackupStream>, Status> {
+        let (caller, actor) = (Caller::of(&request), Actor::of(&request)?);
+        let requests = request.into_inner();
+        let slot = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| {
+            let text = format!(
+                "node {} already serves {BACKUPS_MAX} backups; retry when one has ended",
+                self.context.config.node_id
+            );
+            Failure::new(Reason::Backup, text)
+        })?;
+        let index = self.record(&actor).await?;
+        Ok(spawn(|responses| {
+            let sender = Sender {
+                context: Arc::clone(&self.context),
+                readers: Arc::clone(&self.readers),
+                responses,
+                _slot: slot,
+            };
+            sender.run(caller, index, requests)
+        }))
+    }
+}
+
+/// The task behind one stream.
+struct Sender {
+    context: Arc<Context>,
+    readers: Arc<Semaphore>,
+    responses: Responses<v1::ReadBackupResponse>,
+    _slot: OwnedSemaphorePermit,
+}
+
+impl Sender {
+    async fn run(self, caller: Caller, index: u64, requests: Streaming<v1::ReadBackupRequest>) {
+        let _open = self.context.metrics.stream("backup");
+        let serve = while_permitted(&caller, self.serve(index, requests));
+        let failure = match self.context.stop.run_until_cancelled(serve).await {
+            Some(Ok(Ok(()))) => return,
+            Some(Ok(Err(failure)) | Err(failure)) => failure,
+            None => stopped(&self.context),
+        };
+        end(&self.responses, &failure).await;
+    }
+
+    /// Sends the list of files, and then each file that is asked for, until the client closes its side.
+    async fn serve(
+        &self,
+        index: u64,
+        mut requests: Streaming<v1::ReadBackupRequest>,
+    ) -> Result<(), Failure> {
+        let snapshot = BackupSnapshot::take(&self.context, index).await;
+        let snapshot = Arc::new(snapshot.map_err(|error| self.failed(error))?);
+        self.send(Part::Snapshot(snapshot.description.clone()))
+            .await?;
+        loop {
+            let request = timeout(IDLE_MAX, requests.message()).await;
+            let request = request.map_err(|_| self.idle())?;
+            match received(request, &self.responses).await {
+                Some(request) => self.send_file(&snapshot, &request.file).await?,
+                None => return Ok(()),
+            }
+        }
+    }
+
+    async fn send_file(&self, snapshot: &Arc<BackupSnapshot>, name: &str) -> Result<(), Failure> {
+        let file = snapshot.file(name).ok_or_else(|| {
+            let text = format!(
+                "file is {}; allowed: a name from the snapshot's list",
+                quoted(name)
+            );
+            Failure::field("file", text)
+        })?;
+        let mut offset = 0;
+        loop {
+            let (from, wanted) = (Arc::clone(snapshot), file.clone());
+            let read = self.context.read_store_as(&self.readers, move |_| {
+                from.read_at(&wanted, offset, CHUNK_BYTES)
+            });
+            let data = read.await.ok_or_else(|| stopped(&self.context))?;
+            let data = data.map_err(|error| self.failed(error))?;
+            offset += data.len() as u64;
+            let last = offset == file.bytes;
+            self.send(Part::Chunk(v1::BackupChunk { data, last }))
+                .await?;
+            if last {
+                return Ok(());
+            }
+        }
+    }
+
+    async fn send(&self, part: Part) -> Result<(), Failure> {
+        let response = v1::ReadBackupResponse { part: Some(part) };
+        match timeout(IDLE_MAX, self.responses.send(Ok(response))).await {
+            Ok(sent) => sent.map_err(|_| self.failed("the caller has left")),
+            Err(_) => Err(self.idle()),
+        }
+    }
+
+    fn idle(&self) -> Failure {
+        let minutes = IDLE_MAX.as_secs() / 60;
+        self.failed(format!("the caller read nothing for {minutes} minutes"))
+    }
+
+    fn failed(&self, why: impl std::fmt::Display) -> Failure {
+        let node_id = self.context.config.node_id;
+        let text = format!("node {node_id} cannot serve the backup: {why}");
+        Failure::new(Reason::Backup, text)
+    }
+}
