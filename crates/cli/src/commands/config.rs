@@ -1,5 +1,6 @@
 //! `ordo config`.
 
+mod backup;
 mod security;
 
 use std::path::PathBuf;
@@ -8,6 +9,7 @@ use anyhow::Result;
 use ordo_node::config::{Config, Overrides};
 use serde::Serialize;
 
+use self::backup::BackupSettings;
 use self::security::{AccessSettings, TlsSettings};
 use crate::args::Global;
 use crate::exit::UsageError;
@@ -18,7 +20,8 @@ use crate::views::bytes;
 pub enum Command {
     /// Validate a node's configuration as `ordo serve` would read it, and print the effective settings.
     ///
-    /// Certificates, keys and the first admin's token file are read and checked too; only their paths are printed.
+    /// Certificates, keys, the first admin's token file and the credentials for backups are read and checked too; only
+    /// their paths are printed. The repository of backups is not accessed.
     /// Exits with status 2 if the configuration is invalid.
     Check(Check),
 }
@@ -52,6 +55,7 @@ struct Checked {
     raft: Raft,
     tls: TlsSettings,
     access: AccessSettings,
+    backup: Option<BackupSettings>,
     warnings: Vec<String>,
 }
 
@@ -92,6 +96,7 @@ impl From<Config> for Checked {
             warnings,
             tls: TlsSettings::new(config.tls, config.node_id),
             access: config.access.into(),
+            backup: config.backup.map(BackupSettings::from),
             node_id: config.node_id,
             data_dir: config.data_dir,
             public: config.public.to_string(),
@@ -182,6 +187,7 @@ impl Card for Checked {
         ];
         properties.extend(self.tls.properties());
         properties.push(("access", self.access.text()));
+        properties.extend(self.backup.iter().map(|it| ("backup", it.text())));
         properties.push(("warnings", self.warnings.join("\n")));
         properties
     }

@@ -1,5 +1,6 @@
 //! The cluster and its nodes.
 
+mod backup;
 mod level;
 mod reclaimed;
 mod security;
@@ -8,6 +9,7 @@ pub use reclaimed::Reclaimed;
 
 use std::collections::BTreeMap;
 
+use backup::Backups;
 use level::{LEVEL_OF_0_1, Level};
 use ordo_client::proto::{self, NodeRole};
 use security::{ClusterSecurity, NodeSecurity};
@@ -37,6 +39,8 @@ pub struct Status {
     #[serde(flatten)]
     level: Level,
     nodes: Vec<Member>,
+    /// `None` without a `[backup]` section, or if the caller may not see it.
+    backup: Option<Backups>,
     /// Problems that a person should look at, with what to do.
     problems: Vec<String>,
     /// The caller's identity; empty if it has none.
@@ -141,6 +145,7 @@ impl Status {
             committed_index: whole.committed_index,
             level: Level::new(level, &nodes),
             caller: whole.caller,
+            backup: whole.backup.map(Backups::from),
             security: ClusterSecurity::new(&nodes),
             nodes,
             problems,
@@ -175,6 +180,7 @@ impl Status {
             committed_index: 0,
             level: Level::default(),
             nodes: Vec::new(),
+            backup: None,
             problems: silent.collect(),
             caller: answers
                 .values()
@@ -403,7 +409,7 @@ impl Card for Status {
             ),
             leader => format!("node {leader}, in term {}", self.term),
         };
-        vec![
+        let mut properties = vec![
             ("cluster", self.cluster_id.clone()),
             ("leader", leader),
             (
@@ -415,7 +421,9 @@ impl Card for Status {
             ),
             ("feature level", self.level.sentence()),
             ("caller", one_line(&self.caller).into_owned()),
-        ]
+        ];
+        properties.extend(self.backup.iter().flat_map(Backups::properties));
+        properties
     }
 
     fn below(&self) -> Option<String> {

@@ -1,0 +1,142 @@
+//! Scheduled backups and the log archive, in the cluster's status.
+
+use ordo_client::proto;
+use serde::Serialize;
+
+use crate::escape::one_line;
+use crate::views::{span, time};
+
+/// The status of backups. Its errors and its gap are also among the cluster's problems.
+#[derive(Debug, Serialize)]
+pub struct Backups {
+    location: String,
+    archived_index: Option<u64>,
+    archive_lag_entries: u64,
+    archive_lag_ms: u64,
+    archive_error: String,
+    last_backup: Option<LastBackup>,
+    /// 0 for none.
+    running_on_node_id: u64,
+    backup_error: String,
+    gap: Option<Gap>,
+}
+
+#[derive(Debug, Serialize)]
+struct LastBackup {
+    index: u64,
+    taken_at_ms: u64,
+    age_ms: u64,
+    node_id: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct Gap {
+    first_index: u64,
+    last_index: u64,
+}
+
+impl From<proto::BackupStatus> for Backups {
+    fn from(wire: proto::BackupStatus) -> Self {
+        Self {
+            location: wire.location,
+            archived_index: wire.archived_index,
+            archive_lag_entries: wire.archive_lag_entries,
+            archive_lag_ms: wire.archive_lag_ms,
+            archive_error: wire.archive_error,
+            last_backup: wire.last_backup.map(|last| LastBackup {
+                index: last.index,
+                taken_at_ms: last.taken_at_ms,
+                age_ms: last.age_ms,
+                node_id: last.node_id,
+            }),
+            running_on_node_id: wire.running_on_node_id,
+            backup_error: wire.backup_error,
+            gap: wire.gap.map(|gap| Gap {
+                first_index: gap.first_index,
+                last_index: gap.last_index,
+            }),
+        }
+    }
+}
+
+impl Backups {
+    pub fn properties(&self) -> [(&'static str, String); 3] {
+        [
+            ("backups to", one_line(&self.location).into_owned()),
+            ("last backup", self.backup_text()),
+            ("log archive", self.archive_text()),
+        ]
+    }
+
+    fn backup_text(&self) -> String {
+        let mut text = match &self.last_backup {
+            Some(last) => format!(
+                "{} ago ({}), through index {}, from node {}",
+                span(last.age_ms),
+                time(last.taken_at_ms),
+                last.index,
+                last.node_id
+            ),
+            None => "none known".to_owned(),
+        };
+        if self.running_on_node_id != 0 {
+            text += &format!("; node {} is taking one", self.running_on_node_id);
+        }
+        if !self.backup_error.is_empty() {
+            text += "; FAILING";
+        }
+        text
+    }
+
+    fn archive_text(&self) -> String {
+        let mut text = match self.archived_index {
+            Some(index) => format!("through index {index}"),
+            None => "end unknown".to_owned(),
+        };
+        text += &match self.archive_lag_entries {
+            0 => ", no lag".to_owned(),
+            1 => format!(", 1 entry and {} behind", span(self.archive_lag_ms)),
+            n => format!(", {n} entries and {} behind", span(self.archive_lag_ms)),
+        };
+        if let Some(gap) = &self.gap {
+            text += &format!("; GAP from {} to {}", gap.first_index, gap.last_index);
+        }
+        if !self.archive_error.is_empty() {
+            text += "; FAILING";
+        }
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lag_gap_and_failures_are_shown() {
+        let healthy = proto::BackupStatus {
+            archived_index: Some(40),
+            ..proto::BackupStatus::default()
+        };
+        let shown = Backups::from(healthy.clone());
+        assert_eq!(shown.archive_text(), "through index 40, no lag");
+        assert_eq!(shown.backup_text(), "none known");
+
+        let shown = Backups::from(proto::BackupStatus {
+            archive_lag_entries: 60,
+            archive_lag_ms: 350,
+            archive_error: "refused".to_owned(),
+            running_on_node_id: 2,
+            gap: Some(proto::ArchiveGap {
+                first_index: 41,
+                last_index: 90,
+            }),
+            ..healthy
+        });
+        assert_eq!(
+            shown.archive_text(),
+            "through index 40, 60 entries and 350 ms behind; GAP from 41 to 90; FAILING"
+        );
+        assert_eq!(shown.backup_text(), "none known; node 2 is taking one");
+    }
+}
