@@ -3,6 +3,7 @@
 mod access;
 mod audit;
 mod audit_cursor;
+mod backup;
 mod certificate;
 mod cluster;
 mod context;
@@ -20,6 +21,7 @@ mod watch;
 pub use access::{AccessList, GrantRow, TOKEN_PREFIX, TokenRow};
 pub use audit::{Account, AuditRow, ExportedAuditRow};
 pub use audit_cursor::AuditCursor;
+pub use backup::{BackupList, CreatedBackup, PrunedBackups};
 pub use certificate::CertificateCard;
 pub use cluster::{Answers, Reclaimed, Status};
 pub use context::ContextRow;

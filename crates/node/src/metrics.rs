@@ -2,11 +2,13 @@
 //! its own.
 
 mod access;
+mod backup;
 mod connections;
 mod divergence;
 mod interfaces;
 
 pub(crate) use access::AccessMetrics;
+pub(crate) use backup::BackupMetrics;
 pub(crate) use connections::ConnectionMetrics;
 pub(crate) use divergence::DivergenceMetrics;
 pub use interfaces::InterfaceMetrics;
@@ -82,6 +84,7 @@ pub struct Metrics {
     pub(crate) divergence: DivergenceMetrics,
     /// Disk and memory used by storage.
     pub storage: StorageMetrics,
+    pub(crate) backup: BackupMetrics,
     pub(crate) connections: ConnectionMetrics,
     pub(crate) access: AccessMetrics,
 }
@@ -175,6 +178,7 @@ impl Default for Metrics {
             raft: RaftMetrics::default(),
             divergence: DivergenceMetrics::default(),
             storage: StorageMetrics::default(),
+            backup: BackupMetrics::default(),
             connections: ConnectionMetrics::default(),
             access: AccessMetrics::default(),
         };
@@ -193,6 +197,7 @@ impl Metrics {
         self.raft.register(&mut registry);
         self.divergence.register(&mut registry);
         self.storage.register(&mut registry);
+        self.backup.register(&mut registry);
         self.connections.register(&mut registry);
         self.access.register(&mut registry);
         self.registry = registry;
@@ -277,7 +282,7 @@ impl Metrics {
         );
         r.register(
             "streams",
-            "Number of open client streams, by service (ingest, work, delivery or watch)",
+            "Number of open client streams, by service (ingest, work, delivery, watch or backup)",
             self.streams.clone(),
         );
     }

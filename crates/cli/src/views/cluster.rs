@@ -1,5 +1,6 @@
 //! The cluster and its nodes.
 
+mod backup;
 mod level;
 mod reclaimed;
 mod security;
@@ -8,6 +9,7 @@ pub use reclaimed::Reclaimed;
 
 use std::collections::BTreeMap;
 
+use backup::Backups;
 use level::{LEVEL_OF_0_1, Level};
 use ordo_client::proto::{self, NodeRole};
 use security::{ClusterSecurity, NodeSecurity};
@@ -43,6 +45,8 @@ pub struct Status {
     #[serde(flatten)]
     level: Level,
     nodes: Vec<Member>,
+    /// `None` without a `[backup]` section, or if the caller may not see it.
+    backup: Option<Backups>,
     /// Problems that a person should look at, with what to do.
     problems: Vec<String>,
     /// The caller's identity; empty if it has none.
@@ -163,6 +167,7 @@ impl Status {
             }),
             level: Level::new(level, &nodes),
             caller: whole.caller,
+            backup: whole.backup.map(Backups::from),
             security: ClusterSecurity::new(&nodes),
             nodes,
             problems,
@@ -200,6 +205,7 @@ impl Status {
             state_agreement: None,
             level: Level::default(),
             nodes: Vec::new(),
+            backup: None,
             problems: silent.collect(),
             caller: answers
                 .values()
@@ -451,7 +457,7 @@ impl Card for Status {
             ),
             leader => format!("node {leader}, in term {}", self.term),
         };
-        vec![
+        let mut properties = vec![
             ("cluster", self.cluster_id.clone()),
             (
                 "incarnation",
@@ -483,7 +489,9 @@ impl Card for Status {
             ),
             ("feature level", self.level.sentence()),
             ("caller", one_line(&self.caller).into_owned()),
-        ]
+        ];
+        properties.extend(self.backup.iter().flat_map(Backups::properties));
+        properties
     }
 
     fn below(&self) -> Option<String> {

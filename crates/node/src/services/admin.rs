@@ -4,6 +4,7 @@
 
 mod account;
 mod audit;
+mod backup;
 mod change;
 mod cluster;
 mod consumer;
@@ -30,6 +31,7 @@ mod restored;
 mod scope;
 mod update;
 
+pub(super) use backup::Backups;
 pub(super) use change::propose;
 pub(super) use decisions::unexpected;
 pub(super) use operator::Operator;
@@ -400,6 +402,10 @@ impl AdminService for Admin {
             status.held_interfaces = 0;
             status.security = None;
             status.problems.clear();
+        } else if let Some(backups) = &context.backups {
+            let (backup, problems) = backups.show();
+            status.backup = Some(backup);
+            status.problems.extend(problems);
         }
         respond(Ok(status))
     }
