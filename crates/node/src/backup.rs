@@ -51,6 +51,8 @@ pub(crate) enum BackupError {
     NoLeader(String),
     #[error("it lags behind the leader, which is at log index {index}")]
     Behind { index: u64 },
+    #[error("its state differs from that of the other nodes; run `ordo cluster rebuild`")]
+    Diverged,
     #[error("a snapshot needs {needed} bytes of free disk space, and it has {free}")]
     NoSpace { needed: u64, free: u64 },
     #[error("the thread for uploads has ended")]

@@ -27,6 +27,9 @@ pub(crate) struct BackupSnapshot {
 impl BackupSnapshot {
     /// Takes a snapshot that includes the entry at `index`.
     pub(crate) async fn take(context: &Context, index: u64) -> Result<Self, BackupError> {
+        if context.is_diverged() {
+            return Err(BackupError::Diverged);
+        }
         let wait = context.raft.wait(Some(APPLIED_WITHIN));
         let applied = wait.applied_index_at_least(Some(index), "backup").await;
         if applied.is_err() || context.store.is_receiving_snapshot() {
