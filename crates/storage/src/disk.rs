@@ -75,6 +75,7 @@ fn write_zeros(file: &(impl DiskFile + ?Sized), from: u64, to: u64) -> io::Resul
 #[derive(Debug)]
 pub struct FileDisk {
     folder: PathBuf,
+    writable: bool,
 }
 
 impl FileDisk {
@@ -90,7 +91,18 @@ impl FileDisk {
                 sync_folder_at(parent)?;
             }
         }
-        Ok(Self { folder })
+        Ok(Self {
+            folder,
+            writable: true,
+        })
+    }
+
+    /// Uses an existing `folder`, and opens its files for reading only.
+    pub(crate) fn to_read(folder: PathBuf) -> Self {
+        Self {
+            folder,
+            writable: false,
+        }
     }
 
     /// The folder's path.
@@ -101,7 +113,7 @@ impl FileDisk {
     fn open_with(&self, name: &str, create: bool) -> io::Result<Arc<dyn DiskFile>> {
         let file = OpenOptions::new()
             .read(true)
-            .write(true)
+            .write(self.writable)
             .create(create)
             .truncate(create)
             .open(self.folder.join(name))?;

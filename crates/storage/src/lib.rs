@@ -3,6 +3,7 @@
 //! - `log`: the Raft log's segment files; `raft_log` gives them to openraft.
 //! - `store`: the state on the disk, in RocksDB; `engine` is the interface for another map in its place.
 //! - `snapshot`: snapshots of the store: built, sent, received, kept.
+//! - `stopped`: the log and the state of a stopped node, read without changing them.
 //! - `machine`: the thread that owns the state in memory and applies entries to it.
 
 mod disk;
@@ -15,6 +16,7 @@ mod machine;
 mod raft_log;
 mod runtime;
 mod snapshot;
+mod stopped;
 mod store;
 mod types;
 
@@ -29,8 +31,10 @@ pub use machine::{
 pub use raft_log::{APPEND_BYTES, LogEntries, RaftLog, decode_record};
 pub use runtime::OrdoRuntime;
 pub use snapshot::Sending;
+pub use snapshot::manifest::SnapshotFile;
 pub use snapshot::receive::{ReceivedSnapshot, SnapshotHeld, SnapshotReceiver};
 pub use snapshot::send::{SnapshotChunk, SnapshotReader};
+pub use stopped::StoppedStorage;
 pub use store::bodies::Body;
 pub use store::engine::RangeEstimate;
 pub use store::folder::{disk_bytes, disk_free_bytes};

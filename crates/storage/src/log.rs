@@ -236,6 +236,40 @@ impl Log {
         Ok((Self { shared }, writer))
     }
 
+    /// Opens an existing log for reading. Checks everything as [`Log::open`] does, but changes nothing on the disk.
+    pub(crate) fn open_to_read(disk: &dyn Disk) -> Result<Self, LogError> {
+        recovery::open_to_read(disk).map(|shared| Self { shared })
+    }
+
+    /// Replaces whatever is in `disk`'s folder by an empty log that continues after `point`, with the vote of that
+    /// entry's leader. The log is durable and closed when this returns.
+    ///
+    /// # Errors
+    /// A disk that refuses.
+    pub fn create_after(
+        disk: Arc<dyn Disk>,
+        options: LogOptions,
+        point: PurgePoint,
+    ) -> Result<(), LogError> {
+        let names = disk.list();
+        for name in names.map_err(LogError::io("list the directory of", "segments"))? {
+            disk.remove(&name).map_err(LogError::io("remove", &name))?;
+        }
+        let (log, mut writer) = Self::open(disk, options)?;
+        let vote = Vote {
+            term: point.term,
+            node_id: point.node_id,
+            committed: true,
+        };
+        // A failure is read from the log below.
+        log.save_vote(vote, Box::new(drop));
+        log.purge(point)?;
+        while writer.step() == Step::Worked {}
+        writer.write_marker();
+        log.close();
+        log.failure().map_or(Ok(()), Err)
+    }
+
     /// Appends records. They are readable when this returns, and durable when `done` is called with `Ok`.
     ///
     /// `done` is called in every case, even if this returns an error.

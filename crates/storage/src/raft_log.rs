@@ -120,7 +120,7 @@ impl RaftLog {
 }
 
 /// The id of the last entry, even if it was purged.
-fn last_of(log: &Log) -> Result<Option<LogId>, LogError> {
+pub(crate) fn last_of(log: &Log) -> Result<Option<LogId>, LogError> {
     let bounds = log.bounds();
     match bounds.last() {
         Some(index) => log_id_at(log, index),
@@ -129,7 +129,7 @@ fn last_of(log: &Log) -> Result<Option<LogId>, LogError> {
 }
 
 /// The id of the entry at `index`, if there is one.
-fn log_id_at(log: &Log, index: u64) -> Result<Option<LogId>, LogError> {
+pub(crate) fn log_id_at(log: &Log, index: u64) -> Result<Option<LogId>, LogError> {
     let records = log.read(index, index + 1, usize::MAX)?;
     let record = records.into_iter().next();
     record

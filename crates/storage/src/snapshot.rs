@@ -33,7 +33,7 @@ use crate::store::folder::{
 };
 use crate::store::meta;
 use crate::types::{Snapshot, SnapshotFolder, SnapshotMeta};
-use manifest::Manifest;
+use manifest::{Manifest, SnapshotFile};
 use progress::Progress;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -78,6 +78,16 @@ pub(crate) struct Kept {
 }
 
 impl Kept {
+    /// Reads the manifest of the newest snapshot in `folder`.
+    pub(crate) fn newest_in(folder: &Path) -> Result<Option<Self>, StoreError> {
+        let Some(name) = finished_in(folder)?.pop() else {
+            return Ok(None);
+        };
+        let path = folder.join(name);
+        let manifest = Manifest::read(&path)?;
+        Ok(Some(Self { manifest, path }))
+    }
+
     fn snapshot(&self) -> Snapshot {
         Snapshot {
             meta: self.manifest.meta.clone(),
@@ -116,11 +126,7 @@ impl SnapshotStore {
             sending: Arc::default(),
             log_is_long: AtomicBool::new(false),
         };
-        if let Some(name) = snapshots.names()?.pop() {
-            let path = folder.join(name);
-            let manifest = Manifest::read(&path)?;
-            *lock(&snapshots.newest) = Some(Kept { manifest, path });
-        }
+        *lock(&snapshots.newest) = Kept::newest_in(folder)?;
         snapshots.remove_older()?;
         Ok(snapshots)
     }
@@ -203,17 +209,21 @@ impl SnapshotStore {
     }
 
     /// Verifies a snapshot that came from elsewhere, and keeps it. Returns its new path and the names of its files.
+    /// Files that the manifest lists exactly as `verified` does are not read.
     pub(crate) fn adopt(
         &self,
         meta: &SnapshotMeta,
         from: &Path,
+        verified: &[SnapshotFile],
     ) -> Result<(PathBuf, Vec<String>), StoreError> {
         let manifest = Manifest::read(from)?;
         if manifest.meta != *meta {
             let what = format!("it covers {}, not {meta}", manifest.meta);
             return Err(StoreError::snapshot(from, what));
         }
-        manifest.verify(from, &self.progress)?;
+        let mut unverified = manifest.clone();
+        unverified.files.retain(|file| !verified.contains(file));
+        unverified.verify(from, &self.progress)?;
         // Already in its place: it is being installed again after a crash.
         if let Some(there) = lock(&self.newest)
             .as_ref()
@@ -339,20 +349,20 @@ impl SnapshotStore {
 
     /// Removes finished snapshots but for the newest.
     fn remove_older(&self) -> Result<(), StoreError> {
-        let mut names = self.names()?;
+        let mut names = finished_in(&self.folder)?;
         names.pop();
         for old in names {
             remove_folder(&self.folder.join(old))?;
         }
         Ok(())
     }
+}
 
-    /// The folders of finished snapshots, oldest first.
-    fn names(&self) -> Result<Vec<String>, StoreError> {
-        let mut names = list(&self.folder)?;
-        names.retain(|name| name.starts_with(|first: char| first.is_ascii_digit()));
-        Ok(names)
-    }
+/// The folders of finished snapshots, oldest first.
+fn finished_in(folder: &Path) -> Result<Vec<String>, StoreError> {
+    let mut names = list(folder)?;
+    names.retain(|name| name.starts_with(|first: char| first.is_ascii_digit()));
+    Ok(names)
 }
 
 /// Folder name of a snapshot. Names sort by index.

@@ -119,7 +119,10 @@ impl MetaFile {
                 .map_err(LogError::io("remove", META_TEMPORARY))?;
         }
         if names.iter().any(|name| name == META_NAME) {
-            return Self::load(disk);
+            let this = Self::read(disk)?;
+            // The data just read may be in the page cache only, and one slot may be old or torn.
+            this.write_slots()?;
+            return Ok(this);
         }
         if has_segments {
             return Err(LogError::Missing {
@@ -150,7 +153,8 @@ impl MetaFile {
         Ok(Self { file, meta })
     }
 
-    fn load(disk: &dyn Disk) -> Result<Self, LogError> {
+    /// Reads the meta file without writing to it.
+    pub fn read(disk: &dyn Disk) -> Result<Self, LogError> {
         let file = disk
             .open(META_NAME)
             .map_err(LogError::io("open", META_NAME))?;
@@ -199,10 +203,7 @@ impl MetaFile {
                 ));
             }
         };
-        let this = Self { file, meta };
-        // The data just read may be in the page cache only, and one slot may be old or torn.
-        this.write_slots()?;
-        Ok(this)
+        Ok(Self { file, meta })
     }
 
     /// Applies `change`; durable when this returns.

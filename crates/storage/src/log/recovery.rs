@@ -21,14 +21,7 @@ pub(super) fn open(
     disk: Arc<dyn Disk>,
     mut options: LogOptions,
 ) -> Result<(Arc<SharedLog>, LogWriter), LogError> {
-    let names = disk
-        .list()
-        .map_err(LogError::io("list the directory of", "segments"))?;
-    let mut numbers: Vec<u64> = names
-        .iter()
-        .filter_map(|name| segment_number(name))
-        .collect();
-    numbers.sort_unstable();
+    let (names, mut numbers) = list(&*disk)?;
     let meta = MetaFile::open(&*disk, &names, !numbers.is_empty())?;
     let obsolete: Vec<u64> = numbers
         .iter()
@@ -70,7 +63,7 @@ pub(super) fn open(
     };
     let fresh = numbers.is_empty();
 
-    let shared = Arc::new(SharedLog::new(found.into_state(&meta, &options, &resume)));
+    let shared = Arc::new(SharedLog::new(found.into_state(&meta, &options)));
     let committed = shared.lock().committed;
     let mut writer = LogWriter::new(disk, options, Arc::clone(&shared), meta, resume);
     writer.committed = committed;
@@ -86,6 +79,33 @@ pub(super) fn open(
     }
     adopt_leftovers(&mut writer, &names, &obsolete)?;
     Ok((shared, writer))
+}
+
+/// Reads and checks the log without writing anything. The result is closed, so that it accepts no changes.
+pub(super) fn open_to_read(disk: &dyn Disk) -> Result<Arc<SharedLog>, LogError> {
+    let options = LogOptions::default();
+    let (_, mut numbers) = list(disk)?;
+    let meta = MetaFile::read(disk)?;
+    numbers.retain(|number| *number >= meta.meta.first_segment);
+    let mut found = Found::read(disk, &meta, &numbers, options.index_step_bytes)?;
+    found.apply_purge(&meta)?;
+    Ok(Arc::new(SharedLog::new(State {
+        closed: true,
+        ..found.into_state(&meta, &options)
+    })))
+}
+
+/// The names of all files, and the numbers of the segments among them in ascending order.
+fn list(disk: &dyn Disk) -> Result<(Vec<String>, Vec<u64>), LogError> {
+    let names = disk
+        .list()
+        .map_err(LogError::io("list the directory of", "segments"))?;
+    let mut numbers: Vec<u64> = names
+        .iter()
+        .filter_map(|name| segment_number(name))
+        .collect();
+    numbers.sort_unstable();
+    Ok((names, numbers))
 }
 
 /// Ends what was read: from here on nothing behind this point, torn or whole, reads as valid.
@@ -461,7 +481,11 @@ impl Found {
         }
     }
 
-    fn into_state(self, meta: &MetaFile, options: &LogOptions, resume: &Resume) -> State {
+    fn into_state(self, meta: &MetaFile, options: &LogOptions) -> State {
+        let written_end = Position {
+            segment: self.segments.back().map_or(0, |last| last.number),
+            offset: self.end,
+        };
         State {
             queue: VecDeque::new(),
             tail: VecDeque::new(),
@@ -478,10 +502,7 @@ impl Found {
                 .filter(|committed| *committed < self.next_index),
             segments: self.segments,
             index: self.index,
-            written_end: Position {
-                segment: resume.active.number,
-                offset: resume.offset,
-            },
+            written_end,
             failed: None,
             closed: false,
         }

@@ -3,6 +3,7 @@
 use super::job_loop::{Committed, Job};
 use super::{Machine, MachineHandle};
 use crate::error::StoreError;
+use crate::snapshot::manifest::{Manifest, SnapshotFile};
 use crate::store::StateStore;
 use crate::types::{
     Entry, EntryPayload, LogId, Snapshot, SnapshotFolder, SnapshotMeta, StoredMembership,
@@ -13,6 +14,7 @@ use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use std::collections::VecDeque;
 use std::io;
+use std::path::Path;
 use tokio::sync::oneshot;
 
 /// Most apply batches on their way to the machine thread: the one being applied, and the next, so that it never waits.
@@ -71,25 +73,7 @@ impl<E: Send + 'static> RaftStateMachine<TypeConfig> for Machine<E> {
         meta: &SnapshotMeta,
         snapshot: SnapshotFolder,
     ) -> Result<(), io::Error> {
-        // No entry is applied meanwhile, but the machine thread answers queries while the files are verified.
-        let (store, meta) = (self.store.clone(), meta.clone());
-        let adopt = move || store.adopt(meta, &snapshot);
-        let adopted = self
-            .store
-            .backend()
-            .run_blocking("ordo-install", adopt)
-            .await?;
-        let install = |done| Job::Install(Box::new(adopted), done);
-        let replaced = self.handle().ask(install).await?;
-        let release = move || {
-            drop(replaced);
-            Ok(())
-        };
-        Ok(self
-            .store
-            .backend()
-            .run_blocking("ordo-let-go", release)
-            .await?)
+        self.install(meta.clone(), snapshot, Vec::new()).await
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
@@ -113,6 +97,48 @@ impl<E: Send + 'static> Machine<E> {
             self.get_snapshot_builder().await.build_snapshot().await?;
         }
         Ok(())
+    }
+
+    /// Replaces the state by the snapshot in `folder`, whose files were just written, synced and found to have the
+    /// lengths and checksums in `verified`. They are not read for that again. The caller removes the folder afterwards.
+    ///
+    /// # Errors
+    /// If the snapshot is damaged, or the disk refuses.
+    pub async fn install_verified(
+        &mut self,
+        folder: &Path,
+        verified: Vec<SnapshotFile>,
+    ) -> Result<(), io::Error> {
+        let meta = Manifest::read(folder)?.meta;
+        let path = folder.to_owned();
+        self.install(meta, SnapshotFolder { path }, verified).await
+    }
+
+    async fn install(
+        &mut self,
+        meta: SnapshotMeta,
+        snapshot: SnapshotFolder,
+        verified: Vec<SnapshotFile>,
+    ) -> Result<(), io::Error> {
+        // No entry is applied meanwhile, but the machine thread answers queries while the files are verified.
+        let store = self.store.clone();
+        let adopt = move || store.adopt(meta, &snapshot, &verified);
+        let adopted = self
+            .store
+            .backend()
+            .run_blocking("ordo-install", adopt)
+            .await?;
+        let install = |done| Job::Install(Box::new(adopted), done);
+        let replaced = self.handle().ask(install).await?;
+        let release = move || {
+            drop(replaced);
+            Ok(())
+        };
+        Ok(self
+            .store
+            .backend()
+            .run_blocking("ordo-let-go", release)
+            .await?)
     }
 
     /// Gathers an apply batch from the entries that the stream has ready, without waiting for more.

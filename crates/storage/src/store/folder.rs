@@ -46,6 +46,16 @@ impl StateFolder {
         Ok(folder)
     }
 
+    /// Opens the store in use under `path` for reading, without changing anything. Also returns its folder.
+    pub(crate) fn open_current_to_read(path: &Path) -> Result<(RocksEngine, PathBuf), StoreError> {
+        let folder = Self {
+            path: path.to_owned(),
+            shared: RocksShared::new(0),
+        };
+        let current = folder.numbered(folder.current()?);
+        Ok((folder.open_to_read(&current)?, current))
+    }
+
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }

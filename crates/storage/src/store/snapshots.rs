@@ -4,6 +4,7 @@ use super::write_buffer::WriteBuffer;
 use super::{StateStore, meta};
 use crate::error::StoreError;
 use crate::lock::lock;
+use crate::snapshot::manifest::SnapshotFile;
 use crate::snapshot::{Sending, SnapshotStore};
 use crate::types::{Snapshot, SnapshotFolder, SnapshotMeta};
 use ordo_core::State;
@@ -80,13 +81,15 @@ impl StateStore {
         Ok(snapshot)
     }
 
-    /// Verifies a snapshot and makes it this node's newest, while the store remains in use. Reads all of its files.
+    /// Verifies a snapshot and makes it this node's newest, while the store remains in use. Reads all of its files
+    /// except those that the caller has `verified`.
     pub(crate) fn adopt(
         &self,
         meta: SnapshotMeta,
         snapshot: &SnapshotFolder,
+        verified: &[SnapshotFile],
     ) -> Result<Adopted, StoreError> {
-        let (folder, files) = self.snapshots().adopt(&meta, &snapshot.path)?;
+        let (folder, files) = self.snapshots().adopt(&meta, &snapshot.path, verified)?;
         Ok(Adopted {
             meta,
             folder,

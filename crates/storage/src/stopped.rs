@@ -1,0 +1,213 @@
+//! The log and the state of a stopped node, read without changing a file.
+
+use crate::disk::{Disk, FileDisk};
+use crate::error::{LogError, StoreError};
+use crate::log::Log;
+use crate::raft_log::{APPEND_BYTES, decode_record, last_of, log_id_at};
+use crate::snapshot::Kept;
+use crate::store::engine::{Engine, EngineFactory};
+use crate::store::folder::{StateFolder, link_or_copy, list, make_folder, sync_folder};
+use crate::store::meta::{self, Applied};
+use crate::store::{codec, keys};
+use crate::types::{Entry, EntryPayload, LogId, Membership};
+use ordo_core::{Incarnation, Key, Row};
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The storage of a stopped node. The caller must keep the node from starting while this exists.
+pub struct StoppedStorage {
+    log: Log,
+    /// The position of the state, or of the newest snapshot if its installation was interrupted.
+    applied: Applied,
+    last: Option<LogId>,
+    incarnation: Incarnation,
+    /// The folder of the table files; `None` for an external engine.
+    state: Option<PathBuf>,
+    snapshot: Option<Kept>,
+}
+
+impl StoppedStorage {
+    /// Reads and checks the whole log in `data_dir`, and opens the state without loading it.
+    ///
+    /// # Errors
+    /// Damage, or a file that cannot be read.
+    pub fn open(data_dir: &Path) -> io::Result<Self> {
+        let disk = FileDisk::to_read(data_dir.join("log"));
+        let (engine, state) = StateFolder::open_current_to_read(&data_dir.join("state"))?;
+        let name = state.display().to_string();
+        Ok(Self {
+            state: Some(state),
+            ..Self::read(&disk, &engine, &name, data_dir)?
+        })
+    }
+
+    /// The same for a log on another disk and a state in another engine. Only the snapshots are in `data_dir`.
+    ///
+    /// # Errors
+    /// See [`StoppedStorage::open`].
+    pub fn open_with(
+        disk: &dyn Disk,
+        factory: &dyn EngineFactory,
+        data_dir: &Path,
+    ) -> io::Result<Self> {
+        Self::read(disk, &*factory.open_current()?, &factory.name(), data_dir)
+    }
+
+    fn read(disk: &dyn Disk, engine: &dyn Engine, name: &str, data_dir: &Path) -> io::Result<Self> {
+        let log = Log::open_to_read(disk)?;
+        let snapshots = data_dir.join("snapshots");
+        let snapshot = match snapshots.exists() {
+            true => Kept::newest_in(&snapshots)?,
+            false => None,
+        };
+        let mut applied = meta::read(engine, name)?;
+        if let Some(meta) = snapshot.as_ref().map(|kept| &kept.manifest.meta)
+            && meta.last_log_id > applied.last_log_id
+        {
+            applied.last_log_id = meta.last_log_id;
+            applied.membership = meta.last_membership.clone();
+        }
+        if let Some(purge) = log.bounds().purge
+            && purge.index > applied.index()
+        {
+            let (applied, purged) = (applied.index(), purge.index);
+            return Err(StoreError::Behind { applied, purged }.into());
+        }
+        Ok(Self {
+            last: last_valid(&log, applied.last_log_id)?,
+            incarnation: incarnation(engine, name)?,
+            log,
+            applied,
+            state: None,
+            snapshot,
+        })
+    }
+
+    /// The last entry that the node has, in its log or in its state.
+    #[must_use]
+    pub const fn last_log_id(&self) -> Option<LogId> {
+        self.last
+    }
+
+    /// The last entry that is applied to the state on the disk.
+    #[must_use]
+    pub const fn applied(&self) -> Option<LogId> {
+        self.applied.last_log_id
+    }
+
+    /// The last index that the node knew to be committed. Later ones may be committed too.
+    #[must_use]
+    pub fn committed_index(&self) -> u64 {
+        let last = self.last.map_or(0, |last| last.index);
+        let known = self.log.committed().unwrap_or(0);
+        known.clamp(self.applied.index(), last)
+    }
+
+    /// The term of the node's vote; 0 if it never voted.
+    #[must_use]
+    pub fn voted_term(&self) -> u64 {
+        self.log.vote().map_or(0, |vote| vote.term)
+    }
+
+    /// The cluster's incarnation.
+    #[must_use]
+    pub const fn incarnation(&self) -> Incarnation {
+        self.incarnation
+    }
+
+    /// The entries that follow [`Self::applied`], through [`Self::last_log_id`], a few MiB at a time. Ends after an
+    /// error.
+    pub fn unapplied(&self) -> impl Iterator<Item = Result<Vec<Entry>, LogError>> + Send + '_ {
+        let after = |log_id: Option<LogId>| log_id.map_or(0, |log_id| log_id.index + 1);
+        let (mut next, end) = (after(self.applied.last_log_id), after(self.last));
+        std::iter::from_fn(move || {
+            let start = std::mem::replace(&mut next, end);
+            (start < end).then(|| {
+                let entries = read_entries(&self.log, start, end)?;
+                next = start + entries.len() as u64;
+                Ok(entries)
+            })
+        })
+    }
+
+    /// The membership in effect on the node: the last one in its log, whether or not it is committed.
+    ///
+    /// # Errors
+    /// If an entry cannot be read.
+    pub fn membership(&self) -> Result<Membership, LogError> {
+        let mut membership = self.applied.membership.membership().clone();
+        for entries in self.unapplied() {
+            for entry in entries? {
+                if let EntryPayload::Membership(later) = entry.payload {
+                    membership = later;
+                }
+            }
+        }
+        Ok(membership)
+    }
+
+    /// Copies the state and the newest snapshot into the empty folder `data_dir`. Table files are shared by hard
+    /// links, so the copy takes little time and space.
+    ///
+    /// # Errors
+    /// A disk that refuses.
+    pub fn copy_state(&self, data_dir: &Path) -> Result<(), StoreError> {
+        let snapshot = self.snapshot.as_ref().map(|kept| &kept.path);
+        for (kind, from) in [("state", self.state.as_ref()), ("snapshots", snapshot)] {
+            let Some(from) = from else { continue };
+            let parent = data_dir.join(kind);
+            let to = parent.join(from.file_name().unwrap_or_default());
+            make_folder(&parent)?;
+            make_folder(&to)?;
+            for name in list(from)? {
+                link_or_copy(&from.join(&name), &to.join(&name))?;
+            }
+            sync_folder(&to)?;
+        }
+        Ok(())
+    }
+}
+
+/// The last entry of the log, or `applied` if the log ends before it or was replaced there: see
+/// [`RaftLog::drop_replaced`](crate::RaftLog::drop_replaced).
+fn last_valid(log: &Log, applied: Option<LogId>) -> Result<Option<LogId>, LogError> {
+    let last = last_of(log)?;
+    let Some(applied) = applied else {
+        return Ok(last);
+    };
+    let is_replaced = log_id_at(log, applied.index)?.is_some_and(|own| own != applied);
+    let later = last.filter(|last| last.index > applied.index && !is_replaced);
+    Ok(later.or(Some(applied)))
+}
+
+/// Reads at least one entry from `start` on, and none from `end` on.
+fn read_entries(log: &Log, start: u64, end: u64) -> Result<Vec<Entry>, LogError> {
+    let records = log.read(start, end, APPEND_BYTES)?;
+    if records.first().map(|first| first.index) != Some(start) {
+        return Err(LogError::Unreadable {
+            index: start,
+            what: "the log does not contain it".to_owned(),
+        });
+    }
+    // A record that is read from the disk has all its bytes in its body.
+    let records = records.into_iter();
+    records
+        .map(|record| decode_record(record.index, record.body))
+        .collect()
+}
+
+/// Reads the cluster's incarnation from its row, without loading the state.
+fn incarnation(engine: &dyn Engine, name: &str) -> Result<Incarnation, StoreError> {
+    let mut key = Vec::new();
+    keys::encode(&Key::Restores, &mut key);
+    let row = engine.get(&key)?.map(|value| codec::decode(&key, &value));
+    let row = row.transpose().map_err(|what| StoreError::Damage {
+        folder: name.to_owned(),
+        what,
+    })?;
+    let last = match row {
+        Some((_, Row::Restores(restores))) => restores.last().map(|last| last.incarnation),
+        _ => None,
+    };
+    Ok(last.unwrap_or(Incarnation::FIRST))
+}
