@@ -30,7 +30,7 @@ pub use keys::{GeneratedKey, Identities, Recipients, generate_key};
 pub use limits::SEGMENT_BYTES_MAX;
 pub use location::Location;
 pub use log_reader::LogReader;
-pub use manifest::{Manifest, SnapshotFile, SnapshotInfo, StoredFile};
+pub use manifest::{Manifest, SnapshotFile, SnapshotInfo, StoredFile, time_text};
 pub use object_store;
 pub use progress::Progress;
 pub use prune::{Pruned, Retention};

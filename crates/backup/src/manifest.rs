@@ -145,7 +145,7 @@ pub(crate) fn check_names<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> 
 }
 
 /// Formats milliseconds since 1970 in RFC 3339.
-pub(crate) fn time_text(ms: u64) -> String {
+pub fn time_text(ms: u64) -> String {
     const END_OF_9999_MS: u64 = 253_402_300_799_999;
     let time = UNIX_EPOCH + Duration::from_millis(ms.min(END_OF_9999_MS));
     humantime::format_rfc3339_millis(time).to_string()

@@ -15,7 +15,13 @@ use std::sync::Mutex;
 use uuid::Uuid;
 
 pub(crate) const IDENTITY: &str = "IDENTITY";
-const LOCK: &str = "LOCK";
+pub(crate) const LOCK: &str = "LOCK";
+/// A restore builds the node's files in this folder. While it exists, nothing in the data folder is valid.
+pub(crate) const RESTORING: &str = "restoring";
+/// A recovery builds the node's new files in this folder. The old ones remain valid.
+pub(crate) const RECOVERING: &str = "recovering";
+/// The same folder once it is complete, while its files replace the old ones.
+pub(crate) const RECOVERED: &str = "recovered";
 const VERSION: u32 = 1;
 
 /// Error that makes a data folder unusable.
@@ -68,10 +74,18 @@ pub enum IdentityError {
         /// The reason why the node can't do without it.
         why: &'static str,
     },
+    /// A restore or a recovery was interrupted, and the folder is not usable until it is repeated.
+    #[error("`{command}` did not finish in {path}; run that command again")]
+    Unfinished {
+        /// The data folder.
+        path: PathBuf,
+        /// The command that was interrupted.
+        command: &'static str,
+    },
 }
 
 impl IdentityError {
-    fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
+    pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         let path = path.to_owned();
         move |error| Self::Io {
             action,
@@ -93,7 +107,7 @@ pub struct Identity {
 
 /// The lock of a data folder, until it is dropped.
 #[derive(Debug)]
-struct FolderLock(File);
+pub(crate) struct FolderLock(File);
 
 impl Drop for FolderLock {
     fn drop(&mut self) {
@@ -122,13 +136,10 @@ impl Identity {
         let folder = config.data_dir.clone();
         create_private(&folder).map_err(IdentityError::io("create", &folder))?;
         let lock = lock(&folder)?;
-        let path = folder.join(IDENTITY);
-        let text = match fs::read_to_string(&path) {
-            Ok(text) => Some(text),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(IdentityError::io("read", &path)(error)),
-        };
-        let Some(text) = text else {
+        let stored = read(&folder)?;
+        // An interrupted recovery has changed nothing, but its copy takes disk space.
+        remove(&folder.join(RECOVERING))?;
+        let Some((node_id, storage_id, cluster_id)) = stored else {
             refuse_orphans(&folder)?;
             let identity = Self {
                 folder,
@@ -140,7 +151,6 @@ impl Identity {
             identity.store(None)?;
             return Ok(identity);
         };
-        let (node_id, storage_id, cluster_id) = parse(&path, &text)?;
         if node_id != config.node_id {
             return Err(IdentityError::OtherNode {
                 path: folder,
@@ -217,18 +227,66 @@ impl Identity {
     }
 
     fn store(&self, cluster_id: Option<Uuid>) -> Result<(), IdentityError> {
-        let mut text = body(self.node_id, self.storage_id, cluster_id);
-        text.push_str(&format!("crc32c = {}\n", crc32c::crc32c(text.as_bytes())));
-        let (path, fresh) = (self.folder.join(IDENTITY), self.folder.join("IDENTITY.new"));
-        let mut file = File::create(&fresh).map_err(IdentityError::io("create", &fresh))?;
-        file.write_all(text.as_bytes())
-            .map_err(IdentityError::io("write", &fresh))?;
-        file.sync_all().map_err(IdentityError::io("sync", &fresh))?;
-        fs::rename(&fresh, &path).map_err(IdentityError::io("write", &path))?;
-        let folder = File::open(&self.folder).map_err(IdentityError::io("open", &self.folder))?;
-        folder
-            .sync_all()
-            .map_err(IdentityError::io("sync", &self.folder))
+        write(&self.folder, self.node_id, self.storage_id, cluster_id)
+    }
+}
+
+/// Reads the node id, storage id and cluster id of a data folder; `None` if it has no IDENTITY.
+pub(crate) fn read(folder: &Path) -> Result<Option<(u64, Uuid, Option<Uuid>)>, IdentityError> {
+    for (name, command) in [(RESTORING, "ordo restore"), (RECOVERED, "ordo cluster recover")] {
+        if folder.join(name).exists() {
+            let path = folder.to_owned();
+            return Err(IdentityError::Unfinished { path, command });
+        }
+    }
+    let path = folder.join(IDENTITY);
+    match fs::read_to_string(&path) {
+        Ok(text) => parse(&path, &text).map(Some),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(IdentityError::io("read", &path)(error)),
+    }
+}
+
+/// Writes the IDENTITY of `folder`, durably.
+pub(crate) fn write(
+    folder: &Path,
+    node_id: u64,
+    storage_id: Uuid,
+    cluster_id: Option<Uuid>,
+) -> Result<(), IdentityError> {
+    let mut text = body(node_id, storage_id, cluster_id);
+    text.push_str(&format!("crc32c = {}\n", crc32c::crc32c(text.as_bytes())));
+    write_file(folder, IDENTITY, text.as_bytes())
+}
+
+/// Writes a file in `folder` durably, and gives it its name in one step.
+pub(crate) fn write_file(folder: &Path, name: &str, bytes: &[u8]) -> Result<(), IdentityError> {
+    let (path, fresh) = (folder.join(name), folder.join(format!("{name}.new")));
+    let mut file = File::create(&fresh).map_err(IdentityError::io("create", &fresh))?;
+    file.write_all(bytes)
+        .map_err(IdentityError::io("write", &fresh))?;
+    file.sync_all().map_err(IdentityError::io("sync", &fresh))?;
+    fs::rename(&fresh, &path).map_err(IdentityError::io("write", &path))?;
+    sync_folder(folder)
+}
+
+/// Makes the names in a folder durable.
+pub(crate) fn sync_folder(folder: &Path) -> Result<(), IdentityError> {
+    let file = File::open(folder).map_err(IdentityError::io("open", folder))?;
+    file.sync_all().map_err(IdentityError::io("sync", folder))
+}
+
+/// Removes a file, or a folder with its contents, if it exists.
+pub(crate) fn remove(path: &Path) -> Result<(), IdentityError> {
+    let removed = path.symlink_metadata().and_then(|it| match it.is_dir() {
+        true => fs::remove_dir_all(path),
+        false => fs::remove_file(path),
+    });
+    match removed {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            Err(IdentityError::io("remove", path)(error))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -267,7 +325,7 @@ fn parse(path: &Path, text: &str) -> Result<(u64, Uuid, Option<Uuid>), IdentityE
 }
 
 /// Creates the data directory for its owner only. An existing one keeps its mode, on which a backup may depend.
-fn create_private(folder: &Path) -> io::Result<()> {
+pub(crate) fn create_private(folder: &Path) -> io::Result<()> {
     if let Some(parent) = folder.parent() {
         fs::create_dir_all(parent)?;
     }
@@ -285,7 +343,7 @@ fn create_private(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn lock(folder: &Path) -> Result<FolderLock, IdentityError> {
+pub(crate) fn lock(folder: &Path) -> Result<FolderLock, IdentityError> {
     let path = folder.join(LOCK);
     let file = OpenOptions::new()
         .create(true)
@@ -293,10 +351,30 @@ fn lock(folder: &Path) -> Result<FolderLock, IdentityError> {
         .write(true)
         .open(&path)
         .map_err(IdentityError::io("open", &path))?;
-    match file.try_lock() {
+    hold(folder, file.try_lock(), file)
+}
+
+/// Keeps a node from using a folder while it is read, without changing it. `None` if it has no LOCK.
+pub(crate) fn lock_to_read(folder: &Path) -> Result<Option<FolderLock>, IdentityError> {
+    let path = folder.join(LOCK);
+    match File::open(&path) {
+        Ok(file) => hold(folder, file.try_lock_shared(), file).map(Some),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(IdentityError::io("open", &path)(error)),
+    }
+}
+
+fn hold(
+    folder: &Path,
+    locked: Result<(), TryLockError>,
+    file: File,
+) -> Result<FolderLock, IdentityError> {
+    match locked {
         Ok(()) => Ok(FolderLock(file)),
         Err(TryLockError::WouldBlock) => Err(IdentityError::InUse(folder.to_owned())),
-        Err(TryLockError::Error(error)) => Err(IdentityError::io("lock", &path)(error)),
+        Err(TryLockError::Error(error)) => {
+            Err(IdentityError::io("lock", &folder.join(LOCK))(error))
+        }
     }
 }
 

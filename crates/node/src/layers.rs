@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules, lowest first. Outside its tests, a module may only use those before it.
-const LAYERS: [&str; 21] = [
+const LAYERS: [&str; 22] = [
     "limits",
     "fixed_map",
     "log_throttle",
@@ -26,6 +26,7 @@ const LAYERS: [&str; 21] = [
     "context",
     "services",
     "serve",
+    "restore",
 ];
 /// Files and directories that belong to no layer: the crate's root, and tests.
 const EXEMPT: [&str; 4] = ["lib", "layers", "test_state", "tests"];

@@ -27,6 +27,7 @@ pub mod proposer;
 pub mod raft;
 pub mod recovery;
 pub mod resources;
+pub mod restore;
 pub mod serve;
 pub mod services;
 #[cfg(test)]

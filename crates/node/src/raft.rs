@@ -16,7 +16,7 @@ mod snapshot;
 mod succession;
 
 pub(crate) use ask_resources::ask_resources;
-pub(crate) use calls::{Identified, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, Peers, WINDOW_BYTES};
+pub(crate) use calls::{Identified, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, Peers, WINDOW_BYTES, identify};
 pub use consensus::RaftConsensus;
 pub(crate) use convert::bytes_of;
 pub use fence::LogPosition;

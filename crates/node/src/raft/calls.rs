@@ -245,7 +245,8 @@ async fn find(dialer: &Arc<PeerDialer>, node_id: u64, places: [String; 2]) -> io
     Err(io::ErrorKind::HostUnreachable.into())
 }
 
-async fn identify(
+/// Identifies the node at `address`, as [`Peers::identify`] does, for a caller that is not a running node.
+pub(crate) async fn identify(
     dialer: &Arc<PeerDialer>,
     node_id: u64,
     address: &str,

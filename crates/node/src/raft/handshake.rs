@@ -104,8 +104,11 @@ pub(crate) fn check(metadata: &MetadataMap, identity: &Identity) -> Result<NodeN
     };
     if text(CLUSTER)? != cluster.to_string() {
         return Err(refused(format!(
-            "node {own} belongs to cluster {cluster}, not to {}",
-            text(CLUSTER)?
+            "node {own} belongs to cluster {cluster}, not to {}, the cluster of node {}. A restore or a recovery \
+             creates a new cluster: stop the old cluster's nodes, empty their data directories, and add them with \
+             `ordo cluster add`. Otherwise an address is wrong",
+            text(CLUSTER)?,
+            from.node_id
         )));
     }
     if to != own {

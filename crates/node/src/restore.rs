@@ -1,0 +1,85 @@
+//! Creates the first node of a new cluster, offline: from a backup repository, or from a stopped node's directory.
+//!
+//! Both load the old cluster's state and apply its remaining entries. Then they apply a
+//! [`Restore`](ordo_core::Restore) and a membership of this node alone, take a snapshot, and write an empty log and a
+//! new identity. Other nodes join from that snapshot.
+
+mod archive;
+mod directory;
+mod error;
+mod new_cluster;
+mod quorum;
+mod recover;
+mod replica;
+mod report;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod verify;
+mod watch;
+
+pub use error::RestoreError;
+pub use new_cluster::Options;
+pub use recover::{Prepared, Recovery};
+pub use report::{InterfaceLoss, Kind, LossReport, NextStep, ProducerLoss, REPORT_FILE};
+pub use survey::{Role, StoppedNode, Survey, SurveyedDirectory, survey};
+pub use verify::{Verification, verify};
+pub use watch::{Phase, Watch};
+
+use crate::config::Config;
+use crate::identity::RESTORING;
+use crate::serve::Seams;
+use directory::Directory;
+use new_cluster::{NewCluster, Origin};
+use ordo_backup::{Reader, Repository, Until};
+
+/// What to restore.
+#[derive(Clone, Copy, Debug)]
+pub struct Source<'a> {
+    /// The repository, in which the new incarnation is claimed.
+    pub repository: &'a Repository,
+    /// The old cluster's backups and archive in it.
+    pub reader: &'a Reader,
+    /// The backup to start from; by default the newest one that is not after `until`.
+    pub backup: Option<&'a str>,
+    /// Where to stop.
+    pub until: Until,
+}
+
+/// Fills the empty data directory of `config` from a backup and the archived log. Of `seams` it uses the clock, the
+/// seed, the measure of the disk, the storage and `check_invariants`.
+///
+/// # Errors
+/// If the directory is not empty, its disk is too small, the point cannot be restored, or a file is damaged. The
+/// directory is then as it was before.
+pub async fn restore(
+    config: &Config,
+    source: Source<'_>,
+    options: &Options,
+    seams: Seams,
+) -> Result<LossReport, RestoreError> {
+    let mut cluster = NewCluster::new(config, options, seams)?;
+    let mut directory = Directory::lock_empty(&config.data_dir)?;
+    let (reader, watch) = (source.reader, &options.watch);
+    let inventory = watch.until_stopped(reader.folder().inventory()).await??;
+    let plan = archive::plan(&inventory, source.backup, source.until)?;
+    reader.check_key(&plan.manifest)?;
+    cluster.check_room(plan.manifest.bytes())?;
+    cluster.warn(archive::warnings(&inventory, &plan));
+    let origin = Origin {
+        cluster_id: reader.folder().id(),
+        voted_term: 0,
+        backup: Some(plan.manifest.id.clone()),
+        committed_index: None,
+    };
+    let building = directory.begin(RESTORING)?;
+    let mut replica = cluster.open_replica(&building)?;
+    let branched = async {
+        archive::load(&mut replica, reader, &plan, &building, watch).await?;
+        let repository = Some(source.repository);
+        cluster.branch(&mut replica, origin, repository).await
+    };
+    let branched = branched.await;
+    let branched = replica.close(branched).await?;
+    cluster.finish(directory, &building, branched).await
+}

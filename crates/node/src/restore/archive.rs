@@ -1,0 +1,121 @@
+//! Loads a backup, and replays the archived log after it.
+
+use super::error::RestoreError;
+use super::replica::Replica;
+use super::watch::{Phase, Watch};
+use crate::identity::{self, IdentityError};
+use ordo_backup::{Inventory, Plan, Progress, Reader, Until, time_text};
+use ordo_storage::{SnapshotFile, decode_record};
+use std::path::Path;
+
+/// Chooses the backup and the segments.
+///
+/// A time after the end of the archive is refused: entries up to that time may have existed without being archived.
+pub(super) fn plan(
+    inventory: &Inventory,
+    backup: Option<&str>,
+    until: Until,
+) -> Result<Plan, RestoreError> {
+    let plan = inventory.plan(backup, until)?;
+    let last = last_index(&plan);
+    // A backup without further entries shows that the cluster was idle until then.
+    let snapshots = inventory.backups.readable.iter().map(|it| it.snapshot);
+    let backups = snapshots.filter(|it| it.index <= last);
+    let segments = plan.segments.iter().map(|it| it.latest_ms);
+    let end_ms = backups.map(|it| it.wall_time_ms).chain(segments).max();
+    match (until, end_ms) {
+        (Until::Time(until_ms), Some(end_ms)) if until_ms > end_ms => {
+            Err(RestoreError::NotFound(format!(
+                "cannot restore until {until}: the archive in {} ends at {}, with log entry {last}. Use --until \
+                 {last} to restore everything through that entry",
+                inventory.folder,
+                time_text(end_ms)
+            )))
+        }
+        _ => Ok(plan),
+    }
+}
+
+/// The last index that the plan's backup and segments contain.
+pub(super) fn last_index(plan: &Plan) -> u64 {
+    let last = plan.segments.last();
+    last.map_or(plan.manifest.snapshot.index, |segment| segment.last)
+}
+
+/// What the repository shows of entries after the plan's end, if the caller asked for everything.
+pub(super) fn warnings(inventory: &Inventory, plan: &Plan) -> Vec<String> {
+    let last = last_index(plan);
+    if plan.until != Until::End {
+        return Vec::new();
+    }
+    let newest = inventory.backups.readable.last();
+    let newer = newest.filter(|it| it.snapshot.index > last).map(|it| {
+        format!(
+            "the backup {} has log entries through {}, but this restore ends at {last}; to use it, empty the data \
+             directory and restore again without --backup",
+            it.id, it.snapshot.index
+        )
+    });
+    let gap = inventory.gaps.last().filter(|gap| gap.last > last).map(|gap| {
+        format!(
+            "the old cluster could not archive log entries {} to {}, so more than the last few seconds may be lost",
+            gap.first.max(last + 1),
+            gap.last
+        )
+    });
+    newer.into_iter().chain(gap).collect()
+}
+
+/// Brings an empty replica in `directory` to the plan's end.
+pub(super) async fn load(
+    replica: &mut Replica,
+    reader: &Reader,
+    plan: &Plan,
+    directory: &Path,
+    watch: &Watch,
+) -> Result<(), RestoreError> {
+    install_backup(replica, reader, plan, directory, watch).await?;
+    let (mut log, last) = (reader.log(plan), last_index(plan));
+    while let Some(archived) = watch.until_stopped(log.next()).await?? {
+        let index = archived.last().map_or(0, |entry| entry.index);
+        let entries = archived.into_iter();
+        let entries = entries.map(|entry| decode_record(entry.index, entry.data));
+        let entries = entries.collect::<Result<_, _>>();
+        replica.apply(entries.map_err(RestoreError::storage)?).await?;
+        watch.enter(Phase::Replaying { index, last })?;
+    }
+    Ok(())
+}
+
+async fn install_backup(
+    replica: &mut Replica,
+    reader: &Reader,
+    plan: &Plan,
+    directory: &Path,
+    watch: &Watch,
+) -> Result<(), RestoreError> {
+    let (manifest, progress) = (&plan.manifest, Progress::default());
+    let folder = directory.join("download");
+    watch.enter(Phase::Downloading(progress.clone()))?;
+    std::fs::create_dir(&folder).map_err(IdentityError::io("create", &folder))?;
+    let download = reader.download(manifest, &folder, &progress);
+    watch.until_stopped(download).await??;
+
+    watch.enter(Phase::Loading)?;
+    let verified = manifest.files.iter().map(|file| SnapshotFile {
+        name: file.name.clone(),
+        bytes: file.bytes,
+        crc32c: file.crc32c,
+    });
+    replica.install(&folder, verified.collect()).await?;
+    identity::remove(&folder)?;
+    let index = replica.applied().map_or(0, |applied| applied.index);
+    if index != manifest.snapshot.index {
+        return Err(RestoreError::Storage(format!(
+            "the backup {} is damaged: its manifest says log index {}, but its state is at {index}; choose another \
+             one with --backup",
+            manifest.id, manifest.snapshot.index
+        )));
+    }
+    Ok(())
+}

@@ -1,0 +1,222 @@
+//! The data directory during a restore or a recovery, which changes completely or not at all.
+//!
+//! The node's new files are built in a subdirectory, and then moved into place.
+//!
+//! | Subdirectory | Found after a crash | `ordo serve` | The same command, run again |
+//! | --- | --- | --- | --- |
+//! | `restoring` | Nothing is valid | Refuses | Removes everything, and starts over |
+//! | `recovering` | The old files are valid | Removes it | Removes it, and starts over |
+//! | `recovered` | The new files are complete | Refuses | Moves the rest into place |
+
+use super::error::RestoreError;
+use super::report::REPORT_FILE;
+use crate::identity::{
+    self, FolderLock, IDENTITY, IdentityError, LOCK, RECOVERED, RECOVERING, RESTORING,
+};
+use rustix::process::geteuid;
+use std::fs;
+use std::io;
+use std::os::unix::fs::{MetadataExt, lchown};
+use std::path::{Path, PathBuf};
+
+/// Everything that is built and then moved into the data directory.
+const BUILT: [&str; 5] = ["log", "state", "snapshots", REPORT_FILE, IDENTITY];
+/// An empty file system has this directory.
+const LOST_AND_FOUND: &str = "lost+found";
+
+/// A locked data directory. Dropping it before [`Directory::commit`] removes what was added to it.
+pub(super) struct Directory {
+    path: PathBuf,
+    /// [`RESTORING`] or [`RECOVERING`], while that subdirectory belongs to this run.
+    building: Option<&'static str>,
+    /// The lock file and the directories that this run created, innermost first.
+    created: Vec<PathBuf>,
+    _lock: FolderLock,
+}
+
+impl Directory {
+    /// Locks a directory for a restore, and creates it if necessary. It must be empty, except for what an interrupted
+    /// restore has left.
+    pub(super) fn lock_empty(path: &Path) -> Result<Self, RestoreError> {
+        let directory = Self::lock(path, identity::create_private)?;
+        let is_interrupted = path.join(RESTORING).exists();
+        let is_expected = |name: &str| {
+            [LOCK, LOST_AND_FOUND, RESTORING].contains(&name)
+                || (is_interrupted && BUILT.contains(&name))
+        };
+        let names = names(path).map_err(IdentityError::io("read", path))?;
+        if let Some(name) = names.into_iter().find(|name| !is_expected(name)) {
+            return Err(RestoreError::Conflict(format!(
+                "the data directory {path:?} is not empty: it contains {name:?}. A restore never overwrites data; \
+                 move the contents aside, or configure another data_dir"
+            )));
+        }
+        if is_interrupted {
+            discard(path, RESTORING)?;
+        }
+        Ok(directory)
+    }
+
+    /// Locks the directory of a stopped node for a recovery.
+    pub(super) fn lock_used(path: &Path) -> Result<Self, RestoreError> {
+        if !path.is_dir() {
+            let text = format!("the data directory {path:?} does not exist");
+            return Err(RestoreError::NotFound(text));
+        }
+        let directory = Self::lock(path, |_| Ok(()))?;
+        let device = |path: &Path| fs::metadata(path).ok().map(|it| it.dev());
+        for part in BUILT.map(|name| path.join(name)) {
+            if part.is_symlink() || device(&part).is_some_and(|it| Some(it) != device(path)) {
+                return Err(RestoreError::Conflict(format!(
+                    "{part:?} is a symbolic link or a mount point, which a recovery cannot replace in one step; copy \
+                     the data directory to one file system, and recover the copy"
+                )));
+            }
+        }
+        Ok(directory)
+    }
+
+    fn lock(path: &Path, create: fn(&Path) -> io::Result<()>) -> Result<Self, RestoreError> {
+        let lock_file = path.join(LOCK);
+        let is_missing = |it: &&Path| !it.as_os_str().is_empty() && !it.exists();
+        let missing = lock_file.ancestors().take_while(is_missing);
+        let created = missing.map(Path::to_owned).collect();
+        create(path).map_err(IdentityError::io("create", path))?;
+        let lock = identity::lock(path).map_err(|error| match error {
+            IdentityError::InUse(_) => RestoreError::Conflict(format!(
+                "the data directory {path:?} is in use by a running node or another command; stop it first"
+            )),
+            error => error.into(),
+        })?;
+        Ok(Self {
+            path: path.to_owned(),
+            building: None,
+            created,
+            _lock: lock,
+        })
+    }
+
+    /// Creates the empty subdirectory `name`, in which the new files are built.
+    pub(super) fn begin(&mut self, name: &'static str) -> Result<PathBuf, RestoreError> {
+        let building = self.path.join(name);
+        identity::remove(&building)?;
+        fs::create_dir(&building).map_err(IdentityError::io("create", &building))?;
+        self.building = Some(name);
+        identity::sync_folder(&self.path)?;
+        Ok(building)
+    }
+
+    /// The user and group that the new files are given to. This is only possible for root, and they are those of the
+    /// data directory, or of the directory in which it was created.
+    fn new_owner(&self) -> Result<Option<(u32, u32)>, IdentityError> {
+        let is_old = |path: &&Path| path.exists() && !self.created.iter().any(|new| new == path);
+        let old = self.path.ancestors().find(is_old).unwrap_or(Path::new("."));
+        let old = fs::metadata(old).map_err(IdentityError::io("read", old))?;
+        Ok((geteuid().is_root() && old.uid() != 0).then_some((old.uid(), old.gid())))
+    }
+
+    /// Returns a warning if the node's user may be unable to use the new files.
+    pub(super) fn owner_warning(&self) -> Result<Option<String>, RestoreError> {
+        let (path, user) = (&self.path, geteuid().as_raw());
+        let owner = fs::metadata(path).map_err(IdentityError::io("read", path))?;
+        let is_doubtful = owner.uid() != user || (user == 0 && self.building == Some(RESTORING));
+        Ok((is_doubtful && self.new_owner()?.is_none()).then(|| {
+            format!(
+                "the files in {path:?} belong to user id {user}; if the node runs as another user, run `chown -R` on \
+                 the directory before you start it"
+            )
+        }))
+    }
+
+    /// Replaces the directory's contents by the files that were built.
+    pub(super) fn commit(mut self) -> Result<(), RestoreError> {
+        let mut name = self.building.expect("the new files were built");
+        if let Some((user, group)) = self.new_owner()? {
+            let give = |path: &Path| lchown(path, Some(user), Some(group));
+            let given = self.created.iter().try_for_each(|path| give(path));
+            let given = given.and_then(|()| visit(&self.path.join(name), &give));
+            given.map_err(IdentityError::io("change the owner of", &self.path))?;
+        }
+        if name == RECOVERING {
+            rename(&self.path.join(RECOVERING), &self.path.join(RECOVERED))?;
+            (name, self.building) = (RECOVERED, None);
+            identity::sync_folder(&self.path)?;
+        }
+        move_into_place(&self.path, name)?;
+        self.building = None;
+        self.created.clear();
+        // The data directory itself may be new.
+        let parent = self.path.parent().filter(|parent| parent.is_dir());
+        if let Some(Err(error)) = parent.map(identity::sync_folder) {
+            tracing::debug!(%error, "the parent of the data directory was not synced");
+        }
+        Ok(())
+    }
+
+    /// Finishes a recovery that was interrupted during its commit. Returns false if there was none.
+    pub(super) fn finish_recovery(&self) -> Result<bool, RestoreError> {
+        let is_unfinished = self.path.join(RECOVERED).exists();
+        if is_unfinished {
+            move_into_place(&self.path, RECOVERED)?;
+        }
+        Ok(is_unfinished)
+    }
+}
+
+impl Drop for Directory {
+    fn drop(&mut self) {
+        if let Some(Err(error)) = self.building.map(|name| discard(&self.path, name)) {
+            tracing::error!(%error, "the unfinished files were not removed; the next run removes them");
+        }
+        for path in &self.created {
+            // A directory that is not empty stays.
+            let _ = fs::remove_file(path).or_else(|_| fs::remove_dir(path));
+        }
+    }
+}
+
+/// Removes the subdirectory `name`, and before it whatever a restore has already moved out of it.
+fn discard(path: &Path, name: &str) -> Result<(), IdentityError> {
+    if name == RESTORING {
+        for built in BUILT.iter().rev() {
+            identity::remove(&path.join(built))?;
+        }
+        identity::sync_folder(path)?;
+    }
+    identity::remove(&path.join(name))
+}
+
+/// Moves the files in the subdirectory `name` up, and removes it. Can be repeated after a crash at any point.
+fn move_into_place(path: &Path, name: &str) -> Result<(), IdentityError> {
+    let from = path.join(name);
+    for built in BUILT.iter().filter(|built| from.join(built).exists()) {
+        identity::remove(&path.join(built))?;
+        rename(&from.join(built), &path.join(built))?;
+    }
+    identity::sync_folder(path)?;
+    identity::remove(&from)?;
+    identity::sync_folder(path)
+}
+
+fn rename(from: &Path, to: &Path) -> Result<(), IdentityError> {
+    fs::rename(from, to).map_err(IdentityError::io("rename", from))
+}
+
+/// The names in a directory, sorted.
+fn names(path: &Path) -> io::Result<Vec<String>> {
+    let name = |entry: fs::DirEntry| entry.file_name().to_string_lossy().into_owned();
+    let names = fs::read_dir(path)?.map(|entry| entry.map(name));
+    let mut names = names.collect::<io::Result<Vec<_>>>()?;
+    names.sort();
+    Ok(names)
+}
+
+/// Calls `action` for everything in a directory, and then for the directory. Does not follow symbolic links.
+fn visit(path: &Path, action: &dyn Fn(&Path) -> io::Result<()>) -> io::Result<()> {
+    if path.symlink_metadata()?.is_dir() {
+        for entry in fs::read_dir(path)? {
+            visit(&entry?.path(), action)?;
+        }
+    }
+    action(path)
+}

@@ -1,0 +1,383 @@
+//! Turns the old cluster's state into the only node of a new cluster.
+
+use super::directory::Directory;
+use super::error::RestoreError;
+use super::replica::Replica;
+use super::report::{self, Kind, LossReport};
+use super::watch::{Phase, Watch};
+use crate::config::{Config, ConfigErrors, Problem};
+use crate::identity;
+use crate::ids::draw_uuid;
+use crate::level::{self, SUPPORTED};
+use crate::resources::disk_space::DiskLimits;
+use crate::serve::Seams;
+use ordo_backup::{Claim, Repository};
+use ordo_core::{
+    Command, FeatureLevel, Incarnation, Production, RaiseLevel, Restore, Rules, RunPosition,
+    WallTime,
+};
+use ordo_storage::log::{Log, LogOptions, PurgePoint};
+use ordo_storage::{
+    Disk, Entry, EntryPayload, FileDisk, LeaderId, LogId, MachineOptions, Member, Membership,
+    disk_free_bytes,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+use uuid::Uuid;
+
+/// Time that the repository has for reading and writing claims.
+const CLAIM_WITHIN: Duration = Duration::from_secs(15);
+/// Incarnations that are tried while other restores claim the same ones.
+const CLAIMS_MAX: usize = 16;
+/// Longest wait for the end of the new incarnation's second, in milliseconds. A longer one means that a clock is wrong.
+const WAIT_MS_MAX: u64 = 5_000;
+
+/// What a restore and a recovery take beside the configuration.
+#[derive(Clone, Debug)]
+pub struct Options {
+    /// Who runs it, for the audit trail.
+    pub actor: String,
+    /// Why, for the audit trail.
+    pub why: String,
+    /// The command that starts the node, for the loss report.
+    pub serve_command: String,
+    /// The rules of apply. Only simulations have others than those of [`Production`].
+    pub rules: &'static dyn Rules,
+    /// Progress and cancellation.
+    pub watch: Watch,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            actor: String::new(),
+            why: String::new(),
+            serve_command: "ordo serve".to_owned(),
+            rules: &Production,
+            watch: Watch::default(),
+        }
+    }
+}
+
+/// Where the old cluster's state comes from.
+pub(super) struct Origin {
+    pub(super) cluster_id: Uuid,
+    /// The term of the node's last vote, if that is known.
+    pub(super) voted_term: u64,
+    /// The backup, in a restore.
+    pub(super) backup: Option<String>,
+    /// The last index known to be committed, in a recovery.
+    pub(super) committed_index: Option<u64>,
+}
+
+/// The new cluster's state is complete, and in a snapshot.
+pub(super) struct Branched {
+    report: LossReport,
+    /// The last entry in the snapshot.
+    last: PurgePoint,
+    incarnation: Incarnation,
+}
+
+/// The cluster that is being created.
+pub(super) struct NewCluster<'a> {
+    pub(super) config: &'a Config,
+    pub(super) options: &'a Options,
+    pub(super) seams: Seams,
+    cluster_id: Uuid,
+    member: Member,
+    warnings: Vec<String>,
+}
+
+impl<'a> NewCluster<'a> {
+    /// Draws the new ids, and takes the node's addresses from the configuration.
+    pub(super) fn new(
+        config: &'a Config,
+        options: &'a Options,
+        seams: Seams,
+    ) -> Result<Self, RestoreError> {
+        let rng = Mutex::new(seams.rng());
+        let (peer, public) = addresses(config).map_err(RestoreError::Config)?;
+        Ok(Self {
+            cluster_id: level::cluster_id(draw_uuid(&rng), SUPPORTED),
+            member: Member {
+                peer,
+                public,
+                storage_id: draw_uuid(&rng),
+            },
+            config,
+            options,
+            seams,
+            warnings: Vec::new(),
+        })
+    }
+
+    /// Adds warnings to the loss report.
+    pub(super) fn warn(&mut self, warnings: impl IntoIterator<Item = String>) {
+        self.warnings.extend(warnings);
+    }
+
+    /// Refuses a disk that cannot take `bytes` of state and a log, and warns if it is too small for ingest then.
+    pub(super) fn check_room(&mut self, bytes: u64) -> Result<(), RestoreError> {
+        let path = &self.config.data_dir;
+        let free = match (&self.seams.resources, &self.seams.storage) {
+            (Some(measure), _) => measure().1,
+            (None, None) => disk_free_bytes(path).ok(),
+            (None, Some(_)) => None,
+        };
+        let Some(free) = free else { return Ok(()) };
+        let limits = DiskLimits::of(self.config);
+        // The same margin as for a snapshot from a leader.
+        let needed = bytes.saturating_add(limits.floor / 2);
+        if free < needed {
+            return Err(RestoreError::Storage(format!(
+                "the disk of {path:?} has {free} bytes free, but at least {needed} are needed; free some space, or \
+                 use a larger disk"
+            )));
+        }
+        let for_ingest = bytes.saturating_mul(2).saturating_add(limits.floor);
+        if free < for_ingest {
+            self.warn([format!(
+                "the disk of {path:?} had {free} bytes free, and needs about {for_ingest} for the state and its \
+                 reserve; the node refuses ingest until it has more space"
+            )]);
+        }
+        Ok(())
+    }
+
+    /// Opens the state in `building`, or the simulated one.
+    pub(super) fn open_replica(&self, building: &Path) -> Result<Replica, RestoreError> {
+        let engine = self.seams.storage.as_ref().map(|it| Arc::clone(&it.state));
+        let options = MachineOptions {
+            rules: self.options.rules,
+            check_invariants: self.seams.check_invariants,
+            ..MachineOptions::default()
+        };
+        Replica::open(building, engine, options)
+    }
+
+    /// Begins a new incarnation after the replica's last entry, makes this node the only member, and takes a snapshot.
+    pub(super) async fn branch(
+        &mut self,
+        replica: &mut Replica,
+        origin: Origin,
+        repository: Option<&Repository>,
+    ) -> Result<Branched, RestoreError> {
+        self.options.watch.enter(Phase::Writing)?;
+        let old = replica.applied();
+        let old = old.ok_or_else(|| RestoreError::storage("the state contains no log entry"))?;
+        let restored_to = replica.last_time().await?;
+        let (old_incarnation, known, cluster_time) = replica
+            .query(|view| {
+                let known = view.state.restores().iter().map(|it| it.incarnation);
+                let known: Vec<_> = known.collect();
+                (view.state.incarnation(), known, view.state.cluster_time())
+            })
+            .await?;
+        let incarnation = self.choose(known, origin.cluster_id, repository).await?;
+
+        let (now, node_id) = (self.now(), self.config.node_id);
+        let term = old.leader_id.term.max(origin.voted_term) + 1;
+        let level = FeatureLevel::LATEST;
+        let restore = Restore {
+            incarnation,
+            previous_cluster: origin.cluster_id,
+            log_index: old.index,
+            restored_to,
+            actor: self.options.actor.clone(),
+            why: self.options.why.clone(),
+        };
+        let commands = ordo_core::Entry {
+            cluster_time,
+            wall_time: now,
+            position: RunPosition { term, run: 1, n: 1 },
+            commands: vec![
+                Command::RaiseLevel(RaiseLevel { level }),
+                Command::Restore(restore),
+            ],
+            level,
+        };
+        let entries = self.first_entries(term, old.index + 1, &commands);
+        let index = old.index + entries.len() as u64;
+        replica.apply(entries).await?;
+        if replica.query(|view| view.state.incarnation()).await? != incarnation {
+            return Err(RestoreError::Conflict(format!(
+                "the state cannot begin a new incarnation: the limit is {} restores in a cluster's history",
+                ordo_core::limits::RESTORES_MAX
+            )));
+        }
+        replica.take_snapshot().await?;
+
+        let interfaces = replica.query(report::interfaces).await?;
+        let report = LossReport {
+            kind: match origin.backup {
+                Some(_) => Kind::Restore,
+                None => Kind::Recovery,
+            },
+            node_id,
+            old_cluster_id: origin.cluster_id,
+            old_incarnation: old_incarnation.0.into(),
+            cluster_id: self.cluster_id,
+            incarnation: incarnation.0.into(),
+            created_at_ms: now.0,
+            backup: origin.backup,
+            restored_index: old.index,
+            restored_time_ms: restored_to.0,
+            resend_from_ms: report::resend_from_ms(restored_to, now),
+            committed_index: origin.committed_index,
+            consequences: Vec::new(),
+            warnings: Vec::new(),
+            next_steps: Vec::new(),
+            interfaces: interfaces.map_err(RestoreError::storage)?,
+        };
+        Ok(Branched {
+            report: report.explained(self.config, &self.options.serve_command),
+            last: PurgePoint {
+                term,
+                node_id,
+                index,
+            },
+            incarnation,
+        })
+    }
+
+    /// The new cluster's first entries, from `index` on: `commands`, and a membership of this node alone.
+    fn first_entries(&self, term: u64, index: u64, commands: &ordo_core::Entry) -> Vec<Entry> {
+        let node_id = self.config.node_id;
+        let nodes = BTreeMap::from([(node_id, self.member.clone())]);
+        let alone = Membership::new(vec![BTreeSet::from([node_id])], nodes);
+        let payloads = [
+            EntryPayload::Normal(ordo_wire::entry::encode(commands).into()),
+            EntryPayload::Membership(alone.expect("the voter is among the nodes")),
+        ];
+        let entry = |(payload, index)| Entry {
+            log_id: LogId::new(LeaderId { term, node_id }, index),
+            payload,
+        };
+        payloads.into_iter().zip(index..).map(entry).collect()
+    }
+
+    /// Writes the log, the identity and the loss report next to the closed state in `building`, and moves all of it
+    /// into place.
+    pub(super) async fn finish(
+        mut self,
+        directory: Directory,
+        building: &Path,
+        branched: Branched,
+    ) -> Result<LossReport, RestoreError> {
+        let (disk, options): (Arc<dyn Disk>, _) = match self.seams.storage.take() {
+            Some(simulated) => (simulated.disk, simulated.log),
+            None => {
+                let disk = FileDisk::open(building.join("log")).map_err(RestoreError::storage)?;
+                let options = LogOptions {
+                    segment_bytes: DiskLimits::of(self.config).segment,
+                    ..LogOptions::default()
+                };
+                (Arc::new(disk), options)
+            }
+        };
+        Log::create_after(disk, options, branched.last).map_err(RestoreError::storage)?;
+        let (node_id, storage_id) = (self.config.node_id, self.member.storage_id);
+        identity::write(building, node_id, storage_id, Some(self.cluster_id))?;
+        self.wait_out(branched.incarnation).await;
+        self.warn(directory.owner_warning()?);
+        let report = LossReport {
+            warnings: self.warnings,
+            ..branched.report
+        };
+        report.save(building)?;
+        self.options.watch.check()?;
+        directory.commit()?;
+        Ok(report)
+    }
+
+    /// Chooses the new incarnation, and claims it if the repository allows that.
+    async fn choose(
+        &mut self,
+        mut known: Vec<Incarnation>,
+        old_cluster_id: Uuid,
+        repository: Option<&Repository>,
+    ) -> Result<Incarnation, RestoreError> {
+        if let Some(repository) = repository {
+            let claim = self.claim(&mut known, old_cluster_id, repository);
+            let claim = timeout(CLAIM_WITHIN, claim);
+            let why = match self.options.watch.until_stopped(claim).await? {
+                Ok(Ok(Some(claimed))) => return Ok(claimed),
+                Ok(Ok(None)) => "no unclaimed number was found".to_owned(),
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => format!("no response within {} s", CLAIM_WITHIN.as_secs()),
+            };
+            self.warn([format!(
+                "the new incarnation was not recorded in {repository} ({why}); only the clock keeps it apart from \
+                 those of other restores, so check the time on every machine that restores"
+            )]);
+        }
+        Incarnation::choose(known, self.now()).ok_or_else(|| {
+            RestoreError::Conflict(format!(
+                "no incarnation is left above the known ones at {}; check this machine's clock",
+                ordo_backup::time_text(self.now().0)
+            ))
+        })
+    }
+
+    /// Claims an incarnation above the `known` ones, to which it adds those that are claimed already.
+    async fn claim(
+        &self,
+        known: &mut Vec<Incarnation>,
+        old_cluster_id: Uuid,
+        repository: &Repository,
+    ) -> Result<Option<Incarnation>, ordo_backup::Error> {
+        let claimed = repository.claims().await?.into_iter();
+        known.extend(claimed.filter_map(|number| number.try_into().ok().map(Incarnation)));
+        for _ in 0..CLAIMS_MAX {
+            let Some(chosen) = Incarnation::choose(known.iter().copied(), self.now()) else {
+                break;
+            };
+            let claim = Claim {
+                incarnation: chosen.0.into(),
+                old_cluster_id,
+                new_cluster_id: self.cluster_id,
+                claimed_ms: self.now().0,
+            };
+            if repository.claim(&claim).await? {
+                return Ok(Some(chosen));
+            }
+            known.push(chosen);
+        }
+        Ok(None)
+    }
+
+    /// Waits until a later restore would choose a higher incarnation even without knowing this one.
+    async fn wait_out(&mut self, incarnation: Incarnation) {
+        let ends = incarnation.second_ends();
+        match ends.0.saturating_sub(self.now().0) {
+            wait_ms @ 0..=WAIT_MS_MAX => sleep(Duration::from_millis(wait_ms)).await,
+            _ => self.warn([format!(
+                "incarnation {incarnation} corresponds to {}, which is ahead of this machine's clock; this clock or \
+                 that of an earlier restore is wrong",
+                ordo_backup::time_text(ends.0)
+            )]),
+        }
+    }
+
+    fn now(&self) -> WallTime {
+        WallTime((self.seams.wall)())
+    }
+}
+
+/// The node's peer and public address in the new membership: those in `[[peers]]`, or else those that it listens on.
+fn addresses(config: &Config) -> Result<(String, String), ConfigErrors> {
+    if let Some(own) = config.peers.iter().find(|it| it.node_id == config.node_id) {
+        return Ok((own.peer.clone(), own.public.clone()));
+    }
+    let listeners = [("peer", config.peer), ("public", config.public)].into_iter();
+    let vague = listeners.filter(|(_, address)| address.ip().is_unspecified() || address.port() == 0);
+    let allowed = "an address at which others can reach this node, or an entry for this node in [[peers]]";
+    let problems = vague.map(|(key, address)| Problem::new(key, address.to_string(), allowed));
+    match problems.collect::<Vec<_>>() {
+        problems if problems.is_empty() => Ok((config.peer.to_string(), config.public.to_string())),
+        problems => Err(ConfigErrors(problems)),
+    }
+}

@@ -1,0 +1,256 @@
+//! The loss report: what a restore or a recovery has kept, and what senders and operators have to do.
+
+use super::error::RestoreError;
+use crate::config::Config;
+use crate::identity::{self, IdentityError};
+use ordo_backup::time_text;
+use ordo_core::{Interface, MessageId, Sequence, WallTime};
+use ordo_storage::{StateStore, StoreError, View};
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+use uuid::Uuid;
+
+/// The report's name in the data directory.
+pub const REPORT_FILE: &str = "LOSS-REPORT.json";
+/// Senders resend from this long before the last entry, in milliseconds. Their clocks and the leaders' differ, and a
+/// message may have been sent or retried for some time before it was accepted.
+const RESEND_MARGIN_MS: u64 = 60_000;
+/// Records that are read to find an interface's last message, once deduplication has forgotten it.
+const RECORDS_READ_MAX: usize = 100;
+
+/// The result of a restore or a recovery. The field names are those of its JSON form, which scripts read. Times are in
+/// milliseconds since 1970.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LossReport {
+    /// How the new cluster was created.
+    pub kind: Kind,
+    /// Its only node.
+    pub node_id: u64,
+    /// The old cluster's id.
+    pub old_cluster_id: Uuid,
+    /// The old cluster's incarnation.
+    pub old_incarnation: u64,
+    /// The new cluster's id.
+    pub cluster_id: Uuid,
+    /// The new cluster's incarnation.
+    pub incarnation: u64,
+    /// When the new cluster was created.
+    pub created_at_ms: u64,
+    /// The backup that a restore started from.
+    pub backup: Option<String>,
+    /// The last log entry of the old cluster that the new one has.
+    pub restored_index: u64,
+    /// The wall time of that entry.
+    pub restored_time_ms: u64,
+    /// Senders must resend what they sent, or saw acknowledged, from this time on.
+    pub resend_from_ms: u64,
+    /// In a recovery, the last entry that was known to be committed. Later ones are committed now.
+    pub committed_index: Option<u64>,
+    /// What follows from the restore, in sentences.
+    pub consequences: Vec<String>,
+    /// What went wrong or needs checking, in sentences.
+    pub warnings: Vec<String>,
+    /// What to do now, in order.
+    pub next_steps: Vec<NextStep>,
+    /// All interfaces, by name.
+    pub interfaces: Vec<InterfaceLoss>,
+}
+
+/// How a new cluster was created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Kind {
+    /// From a backup.
+    Restore,
+    /// From a node's data directory.
+    Recovery,
+}
+
+/// What the new cluster has of an interface.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InterfaceLoss {
+    /// Its name.
+    pub name: String,
+    /// Its last sequence.
+    pub last_sequence: u64,
+    /// Its release watermark. Receivers' positions up to it are honored.
+    pub branch_point: u64,
+    /// The id of the last message that a producer sent; `None` if there is none, or if its record has expired.
+    pub last_message_id: Option<Uuid>,
+    /// Its numbered producers.
+    pub producers: Vec<ProducerLoss>,
+    /// The invariant for which it is quarantined.
+    pub broken_invariant: Option<String>,
+}
+
+/// What the new cluster has of a numbered producer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerLoss {
+    /// Its name.
+    pub name: String,
+    /// Its last number. It must resend from the next one.
+    pub last_number: u64,
+}
+
+/// A command for the operator.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NextStep {
+    /// What it does, and when to run it.
+    pub purpose: String,
+    /// The command line.
+    pub command: String,
+}
+
+impl LossReport {
+    /// Reads the report in a data directory.
+    pub(super) fn read(directory: &Path) -> Result<Self, IdentityError> {
+        let path = directory.join(REPORT_FILE);
+        let bytes = std::fs::read(&path).map_err(IdentityError::io("read", &path))?;
+        serde_json::from_slice(&bytes).map_err(|error| IdentityError::Damaged {
+            path,
+            what: error.to_string(),
+        })
+    }
+
+    pub(super) fn save(&self, directory: &Path) -> Result<(), RestoreError> {
+        let mut json = serde_json::to_vec_pretty(self).expect("texts and numbers serialize");
+        json.push(b'\n');
+        Ok(identity::write_file(directory, REPORT_FILE, &json)?)
+    }
+
+    /// Adds the consequences and the next steps.
+    pub(super) fn explained(self, config: &Config, serve_command: &str) -> Self {
+        Self {
+            consequences: self.consequences(),
+            next_steps: next_steps(config, serve_command),
+            ..self
+        }
+    }
+
+    fn consequences(&self) -> Vec<String> {
+        let (last, time) = (self.restored_index, time_text(self.restored_time_ms));
+        let mut sentences = vec![match self.kind {
+            Kind::Restore => format!(
+                "Everything that the old cluster did after log entry {last} ({time}) is lost, even if it was \
+                 acknowledged."
+            ),
+            Kind::Recovery => format!(
+                "Everything that other nodes committed after log entry {last} ({time}) is lost, even if it was \
+                 acknowledged."
+            ),
+        }];
+        if let Some(committed) = self.committed_index.filter(|committed| *committed < last) {
+            sentences.push(format!(
+                "Log entries {} to {last} were not known to be committed, and are committed now. Messages and changes \
+                 in them have taken effect, even if their callers saw an error or no response.",
+                committed + 1
+            ));
+        }
+        sentences.push(format!(
+            "Senders must resend, in order and under the same message ids, everything that was not acknowledged before \
+             {}. Known ids get their first response, within each interface's dedup_messages. A sender that can look up \
+             the interface's last message id, or its own last number, resends only what follows it.",
+            time_text(self.resend_from_ms)
+        ));
+        sentences.push(
+            "A lost message that is resent may reach a receiver a second time: under the same message_id, but possibly \
+             with another sequence and idempotency key. Its stages run again."
+                .to_owned(),
+        );
+        sentences.push(format!(
+            "Tokens revoked, roles withdrawn and certificates denied after {time} are valid again. Tokens, roles and \
+             interfaces created after it do not exist. Repeat those changes before you release interfaces."
+        ));
+        let broken = self.interfaces.iter();
+        let broken = broken.filter(|it| it.broken_invariant.is_some()).count();
+        if broken > 0 {
+            sentences.push(format!(
+                "Interfaces that failed an invariant: {broken}. They are quarantined until `ordo interface repair`."
+            ));
+        }
+        sentences.push(
+            "Every interface is held: there is no ingest, work or delivery until you release it. Nodes of the old \
+             cluster are refused; keep them stopped."
+                .to_owned(),
+        );
+        sentences
+    }
+}
+
+/// The time from which senders must resend. An entry's time that is in the future comes from a wrong clock.
+pub(super) fn resend_from_ms(restored_to: WallTime, now: WallTime) -> u64 {
+    restored_to.min(now).0.saturating_sub(RESEND_MARGIN_MS)
+}
+
+fn next_steps(config: &Config, serve_command: &str) -> Vec<NextStep> {
+    let step = |purpose: &str, command: &str| NextStep {
+        purpose: purpose.to_owned(),
+        command: command.to_owned(),
+    };
+    let mut steps = vec![step("Start this node", serve_command)];
+    let others = config.peers.iter();
+    for other in others.filter(|it| it.node_id != config.node_id) {
+        let (node_id, peer, public) = (other.node_id, &other.peer, &other.public);
+        steps.push(step(
+            &format!("Start node {node_id} with an empty data directory, and add it"),
+            &format!("ordo cluster add {node_id} --peer {peer} --public {public}"),
+        ));
+        steps.push(step(
+            "Make it a voter once it has caught up",
+            &format!("ordo cluster promote {node_id}"),
+        ));
+    }
+    steps.extend([
+        step(
+            "Let consumers connect, then see which receivers are ahead of the cluster",
+            "ordo held",
+        ),
+        step(
+            "Release ingest, and have senders resend",
+            "ordo interface release --all --ingest",
+        ),
+        step(
+            "Release stages and delivery",
+            "ordo interface release --all --delivery",
+        ),
+    ]);
+    steps
+}
+
+/// What the state has of each interface, by name.
+pub(super) fn interfaces(view: View<'_>) -> Result<Vec<InterfaceLoss>, StoreError> {
+    let describe = |interface: &Interface| {
+        let producers = interface.producers.iter();
+        let producers = producers.map(|(name, producer)| ProducerLoss {
+            name: name.clone(),
+            last_number: producer.last,
+        });
+        Ok(InterfaceLoss {
+            name: interface.name.to_string(),
+            last_sequence: interface.last_sequence.0,
+            branch_point: interface.branches().last().map_or(0, |it| it.watermark.0),
+            last_message_id: last_message_id(interface, view.store)?.map(|id| id.0),
+            producers: producers.collect(),
+            broken_invariant: interface.quarantined().map(str::to_owned),
+        })
+    };
+    view.state.interfaces_by_name("").map(describe).collect()
+}
+
+fn last_message_id(
+    interface: &Interface,
+    store: &StateStore,
+) -> Result<Option<MessageId>, StoreError> {
+    if let Some((_, message_id)) = interface.last_message() {
+        return Ok(Some(message_id));
+    }
+    let recorded = interface.forgotten_through.0 + 1..=interface.finished_through().0;
+    for sequence in recorded.rev().take(RECORDS_READ_MAX) {
+        // The sender does not know the ids of redrives and corrections.
+        let record = store.record(interface.id, Sequence(sequence))?;
+        if let Some(record) = record.filter(|it| !it.derived && it.corrects.is_none()) {
+            return Ok(Some(record.message_id));
+        }
+    }
+    Ok(None)
+}

@@ -1,0 +1,168 @@
+//! Compares the data directories of stopped nodes, without changing them.
+
+use super::error::RestoreError;
+use crate::identity::{self, IDENTITY, IdentityError};
+use crate::serve::SimulatedStorage;
+use ordo_storage::{LogId, Membership, StoppedStorage};
+use serde::Serialize;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use uuid::Uuid;
+
+/// What a survey found. The field names are those of its JSON form.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Survey {
+    /// The readable directory whose log ends last, by term and then by index. `None` if there is none, or if the
+    /// directories belong to different clusters.
+    pub most_advanced: Option<String>,
+    /// The directories, in the order given.
+    pub directories: Vec<SurveyedDirectory>,
+    /// Reasons why the result is incomplete.
+    pub problems: Vec<String>,
+}
+
+/// One directory of a survey.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct SurveyedDirectory {
+    /// Its path.
+    pub directory: String,
+    /// Its contents, if it could be read.
+    #[serde(flatten)]
+    pub node: Option<StoppedNode>,
+    /// Otherwise, the reason.
+    pub problem: Option<String>,
+}
+
+/// How far a stopped node is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct StoppedNode {
+    /// Its number.
+    pub node_id: u64,
+    /// Its cluster.
+    pub cluster_id: Uuid,
+    /// The cluster's incarnation.
+    pub incarnation: u64,
+    /// Its role in the last membership that it has.
+    pub role: Role,
+    /// The term of its last log entry.
+    pub last_term: u64,
+    /// The index of that entry.
+    pub last_index: u64,
+    /// The last index that it knew to be committed.
+    pub committed_index: u64,
+    /// The last index in its state on the disk.
+    pub applied_index: u64,
+    /// Orders logs as an election does: by leader, of which a term may have several, and then by index.
+    #[serde(skip)]
+    last: LogId,
+}
+
+/// A node's role in a membership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Role {
+    /// It votes.
+    Voter,
+    /// It replicates without voting.
+    Learner,
+    /// It was removed, or has not yet received the entry that adds it.
+    None,
+}
+
+/// A stopped node with its open storage.
+pub(super) struct Opened {
+    pub(super) node: StoppedNode,
+    pub(super) membership: Membership,
+    pub(super) storage: StoppedStorage,
+}
+
+/// Reads the data directories of stopped nodes, and finds the most advanced one.
+#[must_use]
+pub fn survey(directories: &[PathBuf]) -> Survey {
+    let surveyed = directories.iter().map(|path| {
+        let node = read_locked(path);
+        SurveyedDirectory {
+            directory: path.display().to_string(),
+            problem: node.as_ref().err().map(RestoreError::to_string),
+            node: node.ok(),
+        }
+    });
+    let directories: Vec<_> = surveyed.collect();
+    let problems = directories.iter().filter_map(|it| it.problem.clone());
+    let mut problems: Vec<_> = problems.collect();
+    let nodes = || directories.iter().filter_map(|it| Some((it, it.node?)));
+    let clusters: BTreeSet<_> = nodes().map(|(_, it)| it.cluster_id.to_string()).collect();
+    let is_comparable = clusters.len() <= 1;
+    if !is_comparable {
+        problems.push(format!(
+            "the directories belong to different clusters ({}), whose logs cannot be compared; name only those of one \
+             cluster",
+            Vec::from_iter(clusters).join(", ")
+        ));
+    }
+    // Reversed, so that the first of equal ones wins.
+    let best = nodes().rev().max_by_key(|(_, node)| node.last);
+    let best = best.filter(|_| is_comparable);
+    Survey {
+        most_advanced: best.map(|(best, _)| best.directory.clone()),
+        directories,
+        problems,
+    }
+}
+
+fn read_locked(path: &Path) -> Result<StoppedNode, RestoreError> {
+    let _lock = identity::lock_to_read(path).map_err(|error| match error {
+        IdentityError::InUse(_) => RestoreError::Conflict(format!(
+            "{path:?} is in use by a running node or another command; stop it first"
+        )),
+        error => error.into(),
+    })?;
+    open(path, None).map(|opened| opened.node)
+}
+
+/// Opens the directory of a stopped node for reading. The caller holds its lock.
+pub(super) fn open(
+    path: &Path,
+    simulated: Option<&SimulatedStorage>,
+) -> Result<Opened, RestoreError> {
+    let Some((node_id, storage_id, cluster_id)) = identity::read(path)? else {
+        return Err(RestoreError::NotFound(format!(
+            "{path:?} is not the data directory of a node: it has no file {IDENTITY}"
+        )));
+    };
+    let no_data = || {
+        let text = format!("node {node_id} in {path:?} has never received a cluster's data");
+        RestoreError::Conflict(text)
+    };
+    let unreadable = |error| RestoreError::Storage(format!("{path:?} is damaged or unreadable: {error}"));
+    let cluster_id = cluster_id.ok_or_else(no_data)?;
+    let storage = match simulated {
+        Some(it) => StoppedStorage::open_with(&*it.disk, &*it.state, path),
+        None => StoppedStorage::open(path),
+    };
+    let storage = storage.map_err(unreadable)?;
+    let last = storage.last_log_id().ok_or_else(no_data)?;
+    let membership = storage.membership().map_err(|it| unreadable(it.into()))?;
+    let own = membership.get_node(&node_id);
+    let role = match own.filter(|member| member.storage_id == storage_id) {
+        Some(_) if membership.voter_ids().any(|voter| voter == node_id) => Role::Voter,
+        Some(_) => Role::Learner,
+        None => Role::None,
+    };
+    let node = StoppedNode {
+        node_id,
+        cluster_id,
+        incarnation: storage.incarnation().0.into(),
+        role,
+        last_term: last.leader_id.term,
+        last_index: last.index,
+        committed_index: storage.committed_index(),
+        applied_index: storage.applied().map_or(0, |applied| applied.index),
+        last,
+    };
+    Ok(Opened {
+        node,
+        membership,
+        storage,
+    })
+}
