@@ -77,7 +77,11 @@ impl ServeError {
     #[must_use]
     pub fn exit_status(&self) -> u8 {
         match self {
-            Self::Identity(IdentityError::Damaged { .. } | IdentityError::Missing { .. } | IdentityError::Unfinished { .. })
+            Self::Identity(
+                IdentityError::Damaged { .. }
+                | IdentityError::Missing { .. }
+                | IdentityError::Unfinished { .. },
+            )
             | Self::Storage(_)
             | Self::StateBehindLog { .. }
             | Self::OlderCopy { .. } => 10,

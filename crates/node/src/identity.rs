@@ -233,7 +233,10 @@ impl Identity {
 
 /// Reads the node id, storage id and cluster id of a data folder; `None` if it has no IDENTITY.
 pub(crate) fn read(folder: &Path) -> Result<Option<(u64, Uuid, Option<Uuid>)>, IdentityError> {
-    for (name, command) in [(RESTORING, "ordo restore"), (RECOVERED, "ordo cluster recover")] {
+    for (name, command) in [
+        (RESTORING, "ordo restore"),
+        (RECOVERED, "ordo cluster recover"),
+    ] {
         if folder.join(name).exists() {
             let path = folder.to_owned();
             return Err(IdentityError::Unfinished { path, command });

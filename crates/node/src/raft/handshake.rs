@@ -249,6 +249,10 @@ mod tests {
         let (_d, stranger) = node(2, 22, Some(8));
         let error = check(request.metadata(), &stranger).unwrap_err();
         assert!(error.message().contains("belongs to cluster"), "{error}");
+        assert!(
+            error.message().contains("A restore or a recovery"),
+            "{error}"
+        );
         assert_eq!(
             check(tonic::Request::new(()).metadata(), &two)
                 .unwrap_err()

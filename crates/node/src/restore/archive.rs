@@ -81,7 +81,9 @@ pub(super) async fn load(
         let entries = archived.into_iter();
         let entries = entries.map(|entry| decode_record(entry.index, entry.data));
         let entries = entries.collect::<Result<_, _>>();
-        replica.apply(entries.map_err(RestoreError::storage)?).await?;
+        replica
+            .apply(entries.map_err(RestoreError::storage)?)
+            .await?;
         watch.enter(Phase::Replaying { index, last })?;
     }
     Ok(())

@@ -22,6 +22,7 @@ use ordo_storage::{
     disk_free_bytes,
 };
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -309,10 +310,7 @@ impl<'a> NewCluster<'a> {
                 Ok(Err(error)) => error.to_string(),
                 Err(_) => format!("no response within {} s", CLAIM_WITHIN.as_secs()),
             };
-            self.warn([format!(
-                "the new incarnation was not recorded in {repository} ({why}); only the clock keeps it apart from \
-                 those of other restores, so check the time on every machine that restores"
-            )]);
+            self.warn([unclaimed(repository, why)]);
         }
         Incarnation::choose(known, self.now()).ok_or_else(|| {
             RestoreError::Conflict(format!(
@@ -367,14 +365,24 @@ impl<'a> NewCluster<'a> {
     }
 }
 
+/// The warning that the new incarnation could not be claimed.
+pub(super) fn unclaimed(repository: impl Display, why: impl Display) -> String {
+    format!(
+        "the new incarnation was not recorded in {repository} ({why}); only the clock keeps it apart from those of other \
+         restores, so check the time on every machine that restores"
+    )
+}
+
 /// The node's peer and public address in the new membership: those in `[[peers]]`, or else those that it listens on.
 fn addresses(config: &Config) -> Result<(String, String), ConfigErrors> {
     if let Some(own) = config.peers.iter().find(|it| it.node_id == config.node_id) {
         return Ok((own.peer.clone(), own.public.clone()));
     }
     let listeners = [("peer", config.peer), ("public", config.public)].into_iter();
-    let vague = listeners.filter(|(_, address)| address.ip().is_unspecified() || address.port() == 0);
-    let allowed = "an address at which others can reach this node, or an entry for this node in [[peers]]";
+    let vague =
+        listeners.filter(|(_, address)| address.ip().is_unspecified() || address.port() == 0);
+    let allowed =
+        "an address at which others can reach this node, or an entry for this node in [[peers]]";
     let problems = vague.map(|(key, address)| Problem::new(key, address.to_string(), allowed));
     match problems.collect::<Vec<_>>() {
         problems if problems.is_empty() => Ok((config.peer.to_string(), config.public.to_string())),

@@ -2,7 +2,7 @@
 
 use super::directory::Directory;
 use super::error::RestoreError;
-use super::new_cluster::{NewCluster, Options, Origin};
+use super::new_cluster::{NewCluster, Options, Origin, unclaimed};
 use super::quorum;
 use super::replica::Replica;
 use super::report::LossReport;
@@ -46,7 +46,12 @@ impl<'a> Recovery<'a> {
         seams: Seams,
     ) -> Result<Prepared<'a>, RestoreError> {
         let path = &config.data_dir;
-        let files = config.load_files().map_err(RestoreError::Config)?;
+        // A recovery does not depend on the repository's credentials.
+        let without_backup = Config {
+            backup: None,
+            ..config.clone()
+        };
+        let files = without_backup.load_files().map_err(RestoreError::Config)?;
         let (dial, tls) = (Arc::clone(&seams.dial), config.tls.clone());
         let dialer = PeerDialer::new(dial, tls, files.connector, ConnectionMetrics::default());
         let mut cluster = NewCluster::new(config, options, seams)?;
@@ -117,12 +122,12 @@ impl<'a> Recovery<'a> {
         report.filter(|report| is_alone && report.cluster_id == node.cluster_id)
     }
 
-    /// Applies the node's whole log, and makes the node a new cluster. The new incarnation is claimed in `repository`
-    /// if that responds in time.
+    /// Applies the node's whole log, and makes the node a new cluster. The new incarnation is claimed in the
+    /// repository of `[backup]`, if there is one and it responds in time.
     ///
     /// # Errors
     /// If a file is damaged, or the disk refuses. The old directory is then unchanged, or a second run finishes.
-    pub async fn run(self, repository: Option<&Repository>) -> Result<LossReport, RestoreError> {
+    pub async fn run(self) -> Result<LossReport, RestoreError> {
         let Self {
             mut cluster,
             stopped: Opened { node, storage, .. },
@@ -132,6 +137,7 @@ impl<'a> Recovery<'a> {
         } = self;
         let watch = &cluster.options.watch;
         cluster.warn(warnings);
+        let repository = open_repository(&mut cluster);
         let origin = Origin {
             cluster_id: node.cluster_id,
             voted_term: storage.voted_term(),
@@ -140,16 +146,29 @@ impl<'a> Recovery<'a> {
         };
         watch.enter(Phase::Loading)?;
         let building = directory.begin(RECOVERING)?;
-        storage.copy_state(&building).map_err(RestoreError::storage)?;
+        storage
+            .copy_state(&building)
+            .map_err(RestoreError::storage)?;
         let mut replica = cluster.open_replica(&building)?;
         let branched = async {
             replay(&mut replica, storage, watch).await?;
-            cluster.branch(&mut replica, origin, repository).await
+            cluster
+                .branch(&mut replica, origin, repository.as_ref())
+                .await
         };
         let branched = branched.await;
         let branched = replica.close(branched).await?;
         cluster.finish(directory, &building, branched).await
     }
+}
+
+/// Opens the repository of `[backup]`, or warns that it cannot be used.
+fn open_repository(cluster: &mut NewCluster<'_>) -> Option<Repository> {
+    let backup = cluster.config.backup.as_ref()?;
+    let simulated = cluster.seams.repository.take();
+    let opened = simulated.map_or_else(|| Repository::open(&backup.to, &backup.s3), Ok);
+    let opened = opened.inspect_err(|error| cluster.warn([unclaimed(&backup.to, error)]));
+    opened.ok()
 }
 
 /// Brings a copy of the node's state to the end of its log.
@@ -161,7 +180,9 @@ async fn replay(
     replica.catch_up_with_snapshot().await?;
     let last = storage.last_log_id().map_or(0, |last| last.index);
     for entries in storage.unapplied() {
-        replica.apply(entries.map_err(RestoreError::storage)?).await?;
+        replica
+            .apply(entries.map_err(RestoreError::storage)?)
+            .await?;
         let index = replica.applied().map_or(0, |applied| applied.index);
         watch.enter(Phase::Replaying { index, last })?;
     }

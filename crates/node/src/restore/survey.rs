@@ -134,7 +134,8 @@ pub(super) fn open(
         let text = format!("node {node_id} in {path:?} has never received a cluster's data");
         RestoreError::Conflict(text)
     };
-    let unreadable = |error| RestoreError::Storage(format!("{path:?} is damaged or unreadable: {error}"));
+    let unreadable =
+        |error| RestoreError::Storage(format!("{path:?} is damaged or unreadable: {error}"));
     let cluster_id = cluster_id.ok_or_else(no_data)?;
     let storage = match simulated {
         Some(it) => StoppedStorage::open_with(&*it.disk, &*it.state, path),

@@ -116,23 +116,30 @@ impl Verification {
             Ok(store.with_body(id, body, header_rows, |_, _| ())?.is_some())
         };
         let slots = interface.slots();
-        let pending = slots.filter(|(_, slot)| matches!(slot.status, Status::Pending | Status::Ready));
+        let pending =
+            slots.filter(|(_, slot)| matches!(slot.status, Status::Pending | Status::Ready));
         for (sequence, slot) in pending {
             watch.check()?;
             self.pending_messages += 1;
             if !has_body(slot.body, slot.header_rows).map_err(RestoreError::storage)? {
-                self.found(format!("interface {name}: the body of message {sequence} is missing"));
+                self.found(format!(
+                    "interface {name}: the body of message {sequence} is missing"
+                ));
             }
         }
         for summary in interface.dead_letters.iter() {
             watch.check()?;
             self.dead_letters += 1;
-            let is_whole = store.stored_dead_letter(id, summary.at()).and_then(|letter| {
-                letter.map_or(Ok(false), |it| has_body(it.body, it.header_rows))
-            });
+            let is_whole = store
+                .stored_dead_letter(id, summary.at())
+                .and_then(|letter| {
+                    letter.map_or(Ok(false), |it| has_body(it.body, it.header_rows))
+                });
             if !is_whole.map_err(RestoreError::storage)? {
                 let sequence = summary.sequence;
-                self.found(format!("interface {name}: the body of dead letter {sequence} is missing"));
+                self.found(format!(
+                    "interface {name}: the body of dead letter {sequence} is missing"
+                ));
             }
         }
         Ok(())
@@ -142,5 +149,35 @@ impl Verification {
         if self.problems.len() < PROBLEMS_MAX {
             self.problems.push(problem);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test may panic")]
+
+    use super::*;
+    use crate::test_state::{TestState, one_stage};
+    use ordo_storage::StoreOptions;
+
+    #[test]
+    fn bodies_that_the_store_lacks_are_problems() {
+        let mut test = TestState::default();
+        test.create("lab", one_stage());
+        test.ingest("lab", "");
+        test.ingest("lab", "");
+        test.reject("lab", 1, "invalid");
+        let directory = tempfile::tempdir().unwrap();
+        let view = View {
+            state: &test.state,
+            store: &StateStore::open(directory.path(), StoreOptions::default()).unwrap(),
+            applied_index: 4,
+        };
+        let found = Verification::default().check(view, &Watch::default());
+        let expected = [
+            "interface lab: the body of message 2 is missing",
+            "interface lab: the body of dead letter 1 is missing",
+        ];
+        assert_eq!(found.unwrap().problems, expected);
     }
 }

@@ -63,10 +63,10 @@ impl Watch {
     }
 
     /// Awaits `work`, or drops it if the operation has to stop.
-    pub(super) async fn until_stopped<T>(
-        &self,
-        work: impl Future<Output = T>,
-    ) -> Result<T, RestoreError> {
+    ///
+    /// # Errors
+    /// [`RestoreError::Stopped`] in that case.
+    pub async fn until_stopped<T>(&self, work: impl Future<Output = T>) -> Result<T, RestoreError> {
         tokio::select! {
             biased;
             () = self.stop.cancelled() => Err(RestoreError::Stopped),
