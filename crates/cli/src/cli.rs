@@ -10,8 +10,8 @@ use ordo_demo as demo;
 use crate::args::Global;
 use crate::commands::{
     access, audit, backup, cancel, cert, cluster, completions, config, consume, context, delivery,
-    dlq, gateway, held, interface, message, order, produce, resend, resolve, serve, token, watch,
-    why, work,
+    dlq, gateway, held, interface, message, order, produce, resend, resolve, restore, serve, token,
+    watch, why, work,
 };
 
 /// Ordo: a clustered sequencer. Messages are processed in any order and delivered in order.
@@ -85,6 +85,8 @@ pub enum Command {
     /// Create, list, verify and prune backups.
     #[command(subcommand)]
     Backup(backup::Command),
+    /// Create the first node of a new cluster from a backup, and report what was lost.
+    Restore(restore::Args),
     /// Create a CA and certificates for nodes, clients and gateways.
     #[command(subcommand)]
     Cert(cert::Command),
@@ -132,6 +134,7 @@ impl Cli {
             Command::Delivery(command) => delivery::run(global, command).await?,
             Command::Cluster(command) => cluster::run(global, command).await?,
             Command::Backup(command) => backup::run(global, command).await?,
+            Command::Restore(args) => restore::run(global, args).await?,
             Command::Cert(command) => cert::run(global, command)?,
             Command::Token(command) => token::run(global, command).await?,
             Command::Context(command) => context::run(global, command)?,

@@ -14,6 +14,7 @@ mod interface;
 mod message;
 mod order;
 mod refusal;
+mod restore;
 mod watch;
 
 pub use access::{AccessList, GrantRow, TOKEN_PREFIX, TokenRow};
@@ -29,6 +30,7 @@ pub use interface::{Interface, InterfaceRow};
 pub use message::{Event, HistoryRow, Message, MessageRow};
 pub use order::{ItemRow, OrderRow};
 pub use refusal::RefusalRow;
+pub use restore::{loss_report, recovery, survey};
 pub use watch::WatchEvent;
 
 use chrono::DateTime;

@@ -1,5 +1,8 @@
 //! `ordo cluster`.
 
+mod recover;
+mod survey;
+
 use std::time::Duration;
 
 use anyhow::{Error, Result, anyhow};
@@ -37,6 +40,19 @@ pub enum Command {
     Move(Move),
     /// Remove a node from the cluster.
     Remove(Node),
+    /// Compare the data directories of stopped nodes, and name the most advanced one. Changes nothing.
+    ///
+    /// The most advanced has the highest last log term, and then the highest last index. For nodes on different
+    /// machines, run the command on each and compare those two columns. The exit status is 1 if a directory cannot be
+    /// read or is in use, or if they belong to different clusters.
+    Survey(survey::Args),
+    /// Turn a stopped node into a new one-node cluster, after its cluster has lost its quorum for good.
+    ///
+    /// Run it on the most advanced node (`ordo cluster survey`), which may be a learner. The node's whole log takes
+    /// effect, and what only other nodes have is lost. As after `ordo restore`, the new cluster has a new id and a
+    /// higher incarnation, and all its interfaces are held. The command refuses while a quorum of the old cluster
+    /// responds. If it is interrupted, run it again.
+    Recover(recover::Args),
     /// Transfer leadership to another node.
     Transfer(Transfer),
     /// Show the cluster's feature level and the highest level each node supports, or raise the level.
@@ -122,6 +138,11 @@ pub struct Transfer {
 }
 
 pub async fn run(global: &Global, command: Command) -> Result<()> {
+    let command = match command {
+        Command::Survey(args) => return survey::run(global, &args),
+        Command::Recover(args) => return recover::run(global, args).await,
+        online => online,
+    };
     let (admin, addresses) = (global.admin()?, global.addresses()?);
     let output = Output::new(global.output);
     match command {
@@ -182,6 +203,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 &object,
             )
         }
+        Command::Survey(_) | Command::Recover(_) => unreachable!("these need no connection"),
         Command::Transfer(Transfer { to }) => {
             let leader = admin.transfer_leadership(to).await?;
             output.done(

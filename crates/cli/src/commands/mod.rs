@@ -30,6 +30,7 @@ pub mod order;
 pub mod produce;
 pub mod resend;
 pub mod resolve;
+pub mod restore;
 pub mod serve;
 pub mod token;
 pub mod watch;

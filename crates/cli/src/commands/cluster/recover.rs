@@ -1,0 +1,96 @@
+//! `ordo cluster recover`.
+
+use std::io::{self, IsTerminal};
+
+use anyhow::{Result, bail};
+use ordo_node::Seams;
+use ordo_node::restore::{LossReport, Prepared, Recovery, Watch};
+use tokio::sync::oneshot;
+
+use crate::args::Global;
+use crate::commands::restore::{Target, failed, watched};
+use crate::exit::{Conflict, UsageError};
+use crate::output::note;
+use crate::views;
+
+#[derive(Debug, clap::Args)]
+pub struct Args {
+    #[command(flatten)]
+    target: Target,
+    /// Accept that acknowledged messages and changes may be lost. Required.
+    #[arg(long)]
+    force: bool,
+    /// Confirm that all other nodes of the old cluster are stopped for good, instead of being asked.
+    #[arg(long)]
+    yes: bool,
+    /// Recover a node that is still the only voter of a cluster that was restored or recovered before.
+    #[arg(long)]
+    again: bool,
+}
+
+pub async fn run(global: &Global, args: Args) -> Result<()> {
+    if !args.force {
+        bail!(UsageError(
+            "a recovery replaces the cluster by this node alone, and loses whatever only other nodes have. If a quorum \
+             cannot be started again, find the most advanced node with `ordo cluster survey`, and run this command \
+             there with --force"
+                .to_owned()
+        ));
+    }
+    let config = args.target.config()?;
+    let publisher = args.target.publisher(global, &config)?;
+    let report = watched(async |watch| {
+        let options = args.target.options(global, watch);
+        let prepared = Recovery::prepare(&config, &options, Seams::default()).await;
+        match prepared.map_err(failed)? {
+            Prepared::Ready(recovery) => recover(*recovery, &args, watch).await,
+            Prepared::Finished(report) => {
+                note("an earlier recovery was interrupted in its last step, and is finished now");
+                Ok(*report)
+            }
+        }
+    });
+    publisher.publish(&report.await?)
+}
+
+async fn recover(mut recovery: Recovery<'_>, args: &Args, watch: &Watch) -> Result<LossReport> {
+    if let Some(earlier) = recovery.earlier().filter(|_| !args.again) {
+        bail!(Conflict(format!(
+            "this node was already recovered or restored at {}, and is the only voter of cluster {}: start it with \
+             `ordo serve`. To replace that cluster too, which holds all interfaces again, add --again",
+            views::time(earlier.created_at_ms),
+            earlier.cluster_id
+        )));
+    }
+    for line in views::recovery(recovery.node()) {
+        note(&line);
+    }
+    for warning in recovery.warnings() {
+        note(&format!("warning: {warning}"));
+    }
+    if !args.yes {
+        confirm(&recovery.others(), watch).await?;
+        recovery.check_quorum().await.map_err(failed)?;
+    }
+    recovery.run().await.map_err(failed)
+}
+
+async fn confirm(others: &[u64], watch: &Watch) -> Result<()> {
+    let nodes = match others {
+        [] => "all other nodes of the old cluster".to_owned(),
+        others => format!("the old cluster's other nodes {others:?}"),
+    };
+    if !io::stdin().is_terminal() {
+        bail!(UsageError(format!(
+            "nothing was changed; add --yes to confirm that {nodes} are stopped for good"
+        )));
+    }
+    eprint!("Are {nodes} stopped for good? Type \"yes\" to recover: ");
+    let (answered, answer) = oneshot::channel();
+    // Not one of the runtime's threads: after a signal the process must end without waiting for a line.
+    std::thread::spawn(move || answered.send(io::stdin().lines().next()));
+    match watch.until_stopped(answer).await.map_err(failed)? {
+        Ok(Some(Ok(line))) if line.trim().eq_ignore_ascii_case("yes") => Ok(()),
+        _ => bail!("not confirmed; nothing was changed"),
+    }
+}

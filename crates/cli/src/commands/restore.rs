@@ -1,0 +1,268 @@
+//! `ordo restore`, and what it shares with `ordo cluster recover` and `ordo backup verify`.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use chrono::{DateTime, NaiveDateTime};
+use indicatif::{ProgressBar, ProgressFinish};
+use ordo_backup::Until;
+use ordo_node::Seams;
+use ordo_node::config::{Config, Overrides};
+use ordo_node::identity::IdentityError;
+use ordo_node::restore::{self, LossReport, Options, Phase, REPORT_FILE, RestoreError, Watch};
+
+use super::backup::repository::{Key, Source};
+use super::shutdown::Signals;
+use crate::args::Global;
+use crate::exit::{Conflict, NotFound, UsageError};
+use crate::output::Output;
+use crate::staged_file::StagedFile;
+use crate::values::shell_word;
+use crate::views;
+
+const REDRAW_EVERY: Duration = Duration::from_millis(100);
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "The node's data directory must be empty. It is filled completely or not at all, and the backups are \
+                  not changed. The new cluster has this node as its only member, a new cluster id and a higher \
+                  incarnation, and all its interfaces are held until `ordo interface release`. The loss report says \
+                  what senders must resend, and lists the next commands."
+)]
+pub struct Args {
+    #[command(flatten)]
+    source: Source,
+    #[command(flatten)]
+    key: Key,
+    /// Restore all interfaces to this point: a time such as 2026-01-05T08:00:00Z or 2026-01-05T09:00:00+01:00, or a log
+    /// index. The restore stops before the first entry with a later time or index. Default: the end of the archive.
+    #[arg(long, value_name = "TIME|INDEX", value_parser = until)]
+    until: Option<Until>,
+    /// The backup to start from, as `ordo backup list` shows it. Default: the newest one that is not after --until.
+    #[arg(long, value_name = "ID")]
+    backup: Option<String>,
+    #[command(flatten)]
+    target: Target,
+}
+
+/// The node that becomes the new cluster, and where its loss report goes.
+#[derive(Debug, clap::Args)]
+pub struct Target {
+    /// The node's configuration file, as for `ordo serve`. A relative data_dir in it starts at the current directory.
+    #[arg(long, short, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// The node's id, instead of the configured one.
+    #[arg(long, value_name = "NUMBER")]
+    node_id: Option<u64>,
+    /// The node's data directory, instead of the configured one.
+    #[arg(long, value_name = "DIRECTORY")]
+    data_dir: Option<PathBuf>,
+    /// The node's address for clients, if the configuration has no peers.
+    #[arg(long, value_name = "ADDR")]
+    public: Option<String>,
+    /// The node's address for other nodes, if the configuration has no peers.
+    #[arg(long, value_name = "ADDR")]
+    peer: Option<String>,
+    /// Also write the whole loss report to this file, as JSON. It is always saved in the data directory.
+    #[arg(long, value_name = "FILE")]
+    report: Option<PathBuf>,
+}
+
+/// Where a loss report goes.
+pub struct Publisher {
+    output: Output,
+    saved: PathBuf,
+    copy: Option<StagedFile>,
+}
+
+pub async fn run(global: &Global, args: Args) -> Result<()> {
+    let config = args.target.config()?;
+    let publisher = args.target.publisher(global, &config)?;
+    let identities = args.key.identities()?;
+    let (repository, folder) = args.source.open().await?;
+    let source = restore::Source {
+        repository: &repository,
+        reader: &folder.reader(identities),
+        backup: args.backup.as_deref(),
+        until: args.until.unwrap_or(Until::End),
+    };
+    let report = watched(async |watch| {
+        let options = args.target.options(global, watch);
+        let restored = restore::restore(&config, source, &options, Seams::default());
+        restored.await.map_err(failed)
+    });
+    publisher.publish(&report.await?)
+}
+
+impl Target {
+    /// Loads the node's configuration as `ordo serve` does.
+    pub fn config(&self) -> Result<Config> {
+        let overrides = Overrides {
+            node_id: self.node_id,
+            data_dir: self.data_dir.clone(),
+            public: self.public.clone(),
+            peer: self.peer.clone(),
+            ..Overrides::default()
+        };
+        let config = Config::load(self.config.as_deref(), &overrides);
+        config.map_err(|errors| failed(RestoreError::Config(errors)))
+    }
+
+    /// The options of a restore or a recovery that the command line determines.
+    pub fn options(&self, global: &Global, watch: &Watch) -> Options {
+        let path = |path: &Option<PathBuf>| path.as_ref().map(|it| it.display().to_string());
+        let flags = [
+            ("config", path(&self.config)),
+            ("node-id", self.node_id.map(|id| id.to_string())),
+            ("data-dir", path(&self.data_dir)),
+            ("public", self.public.clone()),
+            ("peer", self.peer.clone()),
+        ];
+        let flags = flags
+            .into_iter()
+            .filter_map(|(name, value)| Some(format!(" --{name} {}", shell_word(&value?))));
+        Options {
+            actor: global.actor.clone(),
+            why: global.why.clone(),
+            serve_command: format!("ordo serve{}", flags.collect::<String>()),
+            watch: watch.clone(),
+            ..Options::default()
+        }
+    }
+
+    /// Checks that --report can be written, before any work is done.
+    pub fn publisher(&self, global: &Global, config: &Config) -> Result<Publisher> {
+        let absolute = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        let report = self.report.as_deref();
+        if let Some(report) =
+            report.filter(|it| absolute(it).starts_with(absolute(&config.data_dir)))
+        {
+            bail!(UsageError(format!(
+                "--report {report:?} is in the data directory, where the report is always saved as {REPORT_FILE}; name \
+                 a file outside it"
+            )));
+        }
+        let copy = report.map(|path| StagedFile::create(path, true));
+        Ok(Publisher {
+            output: Output::new(global.output),
+            saved: config.data_dir.join(REPORT_FILE),
+            copy: copy.transpose().context("--report")?,
+        })
+    }
+}
+
+impl Publisher {
+    /// Writes the report to --report, and prints it: whole for programs, summarized for people.
+    pub fn publish(self, report: &LossReport) -> Result<()> {
+        let json = serde_json::to_string_pretty(report)?;
+        let copied = self.copy.map_or(Ok(()), |file| file.commit(&json));
+        let text = views::loss_report(report, &self.saved);
+        self.output.done(&text, report)?;
+        copied.with_context(|| {
+            format!(
+                "the new cluster was created, and its loss report is in {:?}, but --report was not written",
+                self.saved
+            )
+        })
+    }
+}
+
+/// Runs `work` with a watch that SIGINT and SIGTERM stop. Its progress is drawn if standard error is a terminal.
+pub async fn watched<T>(work: impl AsyncFnOnce(&Watch) -> Result<T>) -> Result<T> {
+    let watch = Watch::default();
+    // A task of its own, because loading a state blocks this one.
+    let drawing = tokio::spawn(draw(watch.clone(), Signals::new()?));
+    let result = work(&watch).await;
+    drawing.abort();
+    // The line is cleared once the task is gone.
+    let _ = drawing.await;
+    result
+}
+
+async fn draw(watch: Watch, mut signals: Signals) {
+    let line = ProgressBar::new_spinner().with_finish(ProgressFinish::AndClear);
+    loop {
+        if tokio::time::timeout(REDRAW_EVERY, signals.arrived())
+            .await
+            .is_ok()
+        {
+            watch.stop();
+        }
+        line.set_message(match watch.phase() {
+            // The operator may be answering a question.
+            Phase::Preparing => continue,
+            Phase::Downloading(bytes) => {
+                let (done, total) = (views::bytes(bytes.done()), views::bytes(bytes.total()));
+                format!("downloading the backup: {done} of {total}")
+            }
+            Phase::Loading => "loading the state".to_owned(),
+            Phase::Replaying { index, last } => {
+                format!("applying the log: entry {index} of {last}")
+            }
+            Phase::Checking => "checking the state".to_owned(),
+            Phase::Writing => "writing the new cluster".to_owned(),
+        });
+        line.tick();
+    }
+}
+
+/// Gives an error its exit status.
+pub fn failed(error: RestoreError) -> anyhow::Error {
+    match error {
+        RestoreError::Config(_) | RestoreError::Directory(IdentityError::OtherNode { .. }) => {
+            UsageError(error.to_string()).into()
+        }
+        RestoreError::NotFound(text) => NotFound(text).into(),
+        RestoreError::Conflict(text) => Conflict(text).into(),
+        RestoreError::Repository(error) => error.into(),
+        RestoreError::Directory(_) | RestoreError::Storage(_) | RestoreError::Stopped => {
+            error.into()
+        }
+    }
+}
+
+/// Parses a log index, or a time with its zone: in RFC 3339, or as Ordo prints it.
+fn until(text: &str) -> Result<Until, String> {
+    if let Ok(index) = text.parse() {
+        return Ok(Until::Index(index));
+    }
+    let printed = || NaiveDateTime::parse_from_str(text, "%Y-%m-%d %H:%M:%S%.f UTC");
+    let ms = match DateTime::parse_from_rfc3339(text) {
+        Ok(time) => Some(time.timestamp_millis()),
+        Err(_) => printed().ok().map(|time| time.and_utc().timestamp_millis()),
+    };
+    let ms = ms.and_then(|ms| u64::try_from(ms).ok());
+    ms.map(Until::Time).ok_or_else(|| {
+        "expected a log index, or a time after 1970 with seconds and a zone, such as 2026-01-05T08:00:00Z or \
+         2026-01-05T09:00:00.250+01:00"
+            .to_owned()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_point_is_an_index_or_a_time_with_a_zone() {
+        assert_eq!(until("57"), Ok(Until::Index(57)));
+        for text in [
+            "2026-01-05T08:00:00.123Z",
+            "2026-01-05T09:00:00.123+01:00",
+            &views::time(1_767_600_000_123),
+        ] {
+            assert_eq!(until(text), Ok(Until::Time(1_767_600_000_123)), "{text}");
+        }
+        for wrong in [
+            "",
+            "-1",
+            "1h",
+            "2026-01-05",
+            "2026-01-05T08:00:00",
+            "1969-01-01T00:00:00Z",
+        ] {
+            assert!(until(wrong).is_err(), "{wrong}");
+        }
+    }
+}
