@@ -21,7 +21,7 @@ mod store;
 mod types;
 
 pub use disk::{Disk, DiskFile, FileDisk};
-pub use driver::Driver;
+pub use driver::{Driver, lower_priority};
 pub use error::{LogError, StoreError};
 pub use machine::job_loop::MachineLoop;
 pub use machine::raft::Builder as SnapshotBuilder;
@@ -32,6 +32,7 @@ pub use raft_log::{APPEND_BYTES, LogEntries, RaftLog, decode_record};
 pub use runtime::OrdoRuntime;
 pub use snapshot::Sending;
 pub use snapshot::manifest::SnapshotFile;
+pub use snapshot::pinned::PinnedSnapshot;
 pub use snapshot::receive::{ReceivedSnapshot, SnapshotHeld, SnapshotReceiver};
 pub use snapshot::send::{SnapshotChunk, SnapshotReader};
 pub use stopped::StoppedStorage;
