@@ -63,10 +63,13 @@ impl ClusterFolder {
         if let Some(newest) = backups.last() {
             self.check_files(newest, &files)?;
         }
-        let (old, kept) = backups.split_at(retention.first_kept(&backups, now_ms));
         let abandoned_ms = now_ms.saturating_sub(ABANDONED_AFTER_MS);
         let (abandoned, pending): (Vec<_>, Vec<_>) = (self.pending().await?.into_iter())
             .partition(|(_, pending)| pending.created_ms < abandoned_ms);
+        // A backup withdraws its manifest if it finds itself abandoned, so it must not displace another.
+        let is_settled = |backup: &Manifest| abandoned.iter().all(|(id, _)| *id != backup.id);
+        let settled = backups.iter().rposition(is_settled).map_or(0, |it| it + 1);
+        let (old, kept) = backups.split_at(retention.first_kept(&backups[..settled], now_ms));
 
         let mut needed = Needed::default();
         needed.add_finished(kept);

@@ -170,6 +170,9 @@ impl Bucket {
                 object,
                 cause: format!("{cause} (a private CA must be given as the S3 CA)"),
             },
+            (None, None) if cause.contains("configured region") => Error::Invalid(format!(
+                "cannot {action} {object}: the bucket answered with a redirect; check the S3 region"
+            )),
             (None, None) | (Some(408 | 429 | 500 | 502..), _) => Error::Unavailable {
                 action,
                 object,

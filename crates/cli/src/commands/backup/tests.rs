@@ -7,7 +7,7 @@ use clap::Parser;
 use ordo_backup::{Identities, Recipients};
 use ordo_client::Uuid;
 
-use crate::cli::Cli;
+use crate::cli::{Cli, Command};
 
 /// The exit status and the text of a command that fails.
 async fn failure(args: &[&str]) -> (u8, String) {
@@ -17,7 +17,10 @@ async fn failure(args: &[&str]) -> (u8, String) {
 
 async fn run(args: &[&str]) -> anyhow::Result<()> {
     let cli = Cli::try_parse_from(["ordo", "backup"].iter().chain(args)).unwrap();
-    cli.run().await.map(drop)
+    let Command::Backup(command) = cli.command else {
+        panic!("not a backup command")
+    };
+    super::run(&cli.global, command).await
 }
 
 #[tokio::test]

@@ -1,0 +1,11 @@
+//! Tests of the repository: in a temporary directory, in memory with injected failures, and against a mock of S3.
+#![allow(clippy::unwrap_used, reason = "tests")]
+
+mod archive;
+mod backups;
+mod damage;
+mod faulty_store;
+mod locations;
+mod prune;
+mod s3;
+mod support;
