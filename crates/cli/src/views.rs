@@ -15,6 +15,7 @@ mod interface;
 mod message;
 mod order;
 mod refusal;
+mod restore;
 mod restored;
 mod watch;
 
@@ -32,6 +33,7 @@ pub use interface::{Interface, InterfaceRow};
 pub use message::{Event, HistoryRow, Message, MessageRow};
 pub use order::{ItemRow, OrderRow};
 pub use refusal::RefusalRow;
+pub use restore::{loss_report, recovery, survey};
 pub use restored::{Selection, release_command};
 pub use watch::WatchEvent;
 

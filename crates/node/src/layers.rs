@@ -29,6 +29,7 @@ const LAYERS: [&str; 24] = [
     "backup",
     "services",
     "serve",
+    "restore",
 ];
 /// Files and directories that belong to no layer: the crate's root, and tests.
 const EXEMPT: [&str; 4] = ["lib", "layers", "test_state", "tests"];

@@ -3,6 +3,7 @@
 //! - `log`: the Raft log's segment files; `raft_log` gives them to openraft.
 //! - `store`: the state on the disk, in RocksDB; `engine` is the interface for another map in its place.
 //! - `snapshot`: snapshots of the store: built, sent, received, kept.
+//! - `stopped`: the log and the state of a stopped node, read without changing them.
 //! - `machine`: the thread that owns the state in memory and applies entries to it.
 
 mod disk;
@@ -15,6 +16,7 @@ mod machine;
 mod raft_log;
 mod runtime;
 mod snapshot;
+mod stopped;
 mod store;
 mod types;
 
@@ -34,6 +36,7 @@ pub use snapshot::manifest::SnapshotFile;
 pub use snapshot::pinned::PinnedSnapshot;
 pub use snapshot::receive::{ReceivedSnapshot, SnapshotHeld, SnapshotReceiver};
 pub use snapshot::send::{SnapshotChunk, SnapshotReader};
+pub use stopped::StoppedStorage;
 pub use store::bodies::Body;
 pub use store::engine::RangeEstimate;
 pub use store::folder::{disk_bytes, disk_free_bytes};

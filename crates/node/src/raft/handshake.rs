@@ -104,8 +104,11 @@ pub(crate) fn check(metadata: &MetadataMap, identity: &Identity) -> Result<NodeN
     };
     if text(CLUSTER)? != cluster.to_string() {
         return Err(refused(format!(
-            "node {own} belongs to cluster {cluster}, not to {}",
-            text(CLUSTER)?
+            "node {own} belongs to cluster {cluster}, not to {}, the cluster of node {}. A restore or a recovery \
+             creates a new cluster: stop the old cluster's nodes, empty their data directories, and add them with \
+             `ordo cluster add`. Otherwise an address is wrong",
+            text(CLUSTER)?,
+            from.node_id
         )));
     }
     if to != own {
@@ -246,6 +249,10 @@ mod tests {
         let (_d, stranger) = node(2, 22, Some(8));
         let error = check(request.metadata(), &stranger).unwrap_err();
         assert!(error.message().contains("belongs to cluster"), "{error}");
+        assert!(
+            error.message().contains("A restore or a recovery"),
+            "{error}"
+        );
         assert_eq!(
             check(tonic::Request::new(()).metadata(), &two)
                 .unwrap_err()
