@@ -229,7 +229,10 @@ impl Environment {
     fn incarnation(&self, name: &str) -> Result<Option<u32>> {
         let parse = |text: String| match text.parse() {
             Ok(number @ 1..) => Ok(number),
-            _ => Err(UsageError(format!("{name} is {text:?}; allowed: 1 to {}", u32::MAX))),
+            _ => Err(UsageError(format!(
+                "{name} is {text:?}; allowed: 1 to {}",
+                u32::MAX
+            ))),
         };
         Ok(self.text(name)?.map(parse).transpose()?)
     }

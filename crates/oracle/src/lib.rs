@@ -10,6 +10,7 @@
 pub mod access;
 pub mod actors;
 mod checks;
+pub mod disaster;
 mod history;
 mod interface_history;
 mod name;

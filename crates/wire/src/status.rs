@@ -127,7 +127,10 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::LastAdmin
         | Reason::Restored
         | Reason::OrderExpired => Code::FailedPrecondition,
-        Reason::NotLeader | Reason::Superseded | Reason::OutcomeUnknown | Reason::OldIncarnation => Code::Unavailable,
+        Reason::NotLeader
+        | Reason::Superseded
+        | Reason::OutcomeUnknown
+        | Reason::OldIncarnation => Code::Unavailable,
         Reason::Replaced => Code::Aborted,
         Reason::Unauthenticated | Reason::CredentialsExpired | Reason::CredentialsRevoked => {
             Code::Unauthenticated

@@ -23,7 +23,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     if interfaces.is_empty() && !args.prefix.is_empty() {
         output::note(&format!("no interface name starts with {:?}", args.prefix));
     }
-    let has_holds = held.iter().any(|held| held.expired_orders == 0 && held.ahead.is_none());
+    let has_holds = held
+        .iter()
+        .any(|held| held.expired_orders == 0 && held.ahead.is_none());
     let has_receivers_ahead = held.iter().any(|held| held.ahead.is_some());
     let restore = HeldRow::of_restore(&args.prefix, &interfaces);
     let dead_letters = dead_letter_rows(&held, interfaces);

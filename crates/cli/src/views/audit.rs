@@ -290,12 +290,15 @@ mod tests {
 
     #[test]
     fn an_exported_row_has_its_cursor_time_and_hash() {
-        let row = ExportedAuditRow::new(proto::AuditRow {
-            number: 7,
-            at_ms: 1_767_600_000_123,
-            hash: vec![0x0a, 0xff].into(),
-            ..Default::default()
-        }, 1);
+        let row = ExportedAuditRow::new(
+            proto::AuditRow {
+                number: 7,
+                at_ms: 1_767_600_000_123,
+                hash: vec![0x0a, 0xff].into(),
+                ..Default::default()
+            },
+            1,
+        );
         assert_eq!((row.cursor.number, row.row.number), (7, 7));
         assert_eq!([row.time, row.hash], ["2026-01-05T08:00:00.123Z", "0aff"]);
     }

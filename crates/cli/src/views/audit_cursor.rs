@@ -62,7 +62,11 @@ mod tests {
 
     #[test]
     fn a_cursor_is_a_plain_number_until_the_first_restore() {
-        for (incarnation, text, json) in [(0, "7", json!(7)), (1, "7", json!(7)), (9, "9:7", json!("9:7"))] {
+        for (incarnation, text, json) in [
+            (0, "7", json!(7)),
+            (1, "7", json!(7)),
+            (9, "9:7", json!("9:7")),
+        ] {
             let cursor = AuditCursor::new(incarnation, 7);
             assert_eq!(cursor.to_string(), text);
             assert_eq!(text.parse(), Ok(cursor));

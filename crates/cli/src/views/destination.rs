@@ -138,7 +138,10 @@ impl Destination {
             text.push_str(&format!(", {} keys held", self.held_keys));
         }
         if self.received_through > 0 {
-            text.push_str(&format!(", marked as received through {}", self.received_through));
+            text.push_str(&format!(
+                ", marked as received through {}",
+                self.received_through
+            ));
         }
         text.push_str(&self.pause());
         text.push_str(&self.failures());

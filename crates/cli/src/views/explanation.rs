@@ -84,7 +84,10 @@ impl Card for Explanation {
             .sentences
             .iter()
             .map(|text| one_line(text).into_owned());
-        let sentences = sentences.chain(self.interface.release()).chain(decision).chain(wake);
+        let sentences = sentences
+            .chain(self.interface.release())
+            .chain(decision)
+            .chain(wake);
         let sentences: Vec<String> = sentences.collect();
         with_tries(
             (!sentences.is_empty()).then(|| sentences.join("\n")),

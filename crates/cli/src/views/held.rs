@@ -115,10 +115,17 @@ impl HeldRow {
 
     /// Creates the one row for those of the interfaces with a prefix that are held since a restore, if there are any.
     pub fn of_restore(prefix: &str, interfaces: &[proto::Interface]) -> Option<Self> {
-        let count = |is_held: fn(&&proto::Interface) -> bool| interfaces.iter().filter(is_held).count() as u64;
-        let (ingest_held, delivery_held) = (count(|it| it.ingest_held), count(|it| it.delivery_held));
+        let count = |is_held: fn(&&proto::Interface) -> bool| {
+            interfaces.iter().filter(is_held).count() as u64
+        };
+        let (ingest_held, delivery_held) =
+            (count(|it| it.ingest_held), count(|it| it.delivery_held));
         Some(Self {
-            command: release_command(Selection::Prefix(prefix), ingest_held > 0, delivery_held > 0)?,
+            command: release_command(
+                Selection::Prefix(prefix),
+                ingest_held > 0,
+                delivery_held > 0,
+            )?,
             interface: format!("{prefix}*"),
             reason: "interfaces are held since a restore".to_owned(),
             ingest_held,
@@ -130,7 +137,10 @@ impl HeldRow {
     /// Names what is held: `#17`, `#17 for lab`, `key 4711, by #17`, `orders: 2`.
     fn what(&self) -> String {
         if self.ingest_held + self.delivery_held > 0 {
-            return format!("ingest: {}, delivery: {}", self.ingest_held, self.delivery_held);
+            return format!(
+                "ingest: {}, delivery: {}",
+                self.ingest_held, self.delivery_held
+            );
         }
         if self.ahead.is_some() {
             return format!("destination {}", self.destination);
@@ -303,7 +313,10 @@ mod tests {
         assert_eq!(cells[..2], ["*", "ingest: 25000, delivery: 7"]);
         assert_eq!(cells[6], "ordo interface release --all --ingest --delivery");
         let some = HeldRow::of_restore("lab/", &interfaces[7..]).map(|row| row.command);
-        assert_eq!(some.as_deref(), Some("ordo interface release --prefix lab/ --ingest"));
+        assert_eq!(
+            some.as_deref(),
+            Some("ordo interface release --prefix lab/ --ingest")
+        );
         assert!(HeldRow::of_restore("", &[proto::Interface::default()]).is_none());
     }
 

@@ -296,7 +296,10 @@ impl Card for Interface {
     }
 
     fn below(&self) -> Option<String> {
-        let parts = self.release().into_iter().chain(decisions(&self.name, &self.destinations));
+        let parts = self
+            .release()
+            .into_iter()
+            .chain(decisions(&self.name, &self.destinations));
         parts.reduce(|text, part| format!("{text}\n{part}"))
     }
 }
@@ -354,8 +357,14 @@ impl Interface {
 
     /// The command that releases it, while it is held.
     pub(super) fn release(&self) -> Option<String> {
-        let command = release_command(Selection::Name(&self.name), self.ingest_held, self.delivery_held)?;
-        Some(format!("to end the hold that began with the restore:\n  {command}"))
+        let command = release_command(
+            Selection::Name(&self.name),
+            self.ingest_held,
+            self.delivery_held,
+        )?;
+        Some(format!(
+            "to end the hold that began with the restore:\n  {command}"
+        ))
     }
 
     /// What `ordo message find` finds its messages by, apart from what it always does.
@@ -603,7 +612,10 @@ pub(super) mod tests {
             through_sequence: 9,
         });
         let interface = Interface::from(wire);
-        assert_eq!(interface.state(), "ingest and delivery held, default held, receiver ahead");
+        assert_eq!(
+            interface.state(),
+            "ingest and delivery held, default held, receiver ahead"
+        );
         let below = interface.below().unwrap();
         for part in [
             "ordo interface release rad --ingest --delivery",

@@ -4,7 +4,10 @@ use super::Admin;
 use super::call::{Kind, present};
 use crate::bounded_reason;
 use crate::error::CallError;
-use ordo_wire::v1::{DestinationState, MarkReceivedRequest, NoteDeliveryRequest, ResumeDeliveryRequest, SkipDeliveryRequest};
+use ordo_wire::v1::{
+    DestinationState, MarkReceivedRequest, NoteDeliveryRequest, ResumeDeliveryRequest,
+    SkipDeliveryRequest,
+};
 
 impl Admin {
     /// Gives up checkpoint + 1 for one destination: it becomes a dead letter for it, as if the receiver had rejected

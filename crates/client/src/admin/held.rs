@@ -4,8 +4,8 @@ use super::Admin;
 use super::call::Kind;
 use crate::error::CallError;
 use ordo_wire::v1::{
-    Held, ListHeldRequest, ListHeldResponse, ReleaseInterfacesRequest, ReleaseInterfacesResponse, ResolveKeyRequest, ResolveKeyResponse,
-    ResolveMessageRequest, ResolveMessageResponse,
+    Held, ListHeldRequest, ListHeldResponse, ReleaseInterfacesRequest, ReleaseInterfacesResponse,
+    ResolveKeyRequest, ResolveKeyResponse, ResolveMessageRequest, ResolveMessageResponse,
 };
 
 impl Admin {

@@ -110,7 +110,7 @@ pub fn sub_seed(seed: u64, part: &str) -> u64 {
 }
 
 /// Sleeps for `pause`; returns false if `stop` came first.
-async fn paused(pause: Duration, stop: &CancellationToken) -> bool {
+pub(crate) async fn paused(pause: Duration, stop: &CancellationToken) -> bool {
     tokio::select! {
         biased;
         () = stop.cancelled() => false,
@@ -124,7 +124,7 @@ fn between(random: &mut StdRng, min: Duration, max: Duration) -> Duration {
 }
 
 /// Draws a pause between zero and twice the `mean`.
-fn about(random: &mut StdRng, mean: Duration) -> Duration {
+pub(crate) fn about(random: &mut StdRng, mean: Duration) -> Duration {
     between(random, Duration::ZERO, mean * 2)
 }
 

@@ -9,6 +9,7 @@
 mod access;
 mod actors;
 mod decisions;
+mod disaster;
 mod generated;
 mod keys;
 mod mutations;

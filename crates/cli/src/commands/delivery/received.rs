@@ -121,8 +121,12 @@ mod tests {
             the_only("rad", sequences, more).map_err(|error| (Exit::of(&error), error.to_string()))
         };
         assert_eq!(only(&[7], false), Ok(7));
-        assert!(matches!(only(&[], false), Err((Exit::NotFound, text)) if text.contains("--through")));
-        assert!(matches!(only(&[7, 9], false), Err((Exit::Conflict, text)) if text.contains("sequences 7, 9;")));
+        assert!(
+            matches!(only(&[], false), Err((Exit::NotFound, text)) if text.contains("--through"))
+        );
+        assert!(
+            matches!(only(&[7, 9], false), Err((Exit::Conflict, text)) if text.contains("sequences 7, 9;"))
+        );
         assert!(matches!(only(&[7], true), Err((Exit::Conflict, _))));
     }
 

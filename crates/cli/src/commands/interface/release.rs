@@ -50,7 +50,9 @@ impl Release {
         };
         let done = admin.release_interfaces(request).await?;
         if let Some(prefix) = self.prefix.as_ref().filter(|_| done.interfaces == 0) {
-            bail!(NotFound(format!("no interface name starts with {prefix:?}")));
+            bail!(NotFound(format!(
+                "no interface name starts with {prefix:?}"
+            )));
         }
         let object = json!({
             "dry_run": self.dry_run,
@@ -69,7 +71,8 @@ impl Release {
         let parts = |ingest, delivery| {
             let parts = [("ingest", ingest), ("delivery", delivery)].into_iter();
             let parts = parts.filter(|(_, count)| *count > 0);
-            let parts = parts.map(|(what, count)| format!("{what} of {}", counted(count, "interface")));
+            let parts =
+                parts.map(|(what, count)| format!("{what} of {}", counted(count, "interface")));
             parts.collect::<Vec<_>>().join(" and ")
         };
         let mut lines = vec![match parts(done.ingest_released, done.delivery_released) {
@@ -84,7 +87,9 @@ impl Release {
             Some(name) => Selection::Name(name),
             None => Selection::Prefix(self.prefix.as_deref().unwrap_or_default()),
         };
-        if let Some(command) = release_command(selection, done.ingest_held > 0, done.delivery_held > 0) {
+        if let Some(command) =
+            release_command(selection, done.ingest_held > 0, done.delivery_held > 0)
+        {
             let held = parts(done.ingest_held, done.delivery_held);
             lines.push(format!("still held: {held}; to release:\n  {command}"));
         }
@@ -150,6 +155,9 @@ mod tests {
             interfaces: 3,
             ..Default::default()
         };
-        assert_eq!(release.summary(&again), "nothing to release in 3 interfaces");
+        assert_eq!(
+            release.summary(&again),
+            "nothing to release in 3 interfaces"
+        );
     }
 }

@@ -1,0 +1,280 @@
+//! A disaster drill: clients that outlive their cluster, an operator's procedure after the restore, and the check.
+//!
+//! The other checks of this crate assume that a sequence keeps its message, which a restore ends. A drill therefore has
+//! its own [`Event`]s and its own [`check`]. The caller destroys and restores the cluster, and tells the [`Drill`].
+
+mod check;
+mod error;
+mod event;
+mod loss;
+mod operator;
+mod receiver;
+mod sender;
+mod worker;
+
+use std::time::Duration;
+
+use ordo_client::{Admin, Cluster, Worker, proto};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::name::Name;
+use event::Journal;
+use sender::Sender;
+
+pub use check::{Findings, Rule, Violation, check};
+pub use error::DrillError;
+pub use event::{Event, InterfaceEvent};
+pub use loss::{InterfaceLoss, Loss, ProducerLoss};
+
+/// The stages of every interface.
+const STAGES: [&str; 2] = ["book", "label"];
+/// Pause before a call or a condition is tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+/// The load of a drill.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    /// Seed for all random choices.
+    pub seed: u64,
+    /// Number of interfaces, named `drill/0` and so on. Each has one sender and one receiver. Four cover every kind:
+    /// with and without producer numbers, and with and without new messages that overtake the resent ones.
+    pub interfaces: usize,
+    /// Number of workers.
+    pub workers: usize,
+    /// Size of a payload, at least that of its message id.
+    pub payload_bytes: usize,
+    /// Mean pause of a sender between two sends, and mean time for a stage.
+    pub pace: Duration,
+    /// Time after which a step of the drill fails.
+    pub patience: Duration,
+}
+
+/// The highest sequence that each interface had accepted at one moment.
+#[derive(Clone, Debug)]
+pub struct Mark(Vec<(Name, u64)>);
+
+/// Running senders, workers and receivers. Dropping it stops them.
+#[derive(Debug)]
+pub struct Drill {
+    plan: Plan,
+    admin: Admin,
+    journal: Journal,
+    interfaces: Vec<Name>,
+    /// Each task returns its sender once `stop_sending` is canceled.
+    senders: JoinSet<Sender>,
+    stop_sending: CancellationToken,
+    _workers: Vec<Worker>,
+    work_held: watch::Sender<bool>,
+    _receivers: JoinSet<()>,
+    restarts: watch::Sender<()>,
+}
+
+impl Drill {
+    /// Creates the interfaces and starts the load. `cluster` must also know the addresses of the restored cluster.
+    ///
+    /// # Errors
+    /// The interfaces cannot be created, or the client library rejects the plan.
+    pub async fn start(cluster: &Cluster, plan: Plan) -> Result<Self, DrillError> {
+        let journal = Journal::default();
+        let (work_held, restarts) = (watch::Sender::new(false), watch::Sender::new(()));
+        let names = (0..plan.interfaces).map(|index| Name::from(format!("drill/{index}")));
+        let interfaces: Vec<_> = names.collect();
+        let admin = cluster.admin().on_behalf_of("drill", "");
+        let (mut senders, mut receivers) = (Vec::new(), JoinSet::new());
+        for (index, name) in interfaces.iter().enumerate() {
+            retry(&plan, "creating an interface", || async {
+                // An earlier call may have succeeded without a response.
+                match admin.get_interface(name).await {
+                    Ok(interface) => Ok(interface),
+                    Err(_) => admin.create_interface(name, config()).await,
+                }
+            })
+            .await?;
+            senders.push(Sender::new(cluster, &journal, &plan, index, name)?);
+            let restarts = (index % 3 == 0).then(|| restarts.subscribe());
+            let (cluster, journal) = (cluster.clone(), journal.clone());
+            receivers.spawn(receiver::receive(cluster, journal, name.clone(), restarts));
+        }
+        let workers =
+            (0..plan.workers).map(|_| worker::start(cluster, &journal, &plan, &work_held));
+        let mut drill = Self {
+            _workers: workers.collect::<Result<_, _>>()?,
+            plan,
+            admin,
+            journal,
+            interfaces,
+            senders: JoinSet::new(),
+            stop_sending: CancellationToken::new(),
+            work_held,
+            _receivers: receivers,
+            restarts,
+        };
+        drill.start_senders(senders);
+        Ok(drill)
+    }
+
+    /// Waits until every receiver has stored `count` messages that are sent from now on.
+    ///
+    /// # Errors
+    /// That takes too long.
+    pub async fn goes_on(&self, count: u64) -> Result<(), DrillError> {
+        let wanted = self.mark().0;
+        retry(&self.plan, "waiting for deliveries", || async {
+            let stored = self.journal.progress();
+            let mut wanted = wanted.iter();
+            match wanted.find(|(name, from)| stored.of(name).delivered < from + count) {
+                Some((name, _)) => Err(format!("{name} is at {:?}", stored.of(name))),
+                None => Ok(()),
+            }
+        })
+        .await
+    }
+
+    /// Notes what has been accepted so far, for [`Drill::archived`].
+    #[must_use]
+    pub fn mark(&self) -> Mark {
+        let progress = self.journal.progress();
+        let accepted = |name: &Name| (name.clone(), progress.of(name).accepted);
+        Mark(self.interfaces.iter().map(accepted).collect())
+    }
+
+    /// Records that the next restore must have everything that was accepted before `mark`.
+    pub fn archived(&self, mark: Mark) {
+        for (interface, sequence) in mark.0 {
+            let event = InterfaceEvent::Archived { sequence };
+            self.journal.record(&interface, event);
+        }
+    }
+
+    /// Makes the workers keep their reports back, and waits until they have had an effect for a new message of every
+    /// interface. It lasts until [`Drill::resume_work`] or [`Drill::release`].
+    ///
+    /// # Errors
+    /// That takes too long.
+    pub async fn hold_work(&self) -> Result<(), DrillError> {
+        self.work_held.send_replace(true);
+        let before = self.journal.progress();
+        retry(&self.plan, "waiting for assignments", || async {
+            let now = self.journal.progress();
+            let mut names = self.interfaces.iter();
+            match names.find(|name| now.of(name).assigned <= before.of(name).assigned) {
+                Some(name) => Err(format!("{name} is at {:?}", now.of(name))),
+                None => Ok(()),
+            }
+        })
+        .await
+    }
+
+    /// Lets the workers report again.
+    pub fn resume_work(&self) {
+        self.work_held.send_replace(false);
+    }
+
+    /// Restarts every third receiver, which presents its stored position and gets a higher epoch.
+    pub fn restart_receivers(&self) {
+        self.restarts.send_replace(());
+    }
+
+    /// Records a restore or a recovery. Call it when nothing from the old nodes can reach a client any more, and before
+    /// the restored node starts. Then call [`Drill::release`].
+    pub fn restored(&self, loss: &Loss) {
+        self.journal.restored(loss);
+    }
+
+    /// Waits until every message that was sent has been acknowledged by its receiver, and returns the events for
+    /// [`check`].
+    ///
+    /// # Errors
+    /// That takes too long.
+    pub async fn finish(mut self) -> Result<Vec<Event>, DrillError> {
+        self.resume_work();
+        let senders = self.stop_senders().await?;
+        self.catch_up(senders).await?;
+        for name in &self.interfaces {
+            retry(&self.plan, "waiting for the last delivery", || async {
+                let interface = self.interface(name).await?;
+                let mut destinations = interface.destinations.iter();
+                match destinations.all(|it| it.checkpoint == interface.last_sequence) {
+                    true => Ok(()),
+                    false => Err(format!("{interface:?}")),
+                }
+            })
+            .await?;
+        }
+        Ok(self.journal.events())
+    }
+
+    async fn interface(&self, name: &str) -> Result<proto::Interface, String> {
+        let interface = self.admin.get_interface(name).await;
+        interface.map_err(|error| error.to_string())
+    }
+
+    fn start_senders(&mut self, senders: Vec<Sender>) {
+        self.stop_sending = CancellationToken::new();
+        for sender in senders {
+            self.senders.spawn(sender.run(self.stop_sending.clone()));
+        }
+    }
+
+    /// Returns the senders once none of them has a message in flight.
+    async fn stop_senders(&mut self) -> Result<Vec<Sender>, DrillError> {
+        self.stop_sending.cancel();
+        let stopping = std::mem::take(&mut self.senders).join_all();
+        within(&self.plan, "stopping the senders", stopping).await
+    }
+
+    /// Returns the senders once all that they have ever sent is accepted.
+    async fn catch_up(&self, senders: Vec<Sender>) -> Result<Vec<Sender>, DrillError> {
+        let sending: JoinSet<_> = senders.into_iter().map(Sender::catch_up).collect();
+        within(&self.plan, "resending", sending.join_all()).await
+    }
+}
+
+/// No message may fail, however many workers and leaders are lost.
+fn config() -> proto::InterfaceConfig {
+    let stages = STAGES.map(|name| proto::StageConfig {
+        name: name.to_owned(),
+        max_losses: 100,
+        lease_ms: 5_000,
+        ..Default::default()
+    });
+    proto::InterfaceConfig {
+        stages: stages.into(),
+        ..Default::default()
+    }
+}
+
+async fn within<T>(
+    plan: &Plan,
+    step: &'static str,
+    future: impl Future<Output = T>,
+) -> Result<T, DrillError> {
+    let result = timeout(plan.patience, future).await;
+    result.map_err(|_| DrillError::TimedOut {
+        step,
+        last: "no response".to_owned(),
+    })
+}
+
+/// Repeats `attempt` until it succeeds.
+async fn retry<T, E: ToString, F: Future<Output = Result<T, E>>>(
+    plan: &Plan,
+    step: &'static str,
+    attempt: impl Fn() -> F,
+) -> Result<T, DrillError> {
+    let mut last = "no response".to_owned();
+    let attempts = async {
+        loop {
+            match attempt().await {
+                Ok(value) => return value,
+                Err(error) => last = error.to_string(),
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    };
+    let result = timeout(plan.patience, attempts).await;
+    result.map_err(|_| DrillError::TimedOut { step, last })
+}

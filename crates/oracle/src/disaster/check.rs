@@ -1,0 +1,367 @@
+//! Checks the events of a drill.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use uuid::Uuid;
+
+use super::event::{Event, InterfaceEvent};
+use super::loss::{InterfaceLoss, Loss};
+use crate::name::{Digest, Name};
+
+/// What must hold in a drill. A message is *lost* if its sequence is beyond the last one that a restore kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Rule {
+    /// A restore keeps every message that was archived.
+    ArchiveIsRestored,
+    /// A message that is not lost keeps its sequence, and no other message gets it.
+    SequencesAreKept,
+    /// The receiver stores every message under the id with which it was sent, also a lost one that was resent.
+    EveryMessageArrives,
+    /// The receiver stores a message twice only if it was lost, and gets none that was marked as received.
+    DeliveredOnce,
+    /// A stage has one idempotency key for a message that is not lost, and no key serves two effects.
+    EffectsHappenOnce,
+    /// A delivery is the output of the stages for that message, and not that of a stale report.
+    PayloadsAreTheirOwn,
+    /// Each sender's messages are stored in its order.
+    OrderHolds,
+    /// A restored interface accepts, assigns and delivers nothing before it is released.
+    NothingWhileHeld,
+    /// A destination is held if and only if its receiver is beyond the branch point.
+    ReceiversAheadAreHeld,
+    /// Incarnations rise, and the epochs of a restored cluster are above all earlier ones.
+    EpochsRise,
+}
+
+/// A broken rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    /// The rule.
+    pub rule: Rule,
+    /// The interface on which it was broken.
+    pub interface: Name,
+    /// What happened.
+    pub text: String,
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?} on {}: {}", self.rule, self.interface, self.text)
+    }
+}
+
+/// The result of a check. The counts show which cases the drill has reached.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Findings {
+    /// The broken rules.
+    pub violations: Vec<Violation>,
+    /// Messages that were sent.
+    pub messages: u64,
+    /// Messages that a restore lost.
+    pub lost: u64,
+    /// Lost messages that were stored again.
+    pub repeated: u64,
+    /// Stages that ran both before and after a restore, with the same key.
+    pub keys_kept: u64,
+    /// Destinations that were held because their receivers were ahead.
+    pub receivers_ahead: u64,
+}
+
+/// Checks the events of a finished drill.
+#[must_use]
+pub fn check(events: &[Event]) -> Findings {
+    let mut findings = Findings::default();
+    let mut interfaces: BTreeMap<&Name, Interface> = BTreeMap::new();
+    for event in events {
+        match event {
+            Event::On(name, event) => {
+                let interface = interfaces.entry(name).or_default();
+                interface.apply(event, &mut findings);
+            }
+            Event::Restored(loss) => {
+                for (name, interface) in &mut interfaces {
+                    interface.restore(loss, loss.of(name), &mut findings);
+                }
+            }
+        }
+    }
+    for (name, mut interface) in interfaces {
+        interface.end();
+        let violations = interface.broken.into_iter().map(|(rule, text)| Violation {
+            rule,
+            interface: name.clone(),
+            text,
+        });
+        findings.violations.extend(violations);
+    }
+    findings
+}
+
+struct Message {
+    sender: Name,
+    number: u64,
+    digest: Digest,
+    has_arrived: bool,
+    /// This field and the following ones are reset when the message is lost.
+    sequence: Option<u64>,
+    is_stored: bool,
+    /// By stage: the idempotency key, and the number of restores before its last use.
+    keys: BTreeMap<Name, (Uuid, u32)>,
+}
+
+#[derive(Default)]
+struct Interface {
+    broken: Vec<(Rule, String)>,
+    messages: BTreeMap<Uuid, Message>,
+    by_sequence: BTreeMap<u64, Uuid>,
+    /// The message and stage of each idempotency key.
+    effects: BTreeMap<Uuid, (Uuid, Name)>,
+    /// By sender: the highest number that was ever stored, and the last one stored since the last restore.
+    numbers: BTreeMap<Name, (u64, u64)>,
+    /// The receiver's stored incarnation and sequence.
+    position: (u32, u64),
+    epoch: u64,
+    archived: u64,
+    restores: u32,
+    last_restore: Option<Restore>,
+}
+
+struct Restore {
+    old_incarnation: u32,
+    incarnation: u32,
+    branch_point: u64,
+    last_sequence: u64,
+    /// The highest epoch before it.
+    old_epoch: u64,
+    ingest_held: bool,
+    delivery_held: bool,
+    received_through: u64,
+}
+
+impl Interface {
+    fn require(&mut self, holds: bool, rule: Rule, text: fmt::Arguments<'_>) {
+        if !holds {
+            self.broken.push((rule, text.to_string()));
+        }
+    }
+
+    fn apply(&mut self, event: &InterfaceEvent, findings: &mut Findings) {
+        self.check_against_restore(event, findings);
+        match *event {
+            InterfaceEvent::Sent {
+                message_id,
+                ref sender,
+                number,
+                digest,
+            } => {
+                findings.messages += 1;
+                let message = Message {
+                    sender: sender.clone(),
+                    number,
+                    digest,
+                    has_arrived: false,
+                    sequence: None,
+                    is_stored: false,
+                    keys: BTreeMap::new(),
+                };
+                self.messages.insert(message_id, message);
+            }
+            InterfaceEvent::Accepted {
+                message_id,
+                sequence,
+                ..
+            } => self.place(message_id, sequence),
+            InterfaceEvent::Worked {
+                message_id,
+                sequence,
+                ref stage,
+                key,
+            } => {
+                self.place(message_id, sequence);
+                self.effect(message_id, stage, key, findings);
+            }
+            InterfaceEvent::Delivered {
+                message_id,
+                incarnation,
+                sequence,
+                epoch,
+                digest,
+                stored,
+            } => {
+                self.place(message_id, sequence);
+                self.epoch = self.epoch.max(epoch);
+                if stored {
+                    self.position = (incarnation, sequence);
+                    self.store(message_id, digest, findings);
+                }
+            }
+            InterfaceEvent::Archived { sequence } => self.archived = self.archived.max(sequence),
+            _ => {}
+        }
+    }
+
+    /// The rules that apply only to a restored interface.
+    fn check_against_restore(&mut self, event: &InterfaceEvent, findings: &mut Findings) {
+        let Some(mut restore) = self.last_restore.take() else {
+            return;
+        };
+        let position = self.position;
+        let mut require = |holds, rule| self.require(holds, rule, format_args!("{event:?}"));
+        match *event {
+            InterfaceEvent::Accepted { duplicate, .. } => {
+                require(duplicate || !restore.ingest_held, Rule::NothingWhileHeld);
+            }
+            InterfaceEvent::Worked { .. } => {
+                require(!restore.delivery_held, Rule::NothingWhileHeld)
+            }
+            InterfaceEvent::Delivered {
+                incarnation,
+                sequence,
+                epoch,
+                ..
+            } => {
+                require(!restore.delivery_held, Rule::NothingWhileHeld);
+                require(sequence > restore.received_through, Rule::DeliveredOnce);
+                let is_new = incarnation == restore.incarnation && epoch > restore.old_epoch;
+                require(is_new, Rule::EpochsRise);
+            }
+            InterfaceEvent::Inspected {
+                last_sequence,
+                held,
+                ahead,
+            } => {
+                let is_unchanged = last_sequence == restore.last_sequence;
+                require(held && is_unchanged, Rule::NothingWhileHeld);
+                // A receiver that stored nothing in the old incarnation may have presented any of its checkpoints.
+                if position.0 == restore.old_incarnation {
+                    let expected = (position.1 > restore.branch_point).then_some(position.1);
+                    require(ahead == expected, Rule::ReceiversAheadAreHeld);
+                }
+                findings.receivers_ahead += u64::from(ahead.is_some());
+            }
+            InterfaceEvent::ReleasingIngest => restore.ingest_held = false,
+            InterfaceEvent::ReleasingDelivery => restore.delivery_held = false,
+            InterfaceEvent::MarkedReceived { sequence } => restore.received_through = sequence,
+            InterfaceEvent::Sent { .. } | InterfaceEvent::Archived { .. } => {}
+        }
+        self.last_restore = Some(restore);
+    }
+
+    /// Notes that the message was seen with this sequence.
+    fn place(&mut self, message_id: Uuid, sequence: u64) {
+        let Some(message) = self.messages.get_mut(&message_id) else {
+            let text = format!("{message_id} at {sequence} was never sent");
+            return self.broken.push((Rule::EveryMessageArrives, text));
+        };
+        let first = *message.sequence.get_or_insert(sequence);
+        let owner = *self.by_sequence.entry(sequence).or_insert(message_id);
+        self.require(
+            first == sequence && owner == message_id,
+            Rule::SequencesAreKept,
+            format_args!(
+                "{message_id}, first seen at {first}, is at {sequence}, which was {owner}"
+            ),
+        );
+    }
+
+    fn effect(&mut self, message_id: Uuid, stage: &Name, key: Uuid, findings: &mut Findings) {
+        let Some(message) = self.messages.get_mut(&message_id) else {
+            return;
+        };
+        let earlier = message.keys.insert(stage.clone(), (key, self.restores));
+        let (earlier_key, restores) = earlier.unwrap_or((key, self.restores));
+        findings.keys_kept += u64::from(earlier_key == key && restores < self.restores);
+        self.require(
+            earlier_key == key,
+            Rule::EffectsHappenOnce,
+            format_args!("{stage} of {message_id} had the key {earlier_key}, and then {key}"),
+        );
+        let effect = (message_id, stage.clone());
+        let owner = self.effects.entry(key).or_insert(effect.clone()).clone();
+        self.require(
+            owner == effect,
+            Rule::EffectsHappenOnce,
+            format_args!("{effect:?} got the key of {owner:?}"),
+        );
+    }
+
+    fn store(&mut self, message_id: Uuid, digest: Digest, findings: &mut Findings) {
+        let Some(message) = self.messages.get_mut(&message_id) else {
+            return;
+        };
+        let (expected, number) = (message.digest, message.number);
+        let was_stored = std::mem::replace(&mut message.is_stored, true);
+        let had_arrived = std::mem::replace(&mut message.has_arrived, true);
+        findings.repeated += u64::from(had_arrived && !was_stored);
+        let numbers = self.numbers.entry(message.sender.clone()).or_default();
+        let (highest, last) = std::mem::replace(numbers, (numbers.0.max(number), number));
+        self.require(
+            digest == expected,
+            Rule::PayloadsAreTheirOwn,
+            format_args!("{message_id} arrived as {digest} instead of {expected}"),
+        );
+        self.require(
+            !was_stored,
+            Rule::DeliveredOnce,
+            format_args!("{message_id} was stored twice"),
+        );
+        self.require(
+            was_stored || (last < number && number <= highest + 1),
+            Rule::OrderHolds,
+            format_args!("number {number} followed {last}; the highest before was {highest}"),
+        );
+    }
+
+    fn restore(&mut self, loss: &Loss, kept: Option<&InterfaceLoss>, findings: &mut Findings) {
+        let Some(kept) = kept else {
+            let text = "the interface was not restored".to_owned();
+            return self.broken.push((Rule::ArchiveIsRestored, text));
+        };
+        let (archived, last_sequence) = (std::mem::take(&mut self.archived), kept.last_sequence);
+        self.require(
+            archived <= last_sequence,
+            Rule::ArchiveIsRestored,
+            format_args!("{archived} messages were archived, and {last_sequence} restored"),
+        );
+        let previous = self.last_restore.as_ref().map_or(0, |it| it.incarnation);
+        let previous = previous.max(loss.old_incarnation);
+        self.require(
+            loss.incarnation > previous,
+            Rule::EpochsRise,
+            format_args!("incarnation {} followed {previous}", loss.incarnation),
+        );
+        for message_id in self.by_sequence.split_off(&(last_sequence + 1)).values() {
+            if let Some(message) = self.messages.get_mut(message_id) {
+                (message.sequence, message.is_stored) = (None, false);
+                message.keys.clear();
+                findings.lost += 1;
+            }
+        }
+        for (_, last) in self.numbers.values_mut() {
+            *last = 0;
+        }
+        self.restores += 1;
+        self.last_restore = Some(Restore {
+            old_incarnation: loss.old_incarnation,
+            incarnation: loss.incarnation,
+            branch_point: kept.branch_point,
+            last_sequence,
+            old_epoch: self.epoch,
+            ingest_held: true,
+            delivery_held: true,
+            received_through: 0,
+        });
+    }
+
+    fn end(&mut self) {
+        for (message_id, message) in &self.messages {
+            let text = match (message.has_arrived, message.sequence) {
+                (true, Some(_)) => continue,
+                (true, None) => format!("{message_id} was lost and not accepted again"),
+                (false, sequence) => format!("{message_id} at {sequence:?} never arrived"),
+            };
+            self.broken.push((Rule::EveryMessageArrives, text));
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! A receiver that stores the position of each message with it.
+
+use ordo_client::{Cluster, Delivery, Position, SubscribeTo};
+use tokio::sync::watch;
+
+use super::RETRY_PAUSE;
+use super::event::{InterfaceEvent, Journal};
+use crate::name::{Digest, Name};
+
+/// Receives forever. It subscribes again with its stored position when the cluster ends its subscription, and at each
+/// change of `restarts`.
+pub(super) async fn receive(
+    cluster: Cluster,
+    journal: Journal,
+    interface: Name,
+    mut restarts: Option<watch::Receiver<()>>,
+) {
+    let mut position = None;
+    loop {
+        let consumer = cluster.consumer().name("drill").start();
+        let consumer = consumer.expect("the name is short enough");
+        let mut to = SubscribeTo::interface(&*interface);
+        if let Some(position) = position {
+            to = to.position(position);
+        }
+        let mut subscription = consumer.subscribe(to);
+        loop {
+            let next = tokio::select! {
+                biased;
+                Some(()) = async { restarts.as_mut()?.changed().await.ok() } => break,
+                next = subscription.next() => next,
+            };
+            let Some(Ok(delivery)) = next else { break };
+            journal.record(&interface, store(&delivery, &mut position));
+            delivery.ack();
+        }
+        drop(subscription);
+        consumer.close().await;
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Stores a delivery unless it is a repeat. Sequences of different incarnations cannot be compared.
+fn store(delivery: &Delivery, last: &mut Option<Position>) -> InterfaceEvent {
+    let position = delivery.position();
+    let is_repeat = last.is_some_and(|last| {
+        last.incarnation == position.incarnation && last.sequence >= position.sequence
+    });
+    if !is_repeat {
+        *last = Some(position);
+    }
+    InterfaceEvent::Delivered {
+        message_id: delivery.message_id(),
+        incarnation: position.incarnation,
+        sequence: position.sequence,
+        epoch: delivery.epoch(),
+        digest: Digest::of(delivery.payload()),
+        stored: !is_repeat,
+    }
+}

@@ -1,0 +1,207 @@
+//! A producer that remembers what it has sent, and resends from the point that a loss report names.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use ordo_client::{Cluster, ConfigError, Message, OnRefusal, Producer};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use super::event::{InterfaceEvent, Journal};
+use super::{DrillError, Loss, Plan, RETRY_PAUSE, STAGES, worker};
+use crate::actors::{about, paused, sub_seed};
+use crate::name::{Digest, Name};
+
+/// The name under which a sender numbers its messages.
+const PRODUCER: &str = "sender";
+/// Messages that a numbering sender has in flight. Others have one, because nothing else keeps their order when a
+/// message is refused.
+const BATCH: usize = 8;
+/// New messages that overtake the resent ones, so that the lost sequences get other messages.
+const OVERTAKING: u64 = 3;
+
+#[derive(Clone, Copy, Debug)]
+struct Outgoing {
+    message_id: Uuid,
+    producer_sequence: Option<u64>,
+}
+
+/// The sender of one interface.
+#[derive(Debug)]
+pub(super) struct Sender {
+    pub(super) interface: Name,
+    /// After a restore, new messages are sent before the lost ones.
+    pub(super) is_overtaken: bool,
+    is_numbered: bool,
+    producer: Producer,
+    journal: Journal,
+    random: StdRng,
+    pace: Duration,
+    payload_bytes: usize,
+    /// All messages, in the order in which the cluster is to accept them.
+    messages: Vec<Outgoing>,
+    /// The number of those that are accepted.
+    accepted: usize,
+    last_number: u64,
+}
+
+impl Sender {
+    pub(super) fn new(
+        cluster: &Cluster,
+        journal: &Journal,
+        plan: &Plan,
+        index: usize,
+        interface: &Name,
+    ) -> Result<Self, ConfigError> {
+        // A producer that retried by itself would send its queue ahead of the lost messages once ingest is released.
+        let producer = cluster.producer().on_refusal(OnRefusal::GiveUp);
+        Ok(Self {
+            interface: interface.clone(),
+            is_overtaken: index & 1 == 0,
+            is_numbered: index & 2 != 0,
+            producer: producer.start()?,
+            journal: journal.clone(),
+            random: StdRng::seed_from_u64(sub_seed(plan.seed, interface)),
+            pace: plan.pace,
+            payload_bytes: plan.payload_bytes,
+            messages: Vec::new(),
+            accepted: 0,
+            last_number: 0,
+        })
+    }
+
+    /// Sends new messages until `stop`.
+    pub(super) async fn run(mut self, stop: CancellationToken) -> Self {
+        loop {
+            let pause = match self.send_next().await {
+                true => about(&mut self.random, self.pace),
+                false => RETRY_PAUSE,
+            };
+            if !paused(pause, &stop).await {
+                return self;
+            }
+        }
+    }
+
+    /// Sends until every message is accepted.
+    pub(super) async fn catch_up(mut self) -> Self {
+        while self.accepted < self.messages.len() {
+            if !self.send_batch().await {
+                sleep(RETRY_PAUSE).await;
+            }
+        }
+        self
+    }
+
+    /// Sends one batch, which is new if all earlier messages are accepted. Returns false if any of it is refused.
+    pub(super) async fn send_next(&mut self) -> bool {
+        if self.accepted == self.messages.len() {
+            for _ in 0..if self.is_numbered { BATCH } else { 1 } {
+                self.last_number += 1;
+                let mut message = self.create(PRODUCER.into(), self.last_number);
+                message.producer_sequence = self.is_numbered.then_some(self.last_number);
+                self.messages.push(message);
+            }
+        }
+        self.send_batch().await
+    }
+
+    /// Goes back to the last message that the report names. That one is sent too, and must be recognized.
+    pub(super) fn rewind(&mut self, loss: &Loss) -> Result<(), DrillError> {
+        let kept = self.kept(loss).map_err(|text| DrillError::Report {
+            interface: self.interface.clone(),
+            text,
+        })?;
+        self.accepted = kept.saturating_sub(1);
+        if self.is_overtaken {
+            let sender = Name::from(format!("new in {}", loss.incarnation));
+            let new = (1..=OVERTAKING).map(|number| self.create(sender.clone(), number));
+            let new: Vec<_> = new.collect();
+            self.messages.splice(kept..kept, new);
+        }
+        Ok(())
+    }
+
+    /// Returns the number of messages that the restored cluster has.
+    fn kept(&self, loss: &Loss) -> Result<usize, String> {
+        let loss = loss.of(&self.interface).ok_or("it is missing")?;
+        let kept = match loss.last_message_id {
+            Some(last) => {
+                let index = self.messages.iter().position(|it| it.message_id == last);
+                index.ok_or_else(|| format!("{last} was never sent"))? + 1
+            }
+            None => 0,
+        };
+        if kept as u64 != loss.last_sequence {
+            return Err(format!("{loss:?} names message {kept} as the last"));
+        }
+        let mut newest_first = self.messages[..kept].iter().rev();
+        let number = newest_first.find_map(|message| message.producer_sequence);
+        let reported = loss.producers.iter().find(|it| &*it.name == PRODUCER);
+        match reported.map(|producer| producer.last_number) == number {
+            true => Ok(kept),
+            false => Err(format!("{loss:?} should have the last number {number:?}")),
+        }
+    }
+
+    fn create(&mut self, sender: Name, number: u64) -> Outgoing {
+        let message_id = Uuid::from_u128(self.random.random());
+        let stages = STAGES.iter();
+        let output = stages.fold(self.payload(message_id), |it, stage| {
+            worker::output(&it, stage)
+        });
+        let sent = InterfaceEvent::Sent {
+            message_id,
+            sender,
+            number,
+            digest: Digest::of(&output),
+        };
+        self.journal.record(&self.interface, sent);
+        Outgoing {
+            message_id,
+            producer_sequence: None,
+        }
+    }
+
+    fn payload(&self, message_id: Uuid) -> Bytes {
+        let mut payload = message_id.to_string().into_bytes();
+        payload.resize(payload.len().max(self.payload_bytes), b'.');
+        payload.into()
+    }
+
+    async fn send_batch(&mut self) -> bool {
+        let waiting = &self.messages[self.accepted..];
+        let numbered = waiting.iter().take(BATCH);
+        let numbered = numbered.take_while(|message| message.producer_sequence.is_some());
+        let batch = &waiting[..numbered.count().max(1)];
+        let accepted = join_all(batch.iter().map(|message| self.send(*message))).await;
+        self.accepted += accepted.iter().take_while(|accepted| **accepted).count();
+        !accepted.contains(&false)
+    }
+
+    /// Queues a message immediately. The future returns true if it is accepted.
+    fn send(&self, outgoing: Outgoing) -> impl Future<Output = bool> {
+        let message_id = outgoing.message_id;
+        let mut message = Message::new(self.payload(message_id)).with_id(message_id);
+        if let Some(number) = outgoing.producer_sequence {
+            message = message.numbered_by(PRODUCER, number);
+        }
+        let response = self.producer.send(&self.interface, message);
+        async move {
+            let Ok(accepted) = response.await else {
+                return false;
+            };
+            let event = InterfaceEvent::Accepted {
+                message_id,
+                sequence: accepted.sequence,
+                duplicate: accepted.duplicate,
+            };
+            self.journal.record(&self.interface, event);
+            true
+        }
+    }
+}

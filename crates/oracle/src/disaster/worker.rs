@@ -1,0 +1,62 @@
+//! A worker with an outside effect. Its output contains its input, so a report that lands on another message shows at
+//! the receiver.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ordo_client::{Assignment, Cluster, ConfigError, Outcome, Worker};
+use rand::SeedableRng;
+use rand::rngs::StdRng;
+use tokio::sync::watch;
+
+use super::event::{InterfaceEvent, Journal};
+use super::{Plan, STAGES};
+use crate::actors::{about, sub_seed};
+
+/// High enough that held assignments of one interface leave credits for the others.
+const CONCURRENCY: u32 = 10_000;
+
+/// Starts a worker for all stages, which reports nothing while `held` is true.
+pub(super) fn start(
+    cluster: &Cluster,
+    journal: &Journal,
+    plan: &Plan,
+    held: &watch::Sender<bool>,
+) -> Result<Worker, ConfigError> {
+    let builder = cluster.worker().name("drill").interface_prefix("drill/");
+    let mut builder = builder.concurrency(CONCURRENCY);
+    for stage in STAGES {
+        let (journal, held) = (journal.clone(), held.subscribe());
+        let (seed, pace) = (sub_seed(plan.seed, stage), plan.pace);
+        builder = builder.stage(stage, move |assignment| {
+            let seed = seed ^ assignment.message_id().as_u64_pair().0;
+            let time = about(&mut StdRng::seed_from_u64(seed), pace);
+            work(assignment, journal.clone(), time, held.clone())
+        });
+    }
+    builder.start()
+}
+
+/// The payload after a stage.
+pub(super) fn output(input: &[u8], stage: &str) -> Bytes {
+    [input, b" ", stage.as_bytes()].concat().into()
+}
+
+async fn work(
+    assignment: Assignment,
+    journal: Journal,
+    time: Duration,
+    mut held: watch::Receiver<bool>,
+) -> Outcome {
+    let effect = InterfaceEvent::Worked {
+        message_id: assignment.message_id(),
+        sequence: assignment.sequence(),
+        stage: assignment.stage().into(),
+        key: assignment.idempotency_key(),
+    };
+    journal.record(&assignment.interface().into(), effect);
+    tokio::time::sleep(time).await;
+    // An error means that the drill is over.
+    let _ = held.wait_for(|held| !held).await;
+    Outcome::complete_with(output(assignment.payload(), assignment.stage()))
+}

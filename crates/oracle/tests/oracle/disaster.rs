@@ -1,0 +1,268 @@
+//! The check of a disaster drill, against a correct history and histories that break each rule.
+
+use std::collections::BTreeSet;
+
+use ordo_oracle::Digest;
+use ordo_oracle::disaster::InterfaceEvent::*;
+use ordo_oracle::disaster::{Event, Findings, InterfaceEvent, InterfaceLoss, Loss, Rule, check};
+use uuid::Uuid;
+
+const OLD: u32 = 1;
+const NEW: u32 = 9;
+/// The message of another sender, which gets a lost sequence.
+const OTHER: u64 = 100;
+
+fn id(message: u64) -> Uuid {
+    Uuid::from_u64_pair(0, message)
+}
+
+fn on(event: InterfaceEvent) -> Event {
+    Event::On("lab".into(), event)
+}
+
+fn sent(message: u64) -> Event {
+    let (sender, number) = match message {
+        OTHER => ("other", 1),
+        _ => ("first", message),
+    };
+    on(Sent {
+        message_id: id(message),
+        sender: sender.into(),
+        number,
+        digest: Digest(message.into()),
+    })
+}
+
+fn accepted(message: u64, sequence: u64, duplicate: bool) -> Event {
+    on(Accepted {
+        message_id: id(message),
+        sequence,
+        duplicate,
+    })
+}
+
+fn worked(message: u64, sequence: u64, accepted_in: u32) -> Event {
+    on(Worked {
+        message_id: id(message),
+        sequence,
+        stage: "book".into(),
+        key: Uuid::from_u64_pair(accepted_in.into(), sequence),
+    })
+}
+
+fn delivered(message: u64, sequence: u64, incarnation: u32) -> Event {
+    on(Delivered {
+        message_id: id(message),
+        incarnation,
+        sequence,
+        epoch: incarnation.into(),
+        digest: Digest(message.into()),
+        stored: true,
+    })
+}
+
+fn restored(incarnation: u32) -> Event {
+    Event::Restored(Loss {
+        old_incarnation: OLD,
+        incarnation,
+        interfaces: vec![InterfaceLoss {
+            name: "lab".into(),
+            last_sequence: 2,
+            branch_point: 1,
+            last_message_id: Some(id(2)),
+            producers: Vec::new(),
+        }],
+    })
+}
+
+fn inspected(last_sequence: u64, held: bool, ahead: Option<u64>) -> Event {
+    on(Inspected {
+        last_sequence,
+        held,
+        ahead,
+    })
+}
+
+/// Message 1 is released in the backup and 2 is pending. 3 and 4 are lost, and the receiver has 3.
+fn correct() -> Vec<Event> {
+    let mut events = Vec::new();
+    for n in 1..=4 {
+        events.extend([sent(n), accepted(n, n, false), worked(n, n, OLD)]);
+    }
+    events.extend((1..=3).map(|n| delivered(n, n, OLD)));
+    events.extend([
+        on(Archived { sequence: 2 }),
+        restored(NEW),
+        accepted(2, 2, true),
+        inspected(2, true, Some(3)),
+        on(ReleasingIngest),
+        sent(OTHER),
+        accepted(OTHER, 3, false),
+        accepted(3, 4, false),
+        accepted(4, 5, false),
+        on(MarkedReceived { sequence: 2 }),
+        on(ReleasingDelivery),
+        worked(2, 2, OLD),
+        worked(OTHER, 3, NEW),
+        worked(3, 4, NEW),
+        worked(4, 5, NEW),
+        delivered(OTHER, 3, NEW),
+        delivered(3, 4, NEW),
+        delivered(4, 5, NEW),
+    ]);
+    events
+}
+
+/// Replaces the last occurrence of each event by others, and checks that only `rule` is broken.
+#[track_caller]
+fn breaks(rule: Rule, changes: &[(Event, &[Event])]) {
+    let mut events = correct();
+    for (old, new) in changes {
+        let index = events.iter().rposition(|event| event == old).unwrap();
+        events.splice(index..=index, new.iter().cloned());
+    }
+    let violations = check(&events).violations;
+    let rules: BTreeSet<_> = violations.iter().map(|violation| violation.rule).collect();
+    assert_eq!(rules, BTreeSet::from([rule]), "{violations:#?}");
+}
+
+/// Like `breaks`, with an event that is moved in front of another.
+#[track_caller]
+fn breaks_before(rule: Rule, moved: Event, other: Event) {
+    breaks(
+        rule,
+        &[(moved.clone(), &[]), (other.clone(), &[moved, other])],
+    );
+}
+
+#[test]
+fn a_correct_drill_passes_and_its_cases_are_counted() {
+    let expected = Findings {
+        violations: Vec::new(),
+        messages: 5,
+        lost: 2,
+        repeated: 1,
+        keys_kept: 1,
+        receivers_ahead: 1,
+    };
+    assert_eq!(check(&correct()), expected);
+}
+
+#[test]
+fn a_restore_that_ends_before_the_archive_is_found() {
+    let (old, new) = (on(Archived { sequence: 2 }), on(Archived { sequence: 3 }));
+    breaks(Rule::ArchiveIsRestored, &[(old, &[new])]);
+}
+
+#[test]
+fn an_interface_that_was_not_restored_is_found() {
+    let other = Event::On("other".into(), Archived { sequence: 0 });
+    breaks(Rule::ArchiveIsRestored, &[(sent(1), &[other, sent(1)])]);
+}
+
+#[test]
+fn a_kept_message_that_is_accepted_again_is_found() {
+    let last = accepted(4, 5, false);
+    let again = [last.clone(), accepted(2, 6, false)];
+    breaks(Rule::SequencesAreKept, &[(last, &again)]);
+}
+
+#[test]
+fn a_new_message_that_the_receiver_never_gets_is_found() {
+    breaks(
+        Rule::EveryMessageArrives,
+        &[(delivered(OTHER, 3, NEW), &[])],
+    );
+}
+
+#[test]
+fn a_resent_message_under_another_id_is_found() {
+    let changed = [delivered(77, 5, NEW)];
+    breaks(
+        Rule::EveryMessageArrives,
+        &[(delivered(4, 5, NEW), &changed)],
+    );
+}
+
+#[test]
+fn a_kept_message_that_is_stored_again_is_found() {
+    let (marked, next) = (on(MarkedReceived { sequence: 2 }), delivered(OTHER, 3, NEW));
+    let again = [delivered(2, 2, NEW), next.clone()];
+    breaks(Rule::DeliveredOnce, &[(marked, &[]), (next, &again)]);
+}
+
+#[test]
+fn a_delivery_of_what_was_marked_as_received_is_found() {
+    let marked = |sequence| on(MarkedReceived { sequence });
+    breaks(Rule::DeliveredOnce, &[(marked(2), &[marked(3)])]);
+}
+
+#[test]
+fn a_new_key_for_a_kept_message_is_found() {
+    let changes = [(worked(2, 2, OLD), &[worked(2, 2, NEW)][..])];
+    breaks(Rule::EffectsHappenOnce, &changes);
+}
+
+#[test]
+fn the_key_of_a_lost_message_on_a_new_one_is_found() {
+    let changes = [(worked(OTHER, 3, NEW), &[worked(OTHER, 3, OLD)][..])];
+    breaks(Rule::EffectsHappenOnce, &changes);
+}
+
+#[test]
+fn a_stale_report_on_the_new_message_of_a_sequence_is_found() {
+    let mut wrong = delivered(OTHER, 3, NEW);
+    if let Event::On(_, Delivered { digest, .. }) = &mut wrong {
+        *digest = Digest(3);
+    }
+    breaks(
+        Rule::PayloadsAreTheirOwn,
+        &[(delivered(OTHER, 3, NEW), &[wrong])],
+    );
+}
+
+#[test]
+fn messages_out_of_their_senders_order_are_found() {
+    breaks_before(Rule::OrderHolds, delivered(4, 5, NEW), delivered(3, 4, NEW));
+    breaks_before(Rule::OrderHolds, delivered(2, 2, OLD), delivered(1, 1, OLD));
+}
+
+#[test]
+fn ingest_work_and_deliveries_before_the_release_are_found() {
+    let rule = Rule::NothingWhileHeld;
+    breaks_before(rule, accepted(3, 4, false), on(ReleasingIngest));
+    breaks_before(rule, worked(2, 2, OLD), on(ReleasingDelivery));
+    breaks_before(rule, delivered(OTHER, 3, NEW), on(ReleasingDelivery));
+    for wrong in [inspected(2, false, Some(3)), inspected(3, true, Some(3))] {
+        breaks(rule, &[(inspected(2, true, Some(3)), &[wrong])]);
+    }
+}
+
+#[test]
+fn a_wrong_hold_of_a_destination_is_found() {
+    let (rule, right) = (Rule::ReceiversAheadAreHeld, inspected(2, true, Some(3)));
+    breaks(rule, &[(right.clone(), &[inspected(2, true, None)])]);
+    breaks(rule, &[(right, &[inspected(2, true, Some(2))])]);
+    // The receiver is at the branch point, and is held all the same.
+    let next = delivered(OTHER, 3, NEW);
+    let changes = [
+        (delivered(2, 2, OLD), &[][..]),
+        (delivered(3, 3, OLD), &[]),
+        (on(MarkedReceived { sequence: 2 }), &[]),
+        (next.clone(), &[delivered(2, 2, NEW), next]),
+    ];
+    breaks(rule, &changes);
+}
+
+#[test]
+fn an_old_epoch_or_incarnation_is_found() {
+    let mut wrong = delivered(4, 5, NEW);
+    if let Event::On(_, Delivered { epoch, .. }) = &mut wrong {
+        *epoch = OLD.into();
+    }
+    breaks(Rule::EpochsRise, &[(delivered(4, 5, NEW), &[wrong])]);
+    breaks(
+        Rule::EpochsRise,
+        &[(restored(NEW), &[restored(NEW), restored(NEW)])],
+    );
+}
