@@ -11,6 +11,7 @@ pub mod namespaces;
 pub mod power;
 mod process;
 pub mod proxy;
+pub mod s3;
 pub mod scripted_lab;
 pub mod secure;
 pub mod shim;

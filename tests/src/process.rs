@@ -12,12 +12,22 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Path of the `ordo` program, next to the test's own.
+/// Path of the `ordo` program: that in `ORDO_TEST_PROGRAM`, such as a release build, or else the one next to the test's
+/// own.
 ///
 /// # Panics
 /// When it has not been built: `tests/run build`.
 #[must_use]
 pub fn ordo() -> PathBuf {
+    if let Some(program) = std::env::var_os("ORDO_TEST_PROGRAM") {
+        let program = std::path::absolute(program).expect("ORDO_TEST_PROGRAM is not empty");
+        // Shells find it by its name.
+        assert!(
+            program.ends_with("ordo") && program.is_file(),
+            "ORDO_TEST_PROGRAM is {program:?}; it must be a file named `ordo`"
+        );
+        return program;
+    }
     let test = std::env::current_exe().expect("a running program has a path");
     let folder = test.parent().expect("a program is in a folder");
     // Tests run in target/<profile>/deps, programs are one level up.
