@@ -68,7 +68,7 @@ async fn tell_memory(nodes: &Nodes) {
     );
 }
 
-fn size(variable: &str, default: usize) -> usize {
+pub(super) fn size(variable: &str, default: usize) -> usize {
     std::env::var(variable).map_or(default, |size| size.parse().unwrap())
 }
 

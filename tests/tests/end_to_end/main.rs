@@ -12,6 +12,7 @@ mod cli_update;
 mod corruption;
 mod damage;
 mod decisions;
+mod disaster;
 mod disk;
 mod earlier_version;
 mod frozen_worker;

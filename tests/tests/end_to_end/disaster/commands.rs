@@ -1,0 +1,129 @@
+//! `ordo backup` and `ordo restore` on a directory.
+
+use super::{MIB, contents, list, number, text};
+use crate::shell::Shell;
+use serde_json::{Value, json};
+
+const CREATE: &str = "ordo backup create --to backups";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backups_are_incremental_and_a_prune_keeps_what_the_newest_needs() {
+    let shell = Shell::new().await;
+    shell.ok("ordo interface create lab").await;
+    shell.fill(&["lab"], 8, MIB / 4).await;
+    let first = shell.json(CREATE).await;
+    assert!(number(&first["uploaded_bytes"]) > 2 * MIB as u64, "{first}");
+    shell.fill(&["lab"], 1, 10).await;
+    let second = shell.json(CREATE).await;
+    assert!(number(&second["uploaded_bytes"]) < MIB as u64, "{second}");
+    assert!(number(&second["reused_bytes"]) > 2 * MIB as u64, "{second}");
+
+    let ids = async || {
+        let listed = shell.json("ordo backup list --from backups").await;
+        let backups = list(&listed["backups"]).iter();
+        backups.map(|it| it["id"].clone()).collect::<Value>()
+    };
+    assert_eq!(ids().await, json!([first["id"], second["id"]]));
+    let verify = "ordo backup verify --from backups";
+    let verify_first = format!("{verify} --backup {}", text(&first["id"]));
+    assert_eq!(shell.json(&verify_first).await["pending_messages"], 8);
+
+    let (prune, before) = (
+        "ordo backup prune --from backups",
+        contents(&shell.path("backups")),
+    );
+    shell.says(prune, 2, "--keep").await;
+    shell.says(&format!("{prune} --keep 0"), 2, "--keep").await;
+    shell
+        .says(
+            &format!("{prune} --keep 1 --dry-run"),
+            0,
+            "would delete 1 backup",
+        )
+        .await;
+    shell
+        .says(&format!("{prune} --keep-for 1h"), 0, "deleted 0 backups")
+        .await;
+    assert_eq!(contents(&shell.path("backups")), before);
+    shell
+        .says(&format!("{prune} --keep 1"), 0, "deleted 1 backup")
+        .await;
+    shell
+        .says(
+            &format!("{prune} --keep 1"),
+            0,
+            "deleted 0 backups, 0 files",
+        )
+        .await;
+    assert_eq!(ids().await, json!([second["id"]]));
+    shell.says(&verify_first, 3, "has no backup").await;
+    assert_eq!(shell.json(verify).await["pending_messages"], 9);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_clusters_share_a_location_and_each_restore_has_its_own_incarnation() {
+    let (mut shell, other) = tokio::join!(Shell::new(), Shell::new());
+    let location = shell.path("backups");
+    let create = format!("ordo backup create --to {}", location.display());
+    other.ok("ordo interface create other").await;
+    other.json(&create).await;
+    let others = other.json(&create).await;
+    let others = location.join(text(&others["cluster_id"]));
+    let untouched = contents(&others);
+    shell.ok("ordo interface create lab").await;
+    shell
+        .ok("printf 'a\\nb\\n' | ordo produce lab --producer his")
+        .await;
+    shell.json(&create).await;
+    let created = shell.json(&create).await;
+    let id = text(&created["cluster_id"]);
+    shell.destroy();
+
+    for command in [
+        "backup list",
+        "backup verify",
+        "backup prune --keep 1",
+        "restore --config node1.toml",
+    ] {
+        shell
+            .says(&format!("ordo {command} --from backups"), 2, id)
+            .await;
+    }
+    let source = format!("--from backups --cluster-id {id}");
+    let prune = format!("ordo backup prune {source} --keep 1");
+    shell.says(&prune, 0, "deleted 1 backup").await;
+
+    let first = shell
+        .restore(&format!("{source} --data-dir first --report report.json"))
+        .await;
+    assert_eq!(
+        serde_json::from_str::<Value>(&shell.read("report.json")).unwrap(),
+        first
+    );
+    assert_eq!(list(&first["interfaces"]).len(), 1, "{first}");
+    let lab = &first["interfaces"][0];
+    assert_eq!(lab["producers"], json!([{"name": "his", "last_number": 2}]));
+    let restore = format!("ordo restore --config node1.toml {source}");
+    let shown = shell.ok(&restore).await;
+    for part in [
+        "resend",
+        "revoked",
+        "message_id",
+        "ordo serve",
+        "ordo interface release",
+    ] {
+        assert!(shown.contains(part), "{part} is not in {shown}");
+    }
+    shell.serve(0).await;
+    let status = shell.json("ordo cluster status").await;
+    assert!(
+        number(&status["incarnation"]) > number(&first["incarnation"]),
+        "{status}"
+    );
+    assert!(status["cluster_id"].is_string() && status["cluster_id"] != first["cluster_id"]);
+    assert_eq!(status["held_interfaces"], 1);
+    shell
+        .says("echo c | ordo produce lab --no-wait", 5, "restore")
+        .await;
+    assert_eq!(contents(&others), untouched);
+}
