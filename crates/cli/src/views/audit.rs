@@ -6,7 +6,7 @@ use ordo_client::proto::{AccountForMessagesRequest, DestinationAccount};
 use ordo_client::{Admin, proto};
 use serde::Serialize;
 
-use super::time;
+use super::{AuditCursor, time};
 use crate::output::Row;
 
 /// An operator's action, in a list.

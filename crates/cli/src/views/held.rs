@@ -332,6 +332,7 @@ mod tests {
                 kept: 3,
                 lost: 7,
                 through_sequence: 53,
+                unrelated: false,
             }),
             ..Default::default()
         });

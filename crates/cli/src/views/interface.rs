@@ -610,6 +610,7 @@ pub(super) mod tests {
             kept: 2,
             lost: 3,
             through_sequence: 9,
+            unrelated: false,
         });
         let interface = Interface::from(wire);
         assert_eq!(
