@@ -132,6 +132,7 @@ pub const fn code_of(reason: Reason) -> Code {
         | Reason::OutcomeUnknown
         | Reason::OldIncarnation => Code::Unavailable,
         Reason::Replaced => Code::Aborted,
+        Reason::Backup => Code::Unavailable,
         Reason::Unauthenticated | Reason::CredentialsExpired | Reason::CredentialsRevoked => {
             Code::Unauthenticated
         }
