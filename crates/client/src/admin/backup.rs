@@ -77,7 +77,7 @@ impl Admin {
         let (requests, outgoing) = mpsc::channel(1);
         let call = client.read_backup(ReceiverStream::new(outgoing));
         let mut responses = match timeout(self.timeout, call).await {
-            Ok(Ok(responses)) => Incoming::new(responses.into_inner(), dialed),
+            Ok(Ok(responses)) => Incoming::new(responses, dialed),
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
                 let text = format!("the node at {address} is too old to serve backups; upgrade it");
                 return Err(Refusal::local(Code::Unimplemented, text));
