@@ -2,6 +2,7 @@
 
 mod access;
 mod audit;
+mod audit_cursor;
 mod backup;
 mod certificate;
 mod cluster;
@@ -14,11 +15,13 @@ mod interface;
 mod message;
 mod order;
 mod refusal;
+mod restored;
 mod restore;
 mod watch;
 
 pub use access::{AccessList, GrantRow, TOKEN_PREFIX, TokenRow};
 pub use audit::{Account, AuditRow, ExportedAuditRow};
+pub use audit_cursor::AuditCursor;
 pub use backup::{BackupList, CreatedBackup, PrunedBackups};
 pub use certificate::CertificateCard;
 pub use cluster::{Answers, Reclaimed, Status};
@@ -30,6 +33,7 @@ pub use interface::{Interface, InterfaceRow};
 pub use message::{Event, HistoryRow, Message, MessageRow};
 pub use order::{ItemRow, OrderRow};
 pub use refusal::RefusalRow;
+pub use restored::{Selection, release_command};
 pub use restore::{loss_report, recovery, survey};
 pub use watch::WatchEvent;
 
@@ -113,6 +117,11 @@ pub fn unless_zero(number: u64) -> String {
     } else {
         number.to_string()
     }
+}
+
+/// Formats a number with its noun, which gets an `s` in the plural.
+pub fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Warns that a message arrives after later ones with its key.

@@ -85,6 +85,8 @@ impl Membership {
             security: Some(self.security.status()),
             backup: None,
             caller: String::new(),
+            incarnation: 0,
+            held_interfaces: 0,
         }
     }
 
