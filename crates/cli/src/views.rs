@@ -15,8 +15,8 @@ mod interface;
 mod message;
 mod order;
 mod refusal;
-mod restored;
 mod restore;
+mod restored;
 mod watch;
 
 pub use access::{AccessList, GrantRow, TOKEN_PREFIX, TokenRow};
@@ -33,8 +33,8 @@ pub use interface::{Interface, InterfaceRow};
 pub use message::{Event, HistoryRow, Message, MessageRow};
 pub use order::{ItemRow, OrderRow};
 pub use refusal::RefusalRow;
-pub use restored::{Selection, release_command};
 pub use restore::{loss_report, recovery, survey};
+pub use restored::{Selection, release_command};
 pub use watch::WatchEvent;
 
 use chrono::DateTime;
