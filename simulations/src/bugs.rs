@@ -4,6 +4,7 @@
 //! [`ordo_node::Components`]) and in rules that only this package has (see [`ordo_core::Rules`]). A process has at most
 //! one bug.
 
+use crate::world::Scenario;
 use std::sync::OnceLock;
 
 static CHOSEN: OnceLock<Option<Bug>> = OnceLock::new();
@@ -192,4 +193,19 @@ bugs! {
     WipedNodeKeepsItsName,
     /// The log is cut further than it may be.
     PurgedTooFar,
+    /// A receiver's position from before a restore counts beyond the branch point.
+    PositionBeyondBranchCounts,
+    /// A new leader continues the archive at its own committed index, and not at the archive's end.
+    ArchiveSkipsAhead,
+}
+
+impl Bug {
+    /// The scenario that can find it.
+    #[must_use]
+    pub const fn scenario(self) -> Scenario {
+        match self {
+            Self::PositionBeyondBranchCounts | Self::ArchiveSkipsAhead => Scenario::Disaster,
+            _ => Scenario::Faults,
+        }
+    }
 }

@@ -158,6 +158,35 @@ impl Watch {
         self.notes.violation(check, what);
     }
 
+    /// The highest index that any node has applied.
+    #[must_use]
+    pub fn last_applied(&self) -> u64 {
+        self.lock().committed.keys().next_back().map_or(0, |it| *it)
+    }
+
+    /// Returns true if `entry` was committed in a cluster of three voters. Its nodes may have been destroyed before any of
+    /// them applied it.
+    #[must_use]
+    pub fn is_committed(&self, entry: &Entry) -> bool {
+        let (inner, index, stamp) = (self.lock(), entry.log_id.index, stamp(entry));
+        let has = |node: &&Node| node.acknowledged >= index && node.log.get(&index) == Some(&stamp);
+        match inner.committed.get(&index) {
+            Some(applied) => *applied == stamp,
+            None => inner.nodes.values().filter(has).count() >= 2,
+        }
+    }
+
+    /// The index through which a node has the committed log safe on its disk.
+    #[must_use]
+    pub fn committed_on(&self, host: &SimHost) -> u64 {
+        let inner = self.lock();
+        inner.nodes.get(&host.id).map_or(0, |node| {
+            let mut safe = node.log.range(..=node.acknowledged);
+            let last = safe.rfind(|(index, stamp)| inner.committed.get(index) == Some(stamp));
+            last.map_or(node.purged, |(index, _)| *index)
+        })
+    }
+
     /// Records that a node starts with an empty disk.
     pub fn wiped(&self, host: &SimHost) {
         let mut inner = self.lock();

@@ -283,6 +283,18 @@ impl Mix {
         }
     }
 
+    /// Draws the mix of a seed with a disaster, which always has crashes and leader changes. Its scenario decides who the
+    /// members are, its clients must survive, and its check of `--until` needs clocks that agree.
+    pub fn draw_for_disaster(rng: &mut StdRng) -> Self {
+        use Kind::*;
+        let mut mix = Self::draw(rng);
+        mix.weights
+            .retain(|(_, kind)| !matches!(kind, Grow | Shrink | Replace | ClientCrash | Clock));
+        mix.weights.extend([(2, Crash), (4, Transfer)]);
+        mix.every_ms = mix.every_ms.min(1_500);
+        mix
+    }
+
     /// Draws the next fault.
     pub fn next(&self, rng: &mut StdRng) -> Fault {
         let total: u32 = self.weights.iter().map(|(weight, _)| weight).sum();

@@ -8,11 +8,15 @@ compile_error!(
 );
 
 mod access;
+mod archive;
+mod bucket;
 pub mod bugs;
 pub mod checker;
 mod disk;
+mod drill;
 pub mod faults;
 mod instrumented;
+mod machine;
 mod network;
 mod node;
 mod operator;
@@ -26,4 +30,4 @@ mod workload;
 pub mod world;
 
 pub use run::{Notes, Violation};
-pub use world::{RunOutcome, run};
+pub use world::{RunOutcome, Scenario, Variant, run};

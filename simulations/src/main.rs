@@ -1,10 +1,10 @@
 //! `simulations`: runs seeds and checks the results.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::{ArgGroup, Parser};
 use simulations::bugs::{self, Bug};
 use simulations::world::Show;
-use simulations::{sweep, world};
+use simulations::{Scenario, Variant, sweep, world};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -21,6 +21,9 @@ struct Args {
     /// Run only this seed.
     #[arg(long, value_name = "N", conflicts_with_all = ["seeds", "replay", "mutants", "recorded"])]
     seed: Option<u64>,
+    /// The scenario of --seeds, --seed and --replay; by default faults, or the one that can find --bug.
+    #[arg(long, value_name = "NAME")]
+    scenario: Option<Scenario>,
     /// Give every run this many interfaces, instead of the number drawn from its seed.
     #[arg(long, value_name = "N", conflicts_with_all = ["replay", "mutants", "recorded"])]
     interfaces: Option<u32>,
@@ -74,12 +77,21 @@ fn run(args: &Args) -> Result<ExitCode> {
         })
     });
     let bug = bug.transpose()?;
+    let variant = Variant {
+        scenario: args.scenario.or(bug.map(Bug::scenario)).unwrap_or_default(),
+        interfaces: args.interfaces,
+        bug,
+    };
+    ensure!(
+        args.history.is_none() || variant.scenario == Scenario::Faults,
+        "the scenario disaster has no history file; --trace prints its events"
+    );
     if let Some(seed) = args.seed {
-        return one(args, seed, bug);
+        return one(args, seed, variant);
     }
     if let Some(count) = args.replay {
         for seed in args.from..args.from + count {
-            sweep::replay(seed)?;
+            sweep::replay(seed, variant)?;
         }
         println!("{count} seeds ran twice, with the same traces");
     }
@@ -91,12 +103,12 @@ fn run(args: &Args) -> Result<ExitCode> {
         sweep::mutants(chosen.as_deref().unwrap_or(Bug::ALL), seeds, args.jobs)?;
     }
     if let Some(count) = args.seeds {
-        sweep::many(args.from, count, args.interfaces, args.jobs)?;
+        sweep::many(args.from, count, variant, args.jobs)?;
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn one(args: &Args, seed: u64, bug: Option<Bug>) -> Result<ExitCode> {
+fn one(args: &Args, seed: u64, variant: Variant) -> Result<ExitCode> {
     if let Some(filter) = &args.log {
         tracing_subscriber::fmt()
             .with_env_filter(filter.as_str())
@@ -104,19 +116,19 @@ fn one(args: &Args, seed: u64, bug: Option<Bug>) -> Result<ExitCode> {
             .without_time()
             .init();
     }
-    bugs::choose(bug);
+    bugs::choose(variant.bug);
     world::watch_panics();
     let show = Show {
         trace: args.trace,
         history: args.history.clone(),
     };
-    let outcome = simulations::run(seed, args.interfaces, &show);
+    let outcome = simulations::run(seed, variant, &show);
     if args.json {
         println!("{}", serde_json::to_string(&outcome)?);
         return Ok(ExitCode::SUCCESS);
     }
     if !outcome.violations.is_empty() {
-        sweep::report(&outcome, args.interfaces, bug);
+        sweep::report(&outcome, variant);
         return Ok(ExitCode::FAILURE);
     }
     println!(

@@ -5,7 +5,8 @@ use crate::disk::SimDisk;
 use crate::instrumented::Instrumented;
 use crate::network::{self, HTTP, PEER, PUBLIC, SimDial};
 use crate::sim_host::{Boot, SimHost};
-use ordo_node::config::AccessConfig;
+use ordo_backup::Repository;
+use ordo_node::config::{AccessConfig, BackupConfig};
 use ordo_node::{Seams, ServeError, SimulatedStorage, start_with};
 use ordo_storage::OrdoRuntime;
 use ordo_storage::log::LogOptions;
@@ -26,27 +27,80 @@ const TAIL_BYTES: usize = 16 << 10;
 /// A cluster id as version 0.1.0 draws them. A cluster that has it begins at feature level 2.
 const EARLIER_CLUSTER: uuid::Uuid = uuid::uuid!("6f72646f-0000-4000-8000-000000000002");
 
-/// Runs the node of `host` until it stops by itself; then waits for the crash that ends its host's software. With
-/// `founds_earlier` the cluster that it initializes begins at feature level 2.
-pub async fn run(
-    host: Arc<SimHost>,
-    watch: Watch,
-    founds_earlier: bool,
-    access: AccessConfig,
-) -> turmoil::Result {
-    let mut boot = host.boot();
-    boot.config.access = access;
+/// What a scenario decides about one start of a node.
+#[derive(Clone, Default)]
+pub struct NodeSetup {
+    /// The cluster that it initializes begins at feature level 2.
+    pub founds_earlier: bool,
+    /// Its `[access]` section.
+    pub access: AccessConfig,
+    /// Its `[backup]` section, and the repository that replaces the configured one.
+    pub backup: Option<(BackupConfig, Repository)>,
+}
+
+impl NodeSetup {
+    /// Begins the next start of the node of `host`.
+    pub fn boot(&self, host: &SimHost) -> Boot {
+        let mut boot = host.boot();
+        boot.config.access = self.access.clone();
+        boot.config.backup = self.backup.as_ref().map(|(config, _)| config.clone());
+        boot
+    }
+
+    /// The machine as one start sees it, without ports to listen on.
+    pub fn seams(&self, host: &Arc<SimHost>, boot: &Boot) -> Seams {
+        let (clock, machine) = (Arc::clone(host), Arc::clone(host));
+        Seams {
+            dial: Arc::new(SimDial {
+                host: Arc::clone(host),
+                boot: boot.number,
+            }),
+            wall: Arc::new(move || clock.wall_ms()),
+            boot: BootClock::new(move || machine.suspended()),
+            seed: Some(boot.seed),
+            check_invariants: true,
+            storage: Some(storage(host, boot)),
+            repository: self.backup.as_ref().map(|(_, it)| it.clone()),
+            ..Seams::default()
+        }
+    }
+}
+
+fn storage(host: &Arc<SimHost>, boot: &Boot) -> SimulatedStorage {
+    let mut salts = StdRng::seed_from_u64(boot.seed ^ 0x5a17);
+    let busy = Arc::clone(host);
+    SimulatedStorage {
+        disk: Arc::new(SimDisk::new(
+            Arc::clone(host),
+            boot.number,
+            boot.disk.clone(),
+        )),
+        log: LogOptions {
+            segment_bytes: SEGMENT_BYTES,
+            tail_bytes: TAIL_BYTES,
+            idle_marker_after: Duration::from_millis(100),
+            salt: Box::new(move || salts.random()),
+            ..LogOptions::default()
+        },
+        delay: Box::new(move || busy.disk_delay()),
+        state: Arc::new(boot.memory.clone()),
+    }
+}
+
+/// Runs the node of `host` until it stops by itself; then waits for the crash that ends its host's software.
+pub async fn run(host: Arc<SimHost>, watch: Watch, setup: NodeSetup) -> turmoil::Result {
+    let boot = setup.boot(&host);
     let seed = boot.seed;
     // All random choices of consensus come from the seed.
-    let why = OrdoRuntime::seeded(seed, live(Arc::clone(&host), watch, boot, founds_earlier)).await;
+    let why = OrdoRuntime::seeded(seed, live(Arc::clone(&host), watch, boot, setup)).await;
     host.stopped(why);
     pending().await
 }
 
 /// Runs the node; returns the reason why it stopped.
-async fn live(host: Arc<SimHost>, watch: Watch, boot: Boot, founds_earlier: bool) -> String {
+async fn live(host: Arc<SimHost>, watch: Watch, boot: Boot, setup: NodeSetup) -> String {
     let number = boot.number;
-    let node = match start(&host, watch, boot).await {
+    let node = match start(&host, watch, boot, &setup).await {
         Ok(node) => node,
         Err(error) => {
             // Nothing that a run does to a disk counts as damage: a node that comes back must start.
@@ -60,7 +114,7 @@ async fn live(host: Arc<SimHost>, watch: Watch, boot: Boot, founds_earlier: bool
         }
     };
     let mut node = node;
-    if founds_earlier {
+    if setup.founds_earlier {
         let adopted = node.context().identity.adopt(EARLIER_CLUSTER);
         adopted.expect("a new node belongs to no cluster");
     }
@@ -91,6 +145,7 @@ async fn start(
     host: &Arc<SimHost>,
     watch: Watch,
     boot: Boot,
+    setup: &NodeSetup,
 ) -> Result<ordo_node::ServeHandle, ServeError> {
     let number = boot.number;
     let listen = async |key, port| {
@@ -101,35 +156,11 @@ async fn start(
             error,
         })
     };
-    let mut salts = StdRng::seed_from_u64(boot.seed ^ 0x5a17);
-    let (clock, busy) = (Arc::clone(host), Arc::clone(host));
-    let machine = Arc::clone(host);
     let seams = Seams {
         public: Some(listen("public", PUBLIC).await?),
         peer: Some(listen("peer", PEER).await?),
         http: Some(listen("http", HTTP).await?),
-        dial: Arc::new(SimDial {
-            host: Arc::clone(host),
-            boot: number,
-        }),
-        wall: Arc::new(move || clock.wall_ms()),
-        boot: BootClock::new(move || machine.suspended()),
-        resources: None,
-        repository: None,
-        seed: Some(boot.seed),
-        check_invariants: true,
-        storage: Some(SimulatedStorage {
-            disk: Arc::new(SimDisk::new(Arc::clone(host), number, boot.disk)),
-            log: LogOptions {
-                segment_bytes: SEGMENT_BYTES,
-                tail_bytes: TAIL_BYTES,
-                idle_marker_after: Duration::from_millis(100),
-                salt: Box::new(move || salts.random()),
-                ..LogOptions::default()
-            },
-            delay: Box::new(move || busy.disk_delay()),
-            state: Arc::new(boot.memory),
-        }),
+        ..setup.seams(host, &boot)
     };
     let parts = Instrumented {
         host: Arc::clone(host),

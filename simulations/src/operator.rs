@@ -25,6 +25,8 @@ pub enum Job {
     Transfer,
     /// Add a node as a learner, and make it a voter.
     Join(u64),
+    /// Add a node that does not vote.
+    Learn(u64),
     /// Remove a node.
     Remove(u64),
     /// Remove a node that lost its disk, and add it again.
@@ -136,7 +138,8 @@ impl Operator {
             }
             Job::Transfer => admin.transfer_leadership(None).await.is_ok(),
             Job::Remove(id) => self.remove(&admin, id, until).await,
-            Job::Join(id) | Job::Rejoin(id) => self.join(&admin, id, until).await,
+            Job::Join(id) | Job::Rejoin(id) => self.join(&admin, id, true, until).await,
+            Job::Learn(id) => self.join(&admin, id, false, until).await,
         }
     }
 
@@ -155,7 +158,13 @@ impl Operator {
         }
     }
 
-    async fn join(&self, admin: &ordo_client::Admin, node_id: u64, until: Instant) -> bool {
+    async fn join(
+        &self,
+        admin: &ordo_client::Admin,
+        node_id: u64,
+        votes: bool,
+        until: Instant,
+    ) -> bool {
         let mut added = false;
         loop {
             let result = match added {
@@ -171,7 +180,7 @@ impl Operator {
                 true => admin.promote_node(node_id).await,
             };
             match result {
-                Ok(()) if added => return true,
+                Ok(()) if added || !votes => return true,
                 Ok(()) => added = true,
                 // An earlier try was slow, but succeeded after all.
                 Err(error) if added && short(&error).contains("votes already") => return true,

@@ -234,6 +234,21 @@ impl Rules for FaultyRules {
         }
     }
 
+    fn old_position_counts(&self, branch_point: Sequence, position: Sequence) -> Sequence {
+        match has(Bug::PositionBeyondBranchCounts) {
+            true => position,
+            false => Production.old_position_counts(branch_point, position),
+        }
+    }
+
+    fn archive_goes_on_from(&self, archive_next: u64, committed: u64) -> u64 {
+        // The first leader begins correctly, so that only a leader change shows the bug.
+        match has(Bug::ArchiveSkipsAhead) && archive_next > 0 {
+            true => archive_next.max(committed),
+            false => Production.archive_goes_on_from(archive_next, committed),
+        }
+    }
+
     fn keeps_action(&self, index: u64) -> bool {
         !(has(Bug::AuditRowLost) && index.is_multiple_of(3)) && Production.keeps_action(index)
     }

@@ -6,6 +6,7 @@ use crate::run::Notes;
 use ordo_core::{Key, Row};
 use ordo_node::config::{Config, PeerConfig, RaftTiming};
 use ordo_node::context::Context;
+use ordo_storage::{LogId, StoppedStorage};
 use ordo_test_support::{Flawed, MemDisk, MemoryState};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -13,8 +14,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Wall clock at the start of every run, in milliseconds since 1970.
-pub const WALL_START_MS: u64 = 1_700_000_000_000;
+/// Wall clock at the start of every run, in milliseconds since 1970. It is after 2025, from when incarnations count.
+pub const WALL_START_MS: u64 = 1_786_400_000_000;
 
 /// Fault of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -258,6 +259,16 @@ impl SimHost {
     #[must_use]
     pub fn memory(&self) -> MemoryState {
         self.lock().memory.clone()
+    }
+
+    /// The last entry of the stopped node, by which `ordo cluster survey` compares it with others.
+    ///
+    /// # Errors
+    /// If its log or state is damaged.
+    pub fn survey(&self) -> std::io::Result<Option<LogId>> {
+        let state = self.lock();
+        let storage = StoppedStorage::open_with(&state.disk, &state.memory, &self.folder)?;
+        Ok(storage.last_log_id())
     }
 
     /// Takes the machine down, unless a trap did so before, and settles what is on its disk.

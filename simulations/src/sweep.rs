@@ -2,7 +2,7 @@
 
 use crate::bugs::Bug;
 use crate::faults::Fault;
-use crate::world::RunOutcome;
+use crate::world::{DISASTER_COVERAGE, RunOutcome, Scenario, Variant};
 use anyhow::{Context, Result, bail, ensure};
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
@@ -39,19 +39,34 @@ impl SweepTotal {
     }
 }
 
+impl Variant {
+    /// The scenario that can find `bug`, with that bug.
+    fn planted(bug: Bug) -> Self {
+        Self {
+            scenario: bug.scenario(),
+            interfaces: None,
+            bug: Some(bug),
+        }
+    }
+
+    /// The arguments that choose it.
+    fn arguments(self) -> Vec<String> {
+        let scenario =
+            (self.scenario == Scenario::Disaster).then(|| "--scenario=disaster".to_owned());
+        let interfaces = self.interfaces.map(|count| format!("--interfaces={count}"));
+        let bug = self.bug.map(|bug| format!("--bug={}", bug.name()));
+        [scenario, interfaces, bug].into_iter().flatten().collect()
+    }
+}
+
 /// Runs one seed in a process of its own.
 ///
 /// # Errors
 /// When the process can't be run, or ends without an outcome.
-pub fn run_apart(seed: u64, interfaces: Option<u32>, bug: Option<Bug>) -> Result<RunOutcome> {
+pub fn run_apart(seed: u64, variant: Variant) -> Result<RunOutcome> {
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["--seed", &seed.to_string(), "--json"]);
-    if let Some(interfaces) = interfaces {
-        command.args(["--interfaces", &interfaces.to_string()]);
-    }
-    if let Some(bug) = bug {
-        command.args(["--bug", bug.name()]);
-    }
+    command.args(variant.arguments());
     let child: Child = command
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
@@ -76,8 +91,7 @@ pub fn run_apart(seed: u64, interfaces: Option<u32>, bug: Option<Bug>) -> Result
 /// Runs seeds until there are no more, or `wanted` returns false. Outcomes are passed on as they are ready.
 fn run_many(
     seeds: impl Iterator<Item = u64>,
-    interfaces: Option<u32>,
-    bug: Option<Bug>,
+    variant: Variant,
     jobs: usize,
     mut wanted: impl FnMut(RunOutcome) -> Result<bool>,
 ) -> Result<()> {
@@ -89,7 +103,7 @@ fn run_many(
             && let Some(seed) = seeds.next()
         {
             let done = done.clone();
-            thread::spawn(move || drop(done.send(run_apart(seed, interfaces, bug))));
+            thread::spawn(move || drop(done.send(run_apart(seed, variant))));
             running += 1;
         }
         if running == 0 {
@@ -105,7 +119,7 @@ fn run_many(
 }
 
 /// Prints the violations, and the command that repeats the run.
-pub fn report(outcome: &RunOutcome, interfaces: Option<u32>, bug: Option<Bug>) {
+pub fn report(outcome: &RunOutcome, variant: Variant) {
     println!("\nseed {} broke a promise:", outcome.seed);
     for violation in &outcome.violations {
         println!(
@@ -117,22 +131,22 @@ pub fn report(outcome: &RunOutcome, interfaces: Option<u32>, bug: Option<Bug>) {
     for line in &outcome.tail {
         println!("  {line}");
     }
-    let interfaces = interfaces.map_or(String::new(), |count| format!(" --interfaces {count}"));
-    let bug = bug.map_or(String::new(), |bug| format!(" --bug {}", bug.name()));
+    let mut arguments = variant.arguments();
+    arguments.push("--trace".to_owned());
     println!(
-        "\nagain: target/debug/simulations --seed {}{interfaces}{bug} --trace",
-        outcome.seed
+        "\nagain: target/debug/simulations --seed {} {}",
+        outcome.seed,
+        arguments.join(" ")
     );
 }
 
-/// Runs `count` seeds starting at `from`, each with `interfaces` interfaces if given; stops at the first seed that
-/// breaks a guarantee.
+/// Runs `count` seeds starting at `from`; stops at the first seed that breaks a guarantee.
 ///
 /// # Errors
 /// When a seed breaks a guarantee, or when the faults covered were insufficient for the result to mean anything.
-pub fn many(from: u64, count: u64, interfaces: Option<u32>, jobs: usize) -> Result<SweepTotal> {
+pub fn many(from: u64, count: u64, variant: Variant, jobs: usize) -> Result<SweepTotal> {
     let (mut total, mut broken, started) = (SweepTotal::default(), None, Instant::now());
-    run_many(from..from + count, interfaces, None, jobs, |outcome| {
+    run_many(from..from + count, variant, jobs, |outcome| {
         total.add(&outcome);
         if !outcome.violations.is_empty() {
             broken = Some(outcome);
@@ -143,11 +157,11 @@ pub fn many(from: u64, count: u64, interfaces: Option<u32>, jobs: usize) -> Resu
     })?;
     println!();
     if let Some(outcome) = broken {
-        report(&outcome, interfaces, None);
+        report(&outcome, variant);
         bail!("seed {} broke a promise", outcome.seed);
     }
     summary(&total, started);
-    check_fault_coverage(&total)?;
+    check_fault_coverage(&total, variant.scenario)?;
     Ok(total)
 }
 
@@ -204,14 +218,21 @@ const MUST_HAPPEN: [&str; 7] = [
 
 /// Number of seeds from which on all of them are required.
 const ENOUGH_SEEDS: u64 = 100;
+/// The same for disasters, whose kinds take turns.
+const ENOUGH_DISASTERS: u64 = 20;
 
-fn check_fault_coverage(total: &SweepTotal) -> Result<()> {
-    let missed: Vec<&str> = MUST_HAPPEN
-        .into_iter()
+fn check_fault_coverage(total: &SweepTotal, scenario: Scenario) -> Result<()> {
+    let (required, enough) = match scenario {
+        Scenario::Faults => (&MUST_HAPPEN[..], ENOUGH_SEEDS),
+        Scenario::Disaster => (DISASTER_COVERAGE, ENOUGH_DISASTERS),
+    };
+    let missed: Vec<&str> = required
+        .iter()
+        .copied()
         .filter(|what| !total.counts.contains_key(*what))
         .collect();
     ensure!(
-        missed.is_empty() || total.seeds < ENOUGH_SEEDS,
+        missed.is_empty() || total.seeds < enough,
         "insufficient fault coverage: in {} seeds there were no {}",
         total.seeds,
         missed.join(", no ")
@@ -223,8 +244,8 @@ fn check_fault_coverage(total: &SweepTotal) -> Result<()> {
 ///
 /// # Errors
 /// When they differ.
-pub fn replay(seed: u64) -> Result<()> {
-    let (first, second) = (run_apart(seed, None, None)?, run_apart(seed, None, None)?);
+pub fn replay(seed: u64, variant: Variant) -> Result<()> {
+    let (first, second) = (run_apart(seed, variant)?, run_apart(seed, variant)?);
     ensure!(
         first.trace == second.trace,
         "seed {seed} does not repeat: {} and {}",
@@ -253,7 +274,10 @@ pub fn recorded(update: bool, jobs: usize) -> Result<()> {
         let (bug, mut seed) =
             parsed.with_context(|| format!("{RECORDED}: {line:?} is not a bug and a seed"))?;
         let name = bug.name();
-        if run_apart(seed, None, Some(bug))?.violations.is_empty() {
+        if run_apart(seed, Variant::planted(bug))?
+            .violations
+            .is_empty()
+        {
             let found = search(bug, SEARCHED, jobs)?;
             let found = found.with_context(|| format!("none of {SEARCHED} seeds finds {name}"))?;
             println!(
@@ -276,7 +300,7 @@ pub fn recorded(update: bool, jobs: usize) -> Result<()> {
 /// Looks for a seed that finds a planted bug, among the first `seeds`.
 fn search(bug: Bug, seeds: u64, jobs: usize) -> Result<Option<RunOutcome>> {
     let mut found = None;
-    run_many(1..=seeds, None, Some(bug), jobs, |outcome| {
+    run_many(1..=seeds, Variant::planted(bug), jobs, |outcome| {
         found = (!outcome.violations.is_empty()).then_some(outcome);
         Ok(found.is_none())
     })?;

@@ -48,6 +48,20 @@ const SHORT_LIVED: &str = "short-lived";
 /// Pause before anything is tried again.
 const AGAIN: Duration = Duration::from_millis(200);
 
+/// What the injection of faults needs to know of a scenario's clients.
+pub trait Clients {
+    /// Hosts of the clients that faults may hit.
+    fn hosts(&self) -> &[String];
+
+    /// Hosts of all clients.
+    fn all_hosts(&self) -> impl Iterator<Item = String> {
+        self.hosts().iter().cloned()
+    }
+
+    /// Records a fault in the history, if there is one.
+    fn tell_fault(&self, _fault: &dyn std::fmt::Debug) {}
+}
+
 /// The clients of a run.
 pub struct Workload {
     recorder: Recorder,
@@ -277,22 +291,6 @@ impl Workload {
         self.hosts.push(name.to_owned());
     }
 
-    /// Hosts of the clients that may crash.
-    #[must_use]
-    pub fn hosts(&self) -> &[String] {
-        &self.hosts
-    }
-
-    /// Hosts of all clients.
-    pub fn all_hosts(&self) -> impl Iterator<Item = String> {
-        self.hosts.iter().cloned().chain(["clerk".to_owned()])
-    }
-
-    /// Records a fault in the history.
-    pub fn tell_fault(&self, fault: &dyn std::fmt::Debug) {
-        self.recorder.fault(format!("{fault:?}"));
-    }
-
     /// Stops the clients that create work, and lets everything else finish.
     pub fn wind_down(&self) {
         self.ending.cancel();
@@ -336,6 +334,20 @@ impl Workload {
         if let Some(secure) = &self.secure {
             secure.judge(&history);
         }
+    }
+}
+
+impl Clients for Workload {
+    fn hosts(&self) -> &[String] {
+        &self.hosts
+    }
+
+    fn all_hosts(&self) -> impl Iterator<Item = String> {
+        self.hosts.iter().cloned().chain(["clerk".to_owned()])
+    }
+
+    fn tell_fault(&self, fault: &dyn std::fmt::Debug) {
+        self.recorder.fault(format!("{fault:?}"));
     }
 }
 

@@ -1,19 +1,22 @@
 //! One run, from one seed: its hosts, and its phases.
 
 mod convergence;
+mod disaster;
 mod injection;
 
 use crate::access::Secure;
+use crate::bugs::Bug;
 use crate::checker::{RaftStatus, Watch};
 use crate::faults::Mix;
 use crate::network::{PEER, PUBLIC};
-use crate::node;
+use crate::node::{self, NodeSetup};
 use crate::operator::{Job, Operator};
 use crate::rules;
 use crate::run::{Notes, Violation};
 use crate::shape::Shape;
 use crate::sim_host::SimHost;
-use crate::workload::Workload;
+use crate::workload::{Clients, Workload};
+use disaster::Disasters;
 use injection::Action;
 use ordo_node::config::{PeerConfig, RaftTiming};
 use rand::rngs::StdRng;
@@ -25,6 +28,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 use turmoil::Sim;
+
+pub(crate) use disaster::COVERAGE as DISASTER_COVERAGE;
 
 /// Simulated time per step, in milliseconds.
 const TICK_MS: u64 = 5;
@@ -42,6 +47,27 @@ const LOOK_MS: u64 = 25;
 const SPARES: u64 = 2;
 /// Shortest latency between two hosts.
 const LATENCY_MIN: Duration = Duration::from_millis(1);
+
+/// What happens in a run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
+pub enum Scenario {
+    /// Faults that a cluster survives.
+    #[default]
+    Faults,
+    /// The cluster is destroyed and restored, or loses its quorum and is recovered.
+    Disaster,
+}
+
+/// Everything but the seed that determines a run.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Variant {
+    /// The scenario.
+    pub scenario: Scenario,
+    /// Number of interfaces, instead of the one drawn from the seed.
+    pub interfaces: Option<u32>,
+    /// The planted bug.
+    pub bug: Option<Bug>,
+}
 
 /// Outcome of a run.
 #[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
@@ -101,7 +127,7 @@ fn note_panics(notes: &Notes) {
     }
 }
 
-struct World<'a> {
+struct World<'a, C> {
     sim: Sim<'a>,
     notes: Notes,
     watch: Watch,
@@ -111,7 +137,9 @@ struct World<'a> {
     spare: BTreeSet<usize>,
     /// Indexes of machines that were taken away.
     gone: BTreeSet<usize>,
-    workload: Workload,
+    /// Indexes of machines that are unused, or belong to a cluster that a restore has replaced.
+    outside: BTreeSet<usize>,
+    workload: C,
     operator: Operator,
     /// `None` unless the nodes require roles.
     secure: Option<Secure>,
@@ -124,6 +152,8 @@ struct World<'a> {
     down: BTreeSet<String>,
     /// Hosts without power: their connections end silently.
     dark: BTreeSet<String>,
+    /// Hosts that stay down when faults end.
+    off: BTreeSet<String>,
     /// Longest latency between two hosts while no fault makes it longer.
     latency_max: Duration,
     /// File to write the history to.
@@ -139,12 +169,12 @@ pub struct Show {
     pub history: Option<PathBuf>,
 }
 
-/// Runs `seed`, with `interfaces` interfaces if given.
+/// Runs `seed`. The bug of `variant` must have been [chosen](crate::bugs::choose).
 ///
 /// # Panics
 /// When the temporary folder can't be made.
 #[must_use]
-pub fn run(seed: u64, interfaces: Option<u32>, show: &Show) -> RunOutcome {
+pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
     let notes = Notes::new(show.trace);
     // Snapshots are files: they go to memory if the machine has such a folder.
     let shm = Path::new("/dev/shm");
@@ -153,16 +183,18 @@ pub fn run(seed: u64, interfaces: Option<u32>, show: &Show) -> RunOutcome {
         false => tempfile::tempdir(),
     };
     let root = root.expect("a temporary folder can be made");
-    let mut world = World::new(seed, interfaces, root.path(), notes.clone());
-    world.history = show.history.clone();
-    // A panic in a host's own task arrives here.
-    let lived = catch_unwind(AssertUnwindSafe(|| world.live()));
-    let simulated_ms = world.now_ms();
-    let healed_ms = lived.unwrap_or_else(|_| {
-        note_panics(&notes);
-        None
-    });
-    drop(world);
+    let (root, interfaces) = (root.path(), variant.interfaces);
+    let (healed_ms, simulated_ms) = match variant.scenario {
+        Scenario::Faults => {
+            let mut world = World::new(seed, interfaces, root, notes.clone());
+            world.history = show.history.clone();
+            (catch_panic(&notes, || world.live()), world.now_ms())
+        }
+        Scenario::Disaster => {
+            let mut run = Disasters::new(seed, interfaces, root, &notes);
+            (catch_panic(&notes, || run.live()), run.world.now_ms())
+        }
+    };
     let violations = notes.violations();
     RunOutcome {
         seed,
@@ -176,6 +208,14 @@ pub fn run(seed: u64, interfaces: Option<u32>, show: &Show) -> RunOutcome {
         healed_ms,
         trace: format!("{:032x}", notes.trace_hash()),
     }
+}
+
+/// A panic in a host's own task arrives here.
+fn catch_panic(notes: &Notes, live: impl FnOnce() -> Option<u64>) -> Option<u64> {
+    catch_unwind(AssertUnwindSafe(live)).unwrap_or_else(|_| {
+        note_panics(notes);
+        None
+    })
 }
 
 fn timing(rng: &mut StdRng) -> RaftTiming {
@@ -208,12 +248,12 @@ fn network<'a>(seed: u64, latency_max: Duration) -> Sim<'a> {
 /// Creates the machines: those of the first `members` nodes, and the spare ones.
 fn machines(
     rng: &mut StdRng,
-    members: u64,
+    (members, spares): (u64, u64),
     timing: &RaftTiming,
     root: &Path,
     notes: &Notes,
 ) -> Vec<Arc<SimHost>> {
-    let peers: Vec<PeerConfig> = (1..=members + SPARES)
+    let peers: Vec<PeerConfig> = (1..=members + spares)
         .map(|node_id| PeerConfig {
             node_id,
             peer: format!("n{node_id}:{PEER}"),
@@ -234,17 +274,17 @@ fn machines(
             notes.clone(),
         )
     };
-    (1..=members + SPARES).map(machine).collect()
+    (1..=members + spares).map(machine).collect()
 }
 
-impl World<'_> {
+impl World<'_, Workload> {
     fn new(seed: u64, interfaces: Option<u32>, root: &Path, notes: Notes) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let members = if rng.random_range(0..4) == 0 { 5 } else { 3 };
         let latency_max = Duration::from_millis(rng.random_range(1..20));
         let mut sim = network(seed, latency_max);
         let (watch, timing) = (Watch::new(notes.clone()), timing(&mut rng));
-        let hosts = machines(&mut rng, members, &timing, root, &notes);
+        let hosts = machines(&mut rng, (members, SPARES), &timing, root, &notes);
         let shape = Shape::draw(&mut rng, interfaces);
         rules::limit_steps(shape.steps);
         let secure = Secure::of(seed, root, &notes);
@@ -254,12 +294,12 @@ impl World<'_> {
             // Only the first start of the first node founds the cluster.
             let founds_earlier = Cell::new(at == 0 && shape.level_raised_after.is_some());
             sim.host(host.name.as_str(), move || {
-                node::run(
-                    Arc::clone(&on),
-                    watched.clone(),
-                    founds_earlier.take(),
-                    access.clone(),
-                )
+                let setup = NodeSetup {
+                    founds_earlier: founds_earlier.take(),
+                    access: access.clone(),
+                    backup: None,
+                };
+                node::run(Arc::clone(&on), watched.clone(), setup)
             });
         }
         let names: Vec<String> = hosts[..members as usize]
@@ -283,31 +323,11 @@ impl World<'_> {
             rng.random(),
             &notes,
         );
-        let spare = (members as usize..hosts.len()).collect();
         Self {
-            sim,
-            notes,
-            watch,
-            rng,
-            hosts,
-            spare,
-            gone: BTreeSet::new(),
-            workload,
-            operator,
+            spare: (members as usize..hosts.len()).collect(),
             secure,
-            actions: BTreeMap::new(),
-            numbered: 0,
-            cuts: BTreeMap::new(),
-            cut_now: BTreeSet::new(),
-            down: BTreeSet::new(),
-            dark: BTreeSet::new(),
-            latency_max,
-            history: None,
+            ..Self::of((sim, latency_max), watch, rng, hosts, workload, operator)
         }
-    }
-
-    fn now_ms(&self) -> u64 {
-        u64::try_from(self.sim.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Runs all phases; returns the time that the cluster took to converge, or `None` if a guarantee was broken before
@@ -344,6 +364,45 @@ impl World<'_> {
             self.step()?;
         }
         Some(())
+    }
+}
+
+impl<'a, C: Clients> World<'a, C> {
+    /// Creates a world without faults, in which all machines are members.
+    fn of(
+        (sim, latency_max): (Sim<'a>, Duration),
+        watch: Watch,
+        rng: StdRng,
+        hosts: Vec<Arc<SimHost>>,
+        workload: C,
+        operator: Operator,
+    ) -> Self {
+        Self {
+            sim,
+            notes: hosts[0].notes.clone(),
+            watch,
+            rng,
+            hosts,
+            spare: BTreeSet::new(),
+            gone: BTreeSet::new(),
+            outside: BTreeSet::new(),
+            workload,
+            operator,
+            secure: None,
+            actions: BTreeMap::new(),
+            numbered: 0,
+            cuts: BTreeMap::new(),
+            cut_now: BTreeSet::new(),
+            down: BTreeSet::new(),
+            dark: BTreeSet::new(),
+            off: BTreeSet::new(),
+            latency_max,
+            history: None,
+        }
+    }
+
+    fn now_ms(&self) -> u64 {
+        u64::try_from(self.sim.elapsed().as_millis()).unwrap_or(u64::MAX)
     }
 
     /// Waits until the cluster has converged and the operator is done; returns the time that the cluster took.
@@ -404,8 +463,10 @@ impl World<'_> {
         }
         self.look_at_nodes();
         if now.is_multiple_of(LOOK_MS) {
-            for host in &self.hosts {
-                if let Some(status) = RaftStatus::of(host) {
+            for (at, host) in self.hosts.iter().enumerate() {
+                if !self.outside.contains(&at)
+                    && let Some(status) = RaftStatus::of(host)
+                {
                     self.watch.look(host, status);
                 }
             }

@@ -140,6 +140,31 @@ fn what_is_applied_must_be_the_same_everywhere() {
 }
 
 #[test]
+fn an_archived_entry_must_be_the_applied_one_or_safe_on_a_quorum() {
+    let (world, sixth) = (agreed(), [entry(1, 6, b"x")]);
+    let watch = &world.watch;
+    assert!(watch.is_committed(&entry(1, 5, b"x")));
+    assert!(!watch.is_committed(&entry(1, 5, b"y")));
+    assert!(!watch.is_committed(&entry(2, 5, b"x")));
+    world.has(0, &sixth);
+    watch.appended(&world.nodes[1], &sixth);
+    assert!(!watch.is_committed(&sixth[0]));
+    world.has(1, &sixth);
+    assert!(watch.is_committed(&sixth[0]));
+}
+
+#[test]
+fn a_survivor_has_the_committed_log_up_to_where_its_own_differs() {
+    let world = agreed();
+    world.has(
+        2,
+        &[entry(1, 1, b"x"), entry(1, 2, b"x"), entry(2, 3, b"y")],
+    );
+    let committed = |node: usize| world.watch.committed_on(&world.nodes[node]);
+    assert_eq!([committed(1), committed(2)], [5, 2]);
+}
+
+#[test]
 fn what_was_applied_must_not_be_cut_off() {
     let world = agreed();
     world.watch.truncated(&world.nodes[1], Some(at(1, 5)));

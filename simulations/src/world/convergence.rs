@@ -7,11 +7,11 @@ use ordo_node::proposer::LeadershipStatus;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-impl World<'_> {
+impl<C> World<'_, C> {
     /// The leader, as far as it is known.
     pub(super) fn leader(&self) -> Option<usize> {
         let leaders = self.hosts.iter().enumerate().filter_map(|(at, host)| {
-            let context = host.running()?;
+            let context = host.running().filter(|_| !self.outside.contains(&at))?;
             let metrics = context.raft.metrics();
             let metrics = metrics.borrow_watched();
             metrics

@@ -5,6 +5,7 @@ use crate::faults::{Fault, Way, Who};
 use crate::operator::Job;
 use crate::points::Down;
 use crate::sim_host::SimHost;
+use crate::workload::Clients;
 use rand::Rng;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ pub(super) enum Action {
     ProposalsRight(usize),
 }
 
-impl World<'_> {
+impl<C: Clients> World<'_, C> {
     pub(super) fn inject(&mut self, fault: Fault) {
         self.notes.line(format_args!("FAULT {fault:?}"));
         self.workload.tell_fault(&fault);
@@ -152,9 +153,10 @@ impl World<'_> {
     }
 
     /// Indexes of nodes that were started as members, and not taken away.
-    fn members(&self) -> Vec<usize> {
+    pub(super) fn members(&self) -> Vec<usize> {
         let all = 0..self.hosts.len();
-        all.filter(|at| !self.spare.contains(at) && !self.gone.contains(at))
+        let others = [&self.spare, &self.gone, &self.outside];
+        all.filter(|at| !others.iter().any(|set| set.contains(at)))
             .collect()
     }
 
@@ -193,8 +195,23 @@ impl World<'_> {
         true
     }
 
+    /// Takes a machine down and off the network, until [`Self::switch_on`].
+    pub(super) fn switch_off(&mut self, at: usize, down: Down) {
+        let host = Arc::clone(&self.hosts[at]);
+        self.off.insert(host.name.clone());
+        self.dark.insert(host.name.clone());
+        self.connect();
+        self.take_down(&host, down, 0);
+    }
+
+    pub(super) fn switch_on(&mut self, at: usize) {
+        let name = self.hosts[at].name.clone();
+        self.off.remove(&name);
+        self.bring_up(&name);
+    }
+
     fn bring_up(&mut self, name: &str) {
-        if !self.down.remove(name) {
+        if self.off.contains(name) || !self.down.remove(name) {
             return;
         }
         self.notes.line(format_args!("{name} comes up"));

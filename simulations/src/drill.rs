@@ -1,0 +1,179 @@
+//! The clients of a run with disasters: the drill of `ordo-oracle`, on a host that never crashes.
+
+use crate::checker::Watch;
+use crate::network;
+use crate::run::Notes;
+use crate::workload::Clients;
+use ordo_oracle::disaster::{Drill, DrillError, Event, Loss, Mark, Plan, check};
+use std::cell::Cell;
+use std::future::pending;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tokio::time::timeout;
+use turmoil::Sim;
+
+/// Count of the runs in which a restore lost a message.
+pub const LOSSES: &str = "runs with lost messages";
+/// Count of the runs in which a stage ran before and after a restore, with the same idempotency key.
+pub const KEYS_KEPT: &str = "runs with keys kept over a restore";
+/// Count of the runs in which a destination was held.
+pub const RECEIVERS_AHEAD: &str = "runs with receivers ahead";
+const HOST: &str = "drill";
+/// Pause between two notes of what has been accepted.
+const MARK_EVERY: Duration = Duration::from_millis(50);
+/// New messages that every receiver must store after a release.
+const FRESH: u64 = 3;
+
+/// What the drill does next.
+pub enum Step {
+    /// Restart some receivers.
+    RestartReceivers,
+    /// Keep the workers' reports back until the next release.
+    HoldWork,
+    /// Note a restore that has the committed log through `kept_index`. `watch` observes the new cluster.
+    Restored {
+        loss: Loss,
+        kept_index: u64,
+        watch: Watch,
+    },
+    /// Follow the operator's procedure.
+    Release(Loss),
+    /// Wait until new messages have reached all receivers.
+    GoOn,
+    /// Stop the load, and check the events.
+    Finish,
+}
+
+/// Sends steps to the drill, which takes them one at a time.
+pub struct DrillHost {
+    hosts: [String; 1],
+    steps: UnboundedSender<Step>,
+    /// Number of unfinished steps, including the start.
+    unfinished: Rc<Cell<u32>>,
+}
+
+impl DrillHost {
+    /// Starts the drill against `nodes`, whose first cluster `watch` observes.
+    pub fn begin(
+        sim: &mut Sim<'_>,
+        nodes: Vec<String>,
+        plan: Plan,
+        watch: Watch,
+        notes: &Notes,
+    ) -> Self {
+        let (steps, queue) = unbounded_channel();
+        let unfinished = Rc::new(Cell::new(1));
+        let once = Cell::new(Some(Runner {
+            nodes,
+            plan,
+            watch,
+            notes: notes.clone(),
+            queue,
+            unfinished: Rc::clone(&unfinished),
+        }));
+        sim.host(HOST, move || {
+            let runner = once.take().expect("the drill's host never crashes");
+            async move {
+                let notes = runner.notes.clone();
+                if let Err(error) = runner.run().await {
+                    notes.violation("drill_ends", error);
+                }
+                pending().await
+            }
+        });
+        Self {
+            hosts: [HOST.to_owned()],
+            steps,
+            unfinished,
+        }
+    }
+
+    /// Gives the drill a step.
+    pub fn send(&self, step: Step) {
+        self.unfinished.set(self.unfinished.get() + 1);
+        // A drill that has failed ends the run.
+        let _ = self.steps.send(step);
+    }
+
+    /// Returns true if all steps are done.
+    pub fn is_idle(&self) -> bool {
+        self.unfinished.get() == 0
+    }
+}
+
+impl Clients for DrillHost {
+    fn hosts(&self) -> &[String] {
+        &self.hosts
+    }
+}
+
+struct Runner {
+    nodes: Vec<String>,
+    plan: Plan,
+    watch: Watch,
+    notes: Notes,
+    queue: UnboundedReceiver<Step>,
+    unfinished: Rc<Cell<u32>>,
+}
+
+impl Runner {
+    async fn run(mut self) -> Result<(), DrillError> {
+        let cluster = network::cluster(&self.nodes, self.plan.seed, None);
+        let mut drill = Drill::start(&cluster, self.plan.clone()).await?;
+        // Everything in a mark was accepted by an entry at or before its index.
+        let mut marks: Vec<(u64, Mark)> = Vec::new();
+        loop {
+            self.unfinished.set(self.unfinished.get() - 1);
+            let step = loop {
+                match timeout(MARK_EVERY, self.queue.recv()).await {
+                    Ok(step) => break step.unwrap_or(Step::Finish),
+                    Err(_) => marks.push((self.watch.last_applied(), drill.mark())),
+                }
+            };
+            match step {
+                Step::RestartReceivers => drill.restart_receivers(),
+                // Faults may keep assignments away, so this does not wait for them.
+                Step::HoldWork => drop(timeout(MARK_EVERY, drill.hold_work()).await),
+                Step::Restored {
+                    loss,
+                    kept_index,
+                    watch,
+                } => {
+                    if let Some((_, mark)) = marks.drain(..).rfind(|(at, _)| *at <= kept_index) {
+                        drill.archived(mark);
+                    }
+                    drill.restored(&loss);
+                    self.watch = watch;
+                }
+                Step::Release(loss) => {
+                    drill.release(&loss).await?;
+                    self.notes.line("the interfaces are released");
+                }
+                Step::GoOn => drill.goes_on(FRESH).await?,
+                Step::Finish => break,
+            }
+        }
+        judge(&drill.finish().await?, &self.notes);
+        self.unfinished.set(0);
+        Ok(())
+    }
+}
+
+fn judge(events: &[Event], notes: &Notes) {
+    for event in events {
+        notes.line(format_args!("{event:?}"));
+    }
+    let findings = check(events);
+    for violation in &findings.violations {
+        notes.violation(&format!("{:?}", violation.rule), violation);
+    }
+    let counts = [
+        (LOSSES, findings.lost),
+        (KEYS_KEPT, findings.keys_kept),
+        (RECEIVERS_AHEAD, findings.receivers_ahead),
+    ];
+    for (what, _) in counts.into_iter().filter(|(_, count)| *count > 0) {
+        notes.count(what);
+    }
+}

@@ -1,0 +1,118 @@
+//! A machine in a run with disasters: it serves one cluster after another, and runs restores and recoveries.
+
+use crate::checker::Watch;
+use crate::node::{self, NodeSetup};
+use crate::rules::FaultyRules;
+use crate::sim_host::SimHost;
+use anyhow::{Context, bail};
+use ordo_backup::{Identities, Until};
+use ordo_node::restore::{LossReport, Options, Prepared, Recovery, Source, restore};
+use ordo_storage::OrdoRuntime;
+use std::cell::RefCell;
+use std::future::pending;
+use std::rc::Rc;
+use std::sync::Arc;
+use turmoil::Sim;
+use uuid::Uuid;
+
+/// A command that runs while the node is stopped.
+#[derive(Clone, Copy, Debug)]
+pub enum Offline {
+    /// `ordo restore`, from this cluster's backups.
+    Restore(Uuid, Until),
+    /// `ordo cluster recover`.
+    Recover,
+}
+
+/// Decides what a host runs at its next start. Cheap to clone.
+#[derive(Clone)]
+pub struct Machine(Rc<RefCell<Software>>);
+
+struct Software {
+    watch: Watch,
+    setup: NodeSetup,
+    command: Option<Offline>,
+    result: Option<anyhow::Result<LossReport>>,
+}
+
+impl Machine {
+    /// Adds `host` to the simulation, as a node of the cluster that `watch` observes.
+    pub fn add(sim: &mut Sim<'_>, host: &Arc<SimHost>, watch: Watch, setup: NodeSetup) -> Self {
+        let this = Self(Rc::new(RefCell::new(Software {
+            watch,
+            setup,
+            command: None,
+            result: None,
+        })));
+        let (machine, on) = (this.clone(), Arc::clone(host));
+        sim.host(host.name.as_str(), move || {
+            machine.clone().run(Arc::clone(&on))
+        });
+        this
+    }
+
+    /// Makes it a node of the cluster that `watch` observes.
+    pub fn assign(&self, watch: &Watch) {
+        self.0.borrow_mut().watch = watch.clone();
+    }
+
+    /// Makes the next start run `command` instead of the node.
+    pub fn schedule(&self, command: Offline) {
+        self.0.borrow_mut().command = Some(command);
+    }
+
+    /// Returns true if the command has ended.
+    pub fn has_result(&self) -> bool {
+        self.0.borrow().result.is_some()
+    }
+
+    /// The command's result, once.
+    pub fn take_result(&self) -> Option<anyhow::Result<LossReport>> {
+        self.0.borrow_mut().result.take()
+    }
+
+    async fn run(self, host: Arc<SimHost>) -> turmoil::Result {
+        let (watch, setup, command) = {
+            let software = &mut *self.0.borrow_mut();
+            let setup = software.setup.clone();
+            software.setup.founds_earlier = false;
+            (software.watch.clone(), setup, software.command.take())
+        };
+        let Some(command) = command else {
+            return node::run(host, watch, setup).await;
+        };
+        let result = OrdoRuntime::seeded(host.id, execute(command, host, setup)).await;
+        self.0.borrow_mut().result = Some(result);
+        pending().await
+    }
+}
+
+async fn execute(
+    command: Offline,
+    host: Arc<SimHost>,
+    setup: NodeSetup,
+) -> anyhow::Result<LossReport> {
+    let boot = setup.boot(&host);
+    let (config, seams) = (&boot.config, setup.seams(&host, &boot));
+    let (_, repository) = setup.backup.as_ref().context("there is no repository")?;
+    let options = Options {
+        actor: "operator".to_owned(),
+        rules: &FaultyRules,
+        ..Options::default()
+    };
+    match command {
+        Offline::Restore(cluster_id, until) => {
+            let source = Source {
+                repository,
+                reader: &repository.cluster(cluster_id).reader(Identities::default()),
+                backup: None,
+                until,
+            };
+            Ok(restore(config, source, &options, seams).await?)
+        }
+        Offline::Recover => match Recovery::prepare(config, &options, seams).await? {
+            Prepared::Ready(recovery) => Ok(recovery.run().await?),
+            Prepared::Finished(_) => bail!("it finished a recovery that nobody had begun"),
+        },
+    }
+}

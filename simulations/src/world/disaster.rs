@@ -1,0 +1,290 @@
+//! A run in which the cluster is destroyed or loses its quorum, and an operator replaces it while the clients live on.
+//!
+//! Each cluster has its own [`Watch`], since a restore begins another log. The machines are reused, so that old nodes
+//! and clients find a new cluster at the old addresses.
+
+mod rescue;
+mod script;
+
+pub(crate) use script::COVERAGE;
+
+use super::{World, machines, network, timing};
+use crate::archive::{self, Archive};
+use crate::bucket::Bucket;
+use crate::checker::{RaftStatus, Watch};
+use crate::drill::{DrillHost, Step};
+use crate::faults::Mix;
+use crate::machine::Machine;
+use crate::network::PUBLIC;
+use crate::node::NodeSetup;
+use crate::operator::{Job, Operator};
+use crate::points::Down;
+use crate::run::Notes;
+use ordo_backup::{ClusterFolder, Inventory};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use script::{GAPS, OLD_NODES, Rescue, SECOND_DISASTERS, Script};
+use std::ops::Range;
+use std::path::Path;
+use std::time::Duration;
+
+const VOTERS: usize = 3;
+/// Old nodes that keep their disks. Two voters are a quorum of the old cluster.
+const OLD_NODES_MAX: usize = 2;
+/// Time limit for everything that a run waits for without faults.
+const WITHIN_MS: u64 = 150_000;
+/// Pause between two listings of the bucket.
+const LIST_MS: u64 = 250;
+
+pub(super) struct Disasters<'a> {
+    pub(super) world: World<'a, DrillHost>,
+    script: Script,
+    mix: Mix,
+    bucket: Bucket,
+    /// One for each of the world's hosts.
+    machines: Vec<Machine>,
+    /// The present cluster's non-voting member.
+    learner: Option<usize>,
+    /// Longest time that a cluster took to converge.
+    healed_ms: u64,
+}
+
+impl Disasters<'_> {
+    pub(super) fn new(seed: u64, interfaces: Option<u32>, root: &Path, notes: &Notes) -> Self {
+        let mut rng = StdRng::seed_from_u64(seed);
+        let latency_max = Duration::from_millis(rng.random_range(1..20));
+        let mut sim = network(seed, latency_max);
+        let (watch, timing) = (Watch::new(notes.clone()), timing(&mut rng));
+        let counts = (VOTERS as u64, OLD_NODES_MAX as u64);
+        let hosts = machines(&mut rng, counts, &timing, root, notes);
+        let script = Script::draw(seed, interfaces, &mut rng);
+        notes.line(format_args!("{timing:?}, {script:?}"));
+        let bucket = Bucket::new(rng.random(), notes.clone());
+        let machines = hosts.iter().map(|host| {
+            let setup = NodeSetup {
+                founds_earlier: host.id == 1 && script.founds_earlier,
+                backup: Some((script.backup.clone(), bucket.repository())),
+                ..NodeSetup::default()
+            };
+            Machine::add(&mut sim, host, watch.clone(), setup)
+        });
+        let machines = machines.collect();
+        let names: Vec<String> = hosts.iter().map(|host| host.name.clone()).collect();
+        let operator = Operator::new(&names, rng.random(), None, notes.clone());
+        let op = operator.clone();
+        sim.host("operator", move || op.clone().run());
+        let nodes = names.iter().map(|name| format!("{name}:{PUBLIC}"));
+        let load = script.load.clone();
+        let drill = DrillHost::begin(&mut sim, nodes.collect(), load, watch.clone(), notes);
+        Self {
+            mix: Mix::draw_for_disaster(&mut rng),
+            world: World::of((sim, latency_max), watch, rng, hosts, drill, operator),
+            script,
+            bucket,
+            machines,
+            learner: None,
+            healed_ms: 0,
+        }
+    }
+
+    /// Runs all phases; returns the longest time that a cluster took to converge, or `None` if a guarantee was broken.
+    pub(super) fn live(&mut self) -> Option<u64> {
+        for at in VOTERS..self.machines.len() {
+            self.retire(at, Down::PowerLost);
+        }
+        self.world.operator.send(Job::Init);
+        self.wait_for_drill()?;
+        for (number, rescue) in self.script.rescues.clone().into_iter().enumerate() {
+            let has_learner = self.world.rng.random_ratio(1, 3);
+            if has_learner || rescue == Rescue::RecoverLearner {
+                self.learner = Some(self.add_node(&[], Job::Learn));
+            }
+            let (folder, index) = self.settle()?;
+            // The drill cannot go on without its interfaces. Later clusters begin with them.
+            let earliest_index = if number == 0 { index } else { 0 };
+            if number == 0 && self.script.has_gap {
+                self.cause_gap(&folder)?;
+            }
+            self.inject_faults(2_000..10_000)?;
+            if self.world.rng.random_ratio(1, 3) {
+                self.world.workload.send(Step::HoldWork);
+                self.inject_faults(100..800)?;
+            }
+            let old_nodes = self.replace_cluster(rescue, &folder, earliest_index)?;
+            self.resume_service(&old_nodes)?;
+            if number > 0 {
+                self.world.notes.count(SECOND_DISASTERS);
+            }
+        }
+        self.world.workload.send(Step::Finish);
+        self.wait_for_drill()?;
+        let (folder, _) = self.settle()?;
+        self.check_archive(&folder)?;
+        Some(self.healed_ms)
+    }
+
+    /// Adds two voters during the release and further faults. Then the old nodes run for a while.
+    fn resume_service(&mut self, old_nodes: &[usize]) -> Option<()> {
+        for _ in 1..VOTERS {
+            self.add_node(old_nodes, Job::Join);
+        }
+        self.inject_faults(0..4_000)?;
+        self.heal();
+        self.converge()?;
+        // From the release on, the clients know the new incarnation.
+        self.wait_for_drill()?;
+        if !old_nodes.is_empty() {
+            self.world.notes.count(OLD_NODES);
+            for at in old_nodes {
+                self.world.switch_on(*at);
+            }
+            self.wait(2_000)?;
+            // Both make the clients look for a leader again.
+            self.world.operator.send(Job::Transfer);
+            self.world.workload.send(Step::RestartReceivers);
+        }
+        self.world.workload.send(Step::GoOn);
+        self.wait_for_drill()?;
+        for at in old_nodes {
+            self.world.switch_off(*at, Down::Killed);
+        }
+        Some(())
+    }
+
+    /// Starts an empty node on the first unused machine that is not `reserved`, and gives the operator `job` for it.
+    fn add_node(&mut self, reserved: &[usize], job: fn(u64) -> Job) -> usize {
+        let at = self.unused(reserved)[0];
+        self.world.hosts[at].wipe();
+        self.start_node(at);
+        self.world.operator.send(job(self.world.hosts[at].id));
+        at
+    }
+
+    fn unused(&self, reserved: &[usize]) -> Vec<usize> {
+        let outside = self.world.outside.iter().copied();
+        outside.filter(|at| !reserved.contains(at)).collect()
+    }
+
+    fn start_node(&mut self, at: usize) {
+        self.machines[at].assign(&self.world.watch);
+        self.world.outside.remove(&at);
+        self.world.switch_on(at);
+    }
+
+    fn retire(&mut self, at: usize, down: Down) {
+        self.world.outside.insert(at);
+        self.world.switch_off(at, down);
+    }
+
+    /// Injects faults for a random time. They go on until [`Self::heal`].
+    fn inject_faults(&mut self, ms: Range<u64>) -> Option<()> {
+        self.bucket.degrade();
+        let mut left_ms = self.world.rng.random_range(ms);
+        loop {
+            let pause_ms = self.world.rng.random_range(0..2 * self.mix.every_ms);
+            self.wait(pause_ms.min(left_ms))?;
+            if pause_ms >= left_ms {
+                return Some(());
+            }
+            left_ms -= pause_ms;
+            let world = &mut self.world;
+            match world.rng.random_range(0..10) {
+                0 => self.bucket.go_down(world.rng.random_range(200..5_000)),
+                1 => world.workload.send(Step::RestartReceivers),
+                _ => {
+                    let fault = self.mix.next(&mut world.rng);
+                    world.inject(fault);
+                }
+            }
+        }
+    }
+
+    fn heal(&mut self) {
+        self.world.heal();
+        self.bucket.heal();
+    }
+
+    /// Keeps the bucket down until all nodes have purged entries that it lacks, and waits for the record of the gap.
+    fn cause_gap(&mut self, folder: &ClusterFolder) -> Option<()> {
+        self.bucket.go_down(WITHIN_MS);
+        self.wait_for_bucket("log_is_bounded", folder, |world, inventory| {
+            let end = inventory.segments.last().map_or(0, |it| it.last);
+            all_members(world, |status| status.purged > end)
+        })?;
+        self.bucket.heal();
+        self.wait_for_bucket("gap_is_recorded", folder, |_, it| !it.gaps.is_empty())?;
+        self.world.notes.count(GAPS);
+        Some(())
+    }
+
+    /// Waits until the cluster has converged, and its index of that moment is on all members and can be restored.
+    /// Returns its folder in the bucket, and that index.
+    fn settle(&mut self) -> Option<(ClusterFolder, u64)> {
+        self.converge()?;
+        let leader = self
+            .world
+            .leader()
+            .and_then(|at| self.world.hosts[at].running());
+        let cluster_id = leader.and_then(|context| context.identity.cluster_id());
+        let cluster_id = cluster_id.expect("a converged cluster has a leader and an id");
+        let folder = self.bucket.contents().cluster(cluster_id);
+        let index = self.world.watch.last_applied();
+        self.wait_for_bucket("archive_catches_up", &folder, |world, inventory| {
+            let reaches = inventory.restorable().last().map(|span| span.last);
+            reaches >= Some(index) && all_members(world, |status| status.applied >= index)
+        })?;
+        Some((folder, index))
+    }
+
+    /// Reads the present cluster's archive, and compares it with the committed log.
+    fn check_archive(&self, folder: &ClusterFolder) -> Option<Archive> {
+        let (notes, watch) = (&self.world.notes, &self.world.watch);
+        let archive = Archive::read(folder);
+        let archive = archive.map_err(|error| notes.violation("archive_is_readable", error));
+        let archive = archive.ok()?;
+        archive.check(watch, self.script.backup.retention.keep.is_some(), notes);
+        (!notes.is_broken()).then_some(archive)
+    }
+
+    fn converge(&mut self) -> Option<()> {
+        self.healed_ms = self.healed_ms.max(self.world.converge()?);
+        Some(())
+    }
+
+    fn wait(&mut self, ms: u64) -> Option<()> {
+        let until_ms = self.world.now_ms() + ms;
+        while self.world.now_ms() < until_ms {
+            self.world.step()?;
+        }
+        Some(())
+    }
+
+    fn wait_for(
+        &mut self,
+        check: &str,
+        reached: impl Fn(&World<'_, DrillHost>) -> bool,
+    ) -> Option<()> {
+        self.world.run_until(check, WITHIN_MS, reached)?;
+        (!self.world.notes.is_broken()).then_some(())
+    }
+
+    fn wait_for_drill(&mut self) -> Option<()> {
+        self.wait_for("drill_ends", |world| world.workload.is_idle())
+    }
+
+    fn wait_for_bucket(
+        &mut self,
+        check: &str,
+        folder: &ClusterFolder,
+        reached: impl Fn(&World<'_, DrillHost>, &Inventory) -> bool,
+    ) -> Option<()> {
+        self.wait_for(check, |world| {
+            world.now_ms().is_multiple_of(LIST_MS) && reached(world, &archive::inventory(folder))
+        })
+    }
+}
+
+fn all_members(world: &World<'_, DrillHost>, holds: impl Fn(RaftStatus) -> bool) -> bool {
+    let mut members = world.members().into_iter();
+    members.all(|at| RaftStatus::of(&world.hosts[at]).is_some_and(&holds))
+}

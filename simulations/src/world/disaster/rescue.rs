@@ -1,0 +1,194 @@
+//! A disaster, and the restore or recovery that creates the first node of the next cluster.
+
+use super::script::Rescue;
+use super::{Disasters, OLD_NODES_MAX};
+use crate::archive::Archive;
+use crate::checker::Watch;
+use crate::drill::Step;
+use crate::machine::Offline;
+use crate::points::Down;
+use ordo_backup::ClusterFolder;
+use ordo_node::restore::LossReport;
+use ordo_oracle::disaster::Loss;
+use rand::Rng;
+use rand::seq::{IndexedRandom, SliceRandom};
+use uuid::Uuid;
+
+/// Time in which the clients take in what the old nodes have sent, in milliseconds.
+const QUIET_MS: u64 = 500;
+
+/// The first node of a new cluster.
+struct Rescued {
+    at: usize,
+    report: LossReport,
+    /// It must have the old cluster's committed log through this index.
+    kept_index: u64,
+}
+
+impl Disasters<'_> {
+    /// Destroys the cluster, starts the first node of a new one, and begins the release. A restore does not go back
+    /// before `earliest_index`. Returns the old nodes that will come back.
+    pub(super) fn replace_cluster(
+        &mut self,
+        rescue: Rescue,
+        folder: &ClusterFolder,
+        earliest_index: u64,
+    ) -> Option<Vec<usize>> {
+        let mut old_nodes = self.world.members();
+        old_nodes.shuffle(&mut self.world.rng);
+        let learner = self.learner.take();
+        let voter = old_nodes.iter().copied().find(|at| Some(*at) != learner);
+        let survivors: Vec<usize> = match rescue {
+            Rescue::RecoverVoter => voter.into_iter().chain(learner).collect(),
+            Rescue::RecoverLearner => learner.into_iter().collect(),
+            _ => Vec::new(),
+        };
+        self.world.notes.line(format_args!("DISASTER {rescue:?}"));
+        self.destroy(&survivors)?;
+        let archive = self.check_archive(folder)?;
+        // A restore reuses one of the other machines.
+        old_nodes.retain(|at| !survivors.contains(at));
+        old_nodes.truncate(if self.script.old_nodes_return {
+            OLD_NODES_MAX
+        } else {
+            0
+        });
+        let Rescued {
+            at,
+            report,
+            kept_index,
+        } = match survivors.is_empty() {
+            true => {
+                let at = *self.unused(&old_nodes).choose(&mut self.world.rng)?;
+                self.restore(at, rescue, (folder.id(), &archive), earliest_index)?
+            }
+            false => self.recover(&survivors, learner)?,
+        };
+        let loss = serde_json::to_value(&report).and_then(serde_json::from_value);
+        let loss: Loss = loss.expect("the drill reads the JSON form of a report");
+        let index = report.restored_index;
+        self.world
+            .notes
+            .line(format_args!("restored through {index}: {loss:?}"));
+        self.world.watch = Watch::new(self.world.notes.clone());
+        self.world.workload.send(Step::Restored {
+            loss: loss.clone(),
+            kept_index,
+            watch: self.world.watch.clone(),
+        });
+        self.wait_for_drill()?;
+        self.start_node(at);
+        self.world.workload.send(Step::Release(loss));
+        Some(old_nodes)
+    }
+
+    /// Cuts the power of all members but the `survivors`, which run on for a while. Then nothing runs, and faults end.
+    fn destroy(&mut self, survivors: &[usize]) -> Option<()> {
+        let members = self.world.members().into_iter();
+        for at in members.filter(|at| !survivors.contains(at)) {
+            self.retire(at, Down::PowerLost);
+        }
+        let ms = self.world.rng.random_range(0..1_500);
+        self.wait(ms)?;
+        for at in survivors {
+            self.retire(*at, Down::Killed);
+        }
+        self.heal();
+        self.wait(QUIET_MS)
+    }
+
+    /// Restores to a point of the kind that `rescue` names, or to the latest one if the archive has none of that kind.
+    fn restore(
+        &mut self,
+        at: usize,
+        rescue: Rescue,
+        (cluster_id, archive): (Uuid, &Archive),
+        earliest_index: u64,
+    ) -> Option<Rescued> {
+        let notes = self.world.notes.clone();
+        let mut targets = match rescue {
+            Rescue::RestoreUntilIndex => archive.indexes(),
+            Rescue::RestoreUntilTime => archive.times(),
+            _ => Vec::new(),
+        };
+        targets.retain(|(_, index)| *index >= earliest_index);
+        let chosen = targets.choose(&mut self.world.rng).copied();
+        notes.count(chosen.map_or(Rescue::Restore, |_| rescue).name());
+        let Some((until, kept_index)) = chosen.or_else(|| archive.latest()) else {
+            notes.violation("restore_succeeds", "the last backup is gone");
+            return None;
+        };
+        let (command, failures) = (Offline::Restore(cluster_id, until), self.bucket.failures());
+        if self.world.rng.random_ratio(1, 3) {
+            self.bucket.degrade();
+        }
+        self.world.hosts[at].wipe();
+        let mut result = self.run_offline(at, command)?;
+        self.bucket.heal();
+        if result.is_err() && self.bucket.failures() > failures {
+            notes.count("restores repeated after an error of the bucket");
+            self.world.hosts[at].wipe();
+            result = self.run_offline(at, command)?;
+        }
+        let failed = |error| notes.violation("restore_succeeds", format_args!("{error:#}"));
+        let report = result.map_err(failed).ok()?;
+        if report.restored_index != kept_index {
+            let index = report.restored_index;
+            notes.violation(
+                "restore_stops_at_its_point",
+                format_args!("until {until} is through {kept_index}, but it stopped at {index}"),
+            );
+        }
+        Some(Rescued {
+            at,
+            report,
+            kept_index,
+        })
+    }
+
+    /// Recovers the most advanced of the `survivors`.
+    fn recover(&mut self, survivors: &[usize], learner: Option<usize>) -> Option<Rescued> {
+        let notes = self.world.notes.clone();
+        let failed =
+            |error: anyhow::Error| notes.violation("recovery_succeeds", format_args!("{error:#}"));
+        let surveyed = survivors
+            .iter()
+            .map(|at| Ok((self.world.hosts[*at].survey()?, *at)));
+        let surveyed: anyhow::Result<Vec<_>> = surveyed.collect();
+        let (_, at) = surveyed.map_err(failed).ok()?.into_iter().max()?;
+        let kept_index = self.world.watch.committed_on(&self.world.hosts[at]);
+        let report = self
+            .run_offline(at, Offline::Recover)?
+            .map_err(failed)
+            .ok()?;
+        if report.restored_index < kept_index {
+            let index = report.restored_index;
+            notes.violation(
+                "recovery_keeps_the_log",
+                format_args!("the node had {kept_index} committed entries, and kept {index}"),
+            );
+        }
+        notes.count(match Some(at) == learner {
+            true => Rescue::RecoverLearner.name(),
+            false => Rescue::RecoverVoter.name(),
+        });
+        Some(Rescued {
+            at,
+            report,
+            kept_index,
+        })
+    }
+
+    /// Runs a command on a machine that is off. It then loses power, so that only what the command synced remains.
+    fn run_offline(&mut self, at: usize, command: Offline) -> Option<anyhow::Result<LossReport>> {
+        let (machine, name) = (self.machines[at].clone(), &self.world.hosts[at].name);
+        self.world
+            .notes
+            .line(format_args!("{name} runs {command:?}"));
+        machine.schedule(command);
+        self.world.switch_on(at);
+        self.wait_for("restore_succeeds", |_| machine.has_result())?;
+        self.world.switch_off(at, Down::PowerLost);
+        machine.take_result()
+    }
+}

@@ -1,0 +1,117 @@
+//! What happens in a run with disasters. The kinds take turns by seed, so that a short sweep has them all.
+
+use crate::{bucket, drill};
+use ordo_backup::Retention;
+use ordo_node::config::BackupConfig;
+use ordo_oracle::disaster::Plan;
+use rand::Rng;
+use rand::rngs::StdRng;
+use std::time::Duration;
+
+pub(super) const SECOND_DISASTERS: &str = "second disasters";
+pub(super) const OLD_NODES: &str = "returns of old nodes";
+pub(super) const GAPS: &str = "gaps in the archive";
+
+/// Events that a sweep must have seen to mean anything.
+pub(crate) const COVERAGE: &[&str] = &[
+    Rescue::Restore.name(),
+    Rescue::RestoreUntilIndex.name(),
+    Rescue::RestoreUntilTime.name(),
+    Rescue::RecoverVoter.name(),
+    Rescue::RecoverLearner.name(),
+    SECOND_DISASTERS,
+    OLD_NODES,
+    GAPS,
+    bucket::LOST_RESPONSES,
+    drill::LOSSES,
+    drill::KEYS_KEPT,
+    drill::RECEIVERS_AHEAD,
+];
+
+/// How the operator gets a new cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Rescue {
+    /// All nodes are destroyed, and as much as possible is restored.
+    Restore,
+    /// The same, through a random log index.
+    RestoreUntilIndex,
+    /// The same, through a random time.
+    RestoreUntilTime,
+    /// One voter survives, and perhaps a non-voting member.
+    RecoverVoter,
+    /// Only a non-voting member survives.
+    RecoverLearner,
+}
+
+impl Rescue {
+    const fn nth(n: u64) -> Self {
+        match n % 5 {
+            0 => Self::Restore,
+            1 => Self::RestoreUntilIndex,
+            2 => Self::RestoreUntilTime,
+            3 => Self::RecoverVoter,
+            _ => Self::RecoverLearner,
+        }
+    }
+
+    /// Name in counts.
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Restore => "restores",
+            Self::RestoreUntilIndex => "restores until an index",
+            Self::RestoreUntilTime => "restores until a time",
+            Self::RecoverVoter => "recoveries of a voter",
+            Self::RecoverLearner => "recoveries of a non-voting member",
+        }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Script {
+    /// One for each disaster.
+    pub(super) rescues: Vec<Rescue>,
+    /// The bucket is down for longer than the first cluster keeps its log.
+    pub(super) has_gap: bool,
+    /// Nodes of the old cluster come back after each release.
+    pub(super) old_nodes_return: bool,
+    /// The first cluster is at feature level 2.
+    pub(super) founds_earlier: bool,
+    pub(super) backup: BackupConfig,
+    pub(super) load: Plan,
+}
+
+impl Script {
+    pub(super) fn draw(seed: u64, interfaces: Option<u32>, rng: &mut StdRng) -> Self {
+        let mut rescues = vec![Rescue::nth(seed)];
+        rescues.extend(seed.is_multiple_of(3).then(|| Rescue::nth(seed / 3 + 1)));
+        let has_gap = seed % 4 == 1;
+        let unarchived_bytes = if has_gap { 64 << 10 } else { 1 << 30 };
+        Self {
+            rescues,
+            has_gap,
+            old_nodes_return: seed.is_multiple_of(2),
+            founds_earlier: rng.random_ratio(1, 4),
+            backup: BackupConfig {
+                interval_ms: rng.random_range(2_000..20_000),
+                archive_interval_ms: rng.random_range(100..3_000),
+                archive_bytes: rng.random_range(4 << 10..=unarchived_bytes.min(256 << 10) / 2),
+                unarchived_bytes,
+                rate_bytes: rng.random_range(256 << 10..4 << 20),
+                retention: Retention {
+                    keep: rng.random_ratio(1, 3).then_some(2),
+                    keep_for_ms: None,
+                },
+                // The bucket replaces it.
+                ..BackupConfig::to_directory("/simulated")
+            },
+            load: Plan {
+                seed: rng.random(),
+                interfaces: interfaces.map_or(4, |count| count as usize),
+                workers: rng.random_range(1..=2),
+                payload_bytes: rng.random_range(100..300),
+                pace: Duration::from_millis(rng.random_range(200..500)),
+                patience: Duration::from_secs(120),
+            },
+        }
+    }
+}
