@@ -19,7 +19,7 @@ mod watch;
 
 pub use access::{AccessList, GrantRow, TOKEN_PREFIX, TokenRow};
 pub use audit::{Account, AuditRow, ExportedAuditRow};
-pub use backup::{BackupList, CreatedBackup, PrunedBackups};
+pub use backup::{BackupList, CreatedBackup, PrunedBackups, verification};
 pub use certificate::CertificateCard;
 pub use cluster::{Answers, Reclaimed, Status};
 pub use context::ContextRow;

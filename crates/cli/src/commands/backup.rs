@@ -1,8 +1,9 @@
 //! `ordo backup`.
 
 mod create;
-pub mod progress;
+mod progress;
 pub mod repository;
+mod verify;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -31,6 +32,11 @@ pub enum Command {
     Create(create::Args),
     /// List the backups, the archived log and the points in time that can be restored. Needs no key and no cluster.
     List(Source),
+    /// Check that a backup can be restored. Needs no cluster.
+    ///
+    /// It downloads and loads the backup, replays the archived log after it, checks the state's invariants, and reads
+    /// every pending message and dead letter. The exit status is 1 if anything is damaged or the archive has a gap.
+    Verify(verify::Args),
     /// Delete old backups, and the files and archived log that only they need. Needs no key and no cluster.
     ///
     /// A backup is kept if either option keeps it, and the newest is always kept. It is safe to interrupt a prune, and
@@ -73,6 +79,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
     match command {
         Command::Create(args) => create::run(global, args).await,
         Command::List(source) => list(output, &source).await,
+        Command::Verify(args) => verify::run(output, args).await,
         Command::Prune(args) => prune(output, args).await,
         Command::Keygen(args) => keygen(output, &args),
     }

@@ -2,9 +2,11 @@
 
 use ordo_backup::{Created, Gap, Inventory, Manifest, Pruned, Span};
 use ordo_client::Uuid;
+use ordo_node::restore::Verification;
 use serde::Serialize;
 
 use super::{bytes, time};
+use crate::escape;
 use crate::output::{self, Row};
 
 /// A backup.
@@ -304,6 +306,37 @@ impl PrunedBackups {
         );
         lines(each.chain([total]))
     }
+}
+
+/// Formats the result of a verification.
+pub fn verification(found: &Verification) -> String {
+    let replayed = format!(
+        "to index {}, at {}",
+        found.last_index,
+        time(found.last_time_ms)
+    );
+    let problems = found
+        .problems
+        .iter()
+        .map(|it| escape::one_line(it).into_owned());
+    let problems = match found.problems.is_empty() {
+        true => "none".to_owned(),
+        false => lines(problems),
+    };
+    output::properties(&[
+        (
+            "backup",
+            format!("{} (index {})", found.backup, found.backup_index),
+        ),
+        ("cluster", found.cluster_id.to_string()),
+        ("replayed", replayed),
+        ("incarnation", found.incarnation.to_string()),
+        ("feature level", found.feature_level.to_string()),
+        ("interfaces", found.interfaces.to_string()),
+        ("pending messages", found.pending_messages.to_string()),
+        ("dead letters", found.dead_letters.to_string()),
+        ("problems", problems),
+    ])
 }
 
 fn counted(count: u64, noun: &str) -> String {

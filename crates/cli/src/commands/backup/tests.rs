@@ -71,6 +71,20 @@ async fn errors_of_a_repository_have_their_exit_statuses() {
     }
 }
 
+#[tokio::test]
+async fn a_failed_verification_leaves_its_work_directory_empty() {
+    let [from, work] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    fs::create_dir(from.path().join(Uuid::nil().to_string())).unwrap();
+    let [from, work] = [&from, &work].map(|it| it.path().to_str().unwrap());
+    let (status, text) = failure(&["verify", "--from", from, "--work-dir", work]).await;
+    assert!(status == 3 && text.contains("no finished backup"), "{text}");
+
+    let missing = format!("{work}/missing");
+    let (status, text) = failure(&["verify", "--from", from, "--work-dir", &missing]).await;
+    assert!(status == 2 && text.contains("--work-dir"), "{text}");
+    assert_eq!(fs::read_dir(work).unwrap().count(), 0);
+}
+
 #[test]
 fn a_prune_needs_a_retention_and_a_rate_has_a_minimum() {
     let parses = |line: &str| Cli::try_parse_from(line.split(' ')).is_ok();
