@@ -22,7 +22,7 @@ mod watch;
 pub use access::{AccessList, GrantRow, TOKEN_PREFIX, TokenRow};
 pub use audit::{Account, AuditRow, ExportedAuditRow};
 pub use audit_cursor::AuditCursor;
-pub use backup::{BackupList, CreatedBackup, PrunedBackups};
+pub use backup::{BackupList, CreatedBackup, PrunedBackups, verification};
 pub use certificate::CertificateCard;
 pub use cluster::{Answers, Reclaimed, Status};
 pub use context::ContextRow;
