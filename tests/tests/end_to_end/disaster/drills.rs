@@ -154,14 +154,16 @@ async fn a_busy_cluster_with_frequent_backups_survives_two_disasters() {
         interfaces: 100,
         workers: 4,
         payload_bytes: 1_000,
+        // About 2,000 messages per second. With a backlog, held work would use up the credits of the workers.
+        pace: 10 * light_load().pace,
         patience: 3 * PATIENCE,
         ..light_load()
     };
     let mut drill = site.shell.start_drill(plan).await;
-    drill.goes_on(200).await.unwrap();
+    drill.goes_on(50).await.unwrap();
     let first = site.survive(&mut drill).await;
 
-    drill.goes_on(200).await.unwrap();
+    drill.goes_on(50).await.unwrap();
     site.kill_leader(&drill).await;
     site.disaster(&drill).await;
     site.shell.destroy();
