@@ -269,11 +269,11 @@ impl Log {
             node_id: point.node_id,
             committed: true,
         };
-        // A failure is read from the log below.
+        // The log records a failure of any of these steps.
         log.save_vote(vote, Box::new(drop));
         log.purge(point)?;
         while writer.step() == Step::Worked {}
-        writer.write_marker();
+        let _ = writer.write_marker();
         log.close();
         log.failure().map_or(Ok(()), Err)
     }

@@ -117,8 +117,8 @@ fn membership(peers: &[PeerConfig]) -> Membership {
         public: it.public.clone(),
         storage_id: Uuid::from_u128(it.node_id.into()),
     };
-    let nodes = peers.iter().map(|it| (it.node_id, member(it)));
-    Membership::new(vec![BTreeSet::from([1, 2, 3])], nodes.collect()).unwrap()
+    let nodes: BTreeMap<_, _> = peers.iter().map(|it| (it.node_id, member(it))).collect();
+    Membership::new(vec![BTreeSet::from([1, 2, 3])], nodes).unwrap()
 }
 
 /// Four nodes at addresses that are never dialed.
