@@ -61,6 +61,9 @@ pub async fn verify(
         }
         plan => plan?,
     };
+    if backup.is_none() {
+        problems.extend(archive::warnings(&inventory, &plan));
+    }
     reader.check_key(&plan.manifest)?;
     let bytes = plan.manifest.bytes();
     if let Some(free) = disk_free_bytes(work_dir).ok().filter(|free| *free < bytes) {
