@@ -210,7 +210,9 @@ async fn draw(watch: Watch, mut signals: Signals) {
 /// Gives an error its exit status.
 pub fn failed(error: RestoreError) -> anyhow::Error {
     match error {
-        RestoreError::Config(_) | RestoreError::Directory(IdentityError::OtherNode { .. }) => {
+        RestoreError::Config(_)
+        | RestoreError::Invalid(_)
+        | RestoreError::Directory(IdentityError::OtherNode { .. }) => {
             UsageError(error.to_string()).into()
         }
         RestoreError::NotFound(text) => NotFound(text).into(),

@@ -10,6 +10,9 @@ pub enum RestoreError {
     /// The node's configuration cannot be used.
     #[error("invalid configuration:\n{0}")]
     Config(ConfigErrors),
+    /// An argument is beyond its limit.
+    #[error("{0}")]
+    Invalid(String),
     /// The data directory, or the requested point in time, does not exist.
     #[error("{0}")]
     NotFound(String),

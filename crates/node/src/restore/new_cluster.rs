@@ -12,6 +12,7 @@ use crate::level::{self, SUPPORTED};
 use crate::resources::disk_space::DiskLimits;
 use crate::serve::Seams;
 use ordo_backup::{Claim, Repository};
+use ordo_core::limits::{ACTOR_BYTES_MAX, RESTORES_MAX};
 use ordo_core::{
     Command, FeatureLevel, Incarnation, Production, RaiseLevel, Restore, Rules, RunPosition,
     WallTime,
@@ -99,6 +100,12 @@ impl<'a> NewCluster<'a> {
         options: &'a Options,
         seams: Seams,
     ) -> Result<Self, RestoreError> {
+        if options.actor.len() > ACTOR_BYTES_MAX {
+            return Err(RestoreError::Invalid(format!(
+                "--actor is {} bytes long; the limit is {ACTOR_BYTES_MAX}",
+                options.actor.len()
+            )));
+        }
         let rng = Mutex::new(seams.rng());
         let (peer, public) = addresses(config).map_err(RestoreError::Config)?;
         Ok(Self {
@@ -205,8 +212,7 @@ impl<'a> NewCluster<'a> {
         replica.apply(entries).await?;
         if replica.query(|view| view.state.incarnation()).await? != incarnation {
             return Err(RestoreError::Conflict(format!(
-                "the state cannot begin a new incarnation: the limit is {} restores in a cluster's history",
-                ordo_core::limits::RESTORES_MAX
+                "the state cannot begin a new incarnation: the limit is {RESTORES_MAX} restores in a cluster's history"
             )));
         }
         replica.take_snapshot().await?;
