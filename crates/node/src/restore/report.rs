@@ -206,7 +206,7 @@ fn next_steps(config: &Config, serve_command: &str) -> Vec<NextStep> {
             "ordo held",
         ),
         step(
-            "Release ingest, and have senders resend",
+            "Stop the senders, so that new messages do not overtake lost ones; release ingest, and have them resend",
             "ordo interface release --all --ingest",
         ),
         step(
