@@ -201,10 +201,11 @@ impl S3Server {
         let attempt = async || {
             let mut stream = TcpStream::connect(self.address(part)).await.ok()?;
             stream.write_all(request.as_bytes()).await.ok()?;
-            let mut response = Vec::new();
-            let read = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut response));
+            // The S3 port leaves the connection open.
+            let mut status = [0; 11];
+            let read = tokio::time::timeout(PATIENCE, stream.read_exact(&mut status));
             read.await.ok()?.ok()?;
-            response.starts_with(b"HTTP/1.1 20").then_some(())
+            (&status == b"HTTP/1.1 20").then_some(())
         };
         within(PATIENCE, attempt).await.with_context(|| {
             let log = std::fs::read_to_string(self.path("weed.log")).unwrap_or_default();
