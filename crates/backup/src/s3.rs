@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AwsCredential, Checksum};
 use object_store::{
     BackoffConfig, Certificate, ClientOptions, RetryConfig, StaticCredentialProvider,
 };
@@ -102,6 +102,8 @@ impl S3Settings {
             .with_credentials(Arc::new(StaticCredentialProvider::new(credential)))
             .with_bucket_name(bucket)
             .with_region(self.region.as_deref().unwrap_or(REGION_DEFAULT))
+            // Object Lock requires a checksum. The signature already needs this digest, so it is computed only once.
+            .with_checksum_algorithm(Checksum::SHA256)
             .with_retry(RETRY)
             .with_client_options(self.client_options()?);
         if let Some(url) = &self.endpoint {

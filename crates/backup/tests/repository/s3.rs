@@ -91,6 +91,15 @@ async fn a_refusal_is_repeated_without_secrets() {
 }
 
 #[tokio::test]
+async fn uploads_have_a_checksum() {
+    let (repository, requests) = mock(|_| Some((200, ""))).await;
+    let (writer, _) = plain(&repository);
+    writer.append(entries(1, 1)).await.unwrap();
+    let requests = requests.lock().unwrap();
+    assert!(requests[0].contains("\nx-amz-checksum-sha256: "));
+}
+
+#[tokio::test]
 async fn a_failing_server_is_tried_a_few_times() {
     let error_of = async |answer| {
         let (repository, requests) = mock(move |_| answer).await;
