@@ -83,6 +83,9 @@ pub enum Error {
         first: u64,
         last: u64,
     },
+    /// A segment of the archive is missing, truncated or damaged. The entries through `until` were read.
+    #[error("{cause}: use --until {until} to stop before this segment")]
+    Segment { cause: Box<Error>, until: u64 },
     /// The snapshot could not be read, or differs from its description.
     #[error("cannot read {file} of the snapshot")]
     Source {
@@ -125,6 +128,17 @@ impl Error {
         Self::Truncated {
             object: object.to_owned(),
             bytes,
+        }
+    }
+
+    /// Adds the index at which a restore can stop, if a segment cannot be read because of its own state.
+    pub(crate) fn in_segment_after(self, until: u64) -> Self {
+        match self {
+            Self::Missing { .. } | Self::Truncated { .. } | Self::Damaged { .. } => Self::Segment {
+                cause: Box::new(self),
+                until,
+            },
+            other => other,
         }
     }
 

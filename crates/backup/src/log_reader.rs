@@ -55,7 +55,7 @@ impl LogReader {
                 Ok(entries) => entries,
                 Err(error) => {
                     self.stop_fetching();
-                    return Err(error);
+                    return Err(error.in_segment_after(self.index));
                 }
             };
             self.fetching.pop_front();

@@ -49,10 +49,10 @@ async fn a_truncated_extended_flipped_or_missing_object_is_named() {
             }
             for place in [0, 50, length / 2, length - 1] {
                 let error = error_with(&reader, path, |it| it[place] ^= 1).await;
-                assert!(matches!(error, Error::Damaged { .. }), "{place}: {error}");
+                assert_says(&error, &["is damaged"]);
             }
             let error = error_with(&reader, path, |it| it.push(b' ')).await;
-            assert!(matches!(error, Error::Damaged { .. }), "{error}");
+            assert_says(&error, &["is damaged"]);
         }
         restore(&reader).await.unwrap();
 
@@ -61,6 +61,29 @@ async fn a_truncated_extended_flipped_or_missing_object_is_named() {
         let error = restore(&reader).await.unwrap_err();
         assert_says(&error, &[path.to_str().unwrap(), "is missing"]);
     }
+}
+
+#[tokio::test]
+async fn a_damaged_or_missing_segment_names_the_last_index_that_can_be_restored() {
+    let (directory, repository) = in_directory();
+    let (writer, reader) = plain(&repository);
+    small_backup(&writer, 1).await;
+    archive(&writer, &[(2, 5), (4, 8)]).await;
+    let log = objects(&directory, "log");
+    let error = error_with(&reader, &log[0], |it| it.push(0)).await;
+    assert_says(&error, &["is damaged", "--until 1 "]);
+    edit(&log[1], |it| it.truncate(30));
+    let error = restore(&reader).await.unwrap_err();
+    assert_says(&error, &["is truncated", "--until 5 "]);
+    let replayed = replay(&reader, None, Until::Index(5)).await;
+    assert_eq!(replayed.unwrap(), entries(2, 5));
+
+    let inventory = reader.folder().inventory().await.unwrap();
+    fs::remove_file(&log[1]).unwrap();
+    let mut entries = reader.log(&inventory.plan(None, Until::End).unwrap());
+    entries.next().await.unwrap();
+    let error = entries.next().await.unwrap_err();
+    assert_says(&error, &["is missing", "--until 5 "]);
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use ordo_node::config::{Config, Overrides};
 use ordo_node::identity::IdentityError;
 use ordo_node::restore::{self, LossReport, Options, Phase, REPORT_FILE, RestoreError, Watch};
 
-use super::backup::repository::{Key, Source};
+use super::backup::repository::{ConfiguredSource, Key};
 use super::shutdown::Signals;
 use crate::args::Global;
 use crate::exit::{Conflict, NotFound, UsageError};
@@ -32,7 +32,7 @@ const REDRAW_EVERY: Duration = Duration::from_millis(100);
 )]
 pub struct Args {
     #[command(flatten)]
-    source: Source,
+    source: ConfiguredSource,
     #[command(flatten)]
     key: Key,
     /// Restore all interfaces to this point: a time such as 2026-01-05T08:00:00Z or 2026-01-05T09:00:00+01:00, or a log
@@ -80,7 +80,7 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let config = args.target.config()?;
     let publisher = args.target.publisher(global, &config)?;
     let identities = args.key.identities()?;
-    let (repository, folder) = args.source.open().await?;
+    let (repository, folder) = args.source.open(config.backup.as_ref()).await?;
     let source = restore::Source {
         repository: &repository,
         reader: &folder.reader(identities),

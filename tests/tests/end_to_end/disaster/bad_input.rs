@@ -100,10 +100,15 @@ async fn a_damaged_backup_a_wrong_key_and_a_used_directory_are_refused() {
                 .any(|it| it == CANARY.as_bytes())
         );
     }
-    fs::remove_file(&segments[segments.len() - 2]).unwrap();
+    let segment = &segments[segments.len() - 2];
+    flip(segment, length(segment) - 20, 0).unwrap();
+    let (_, _, about_damage) = shell.run(&format!("{RESTORE} --from damaged {KEY}")).await;
+    fs::remove_file(segment).unwrap();
     refused(&shell, "damaged", KEY, 1, "has a gap").await;
     let listed = shell.json("ordo backup list --from damaged").await;
     let until = number(&listed["gaps"][0]["first_index"]) - 1;
+    let advice = format!("--until {until} to stop before this segment");
+    assert!(about_damage.contains(&advice), "{about_damage}");
     let before_gap = format!("--from damaged {KEY} --until {until} --data-dir before-gap");
     assert_eq!(shell.restore(&before_gap).await["restored_index"], until);
 
@@ -124,8 +129,8 @@ async fn a_damaged_backup_a_wrong_key_and_a_used_directory_are_refused() {
     }
     assert!(!shell.path("node1").exists());
 
-    // The intact backup is restored, but only once into one directory.
-    let report = shell.restore(&format!("--from backups {KEY}")).await;
+    // The intact backup is restored, from the configured location, but only once into one directory.
+    let report = shell.restore(KEY).await;
     assert_eq!(report["interfaces"][0]["last_sequence"], 10, "{report}");
     let before = contents(shell.nodes.folder());
     shell.says(&restore, 4, "is not empty").await;

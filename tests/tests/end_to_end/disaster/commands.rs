@@ -127,3 +127,25 @@ async fn two_clusters_share_a_location_and_each_restore_has_its_own_incarnation(
         .await;
     assert_eq!(contents(&others), untouched);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unencrypted_backup_follows_an_encrypted_one_only_on_request() {
+    let shell = Shell::new().await;
+    shell.ok("ordo backup keygen --out key >public").await;
+    shell
+        .ok(&format!("{CREATE} --recipients-file public"))
+        .await;
+    let before = contents(&shell.path("backups"));
+    shell.says(CREATE, 4, "--unencrypted").await;
+    assert_eq!(contents(&shell.path("backups")), before);
+    let created = shell.json(&format!("{CREATE} --unencrypted")).await;
+    assert_eq!(created["keys"], json!([]));
+    shell.ok(CREATE).await;
+
+    let manifest = format!(
+        "backups/{}/backups/29990101T000000Z.json",
+        text(&created["cluster_id"])
+    );
+    shell.write(&manifest, "{");
+    shell.says(CREATE, 4, "may be encrypted").await;
+}

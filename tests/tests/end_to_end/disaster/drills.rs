@@ -239,7 +239,9 @@ async fn a_dead_s3_server_leaves_a_gap_and_a_full_backup_follows() {
     // At this rate the upload would take a minute.
     let read = "ordo_backup_read_bytes_total";
     let before = shell.metric(read).await;
-    let create = format!("ordo backup create --to {LOCATION} {flags} --full --rate 1MiB 2>errors");
+    let create = format!(
+        "ordo backup create --to {LOCATION} {flags} --full --unencrypted --rate 1MiB 2>errors"
+    );
     let mut create = shell.start(&create);
     eventually("the upload to be under way", async || {
         (shell.metric(read).await > before + (12 * MIB) as f64).then_some(())

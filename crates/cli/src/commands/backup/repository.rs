@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use ordo_backup::{ClusterFolder, Error, Identities, Location, Repository, S3Settings};
 use ordo_client::Uuid;
+use ordo_node::config::BackupConfig;
 
-use crate::exit::Exit;
+use crate::exit::{Exit, UsageError};
 
 /// The backups of one cluster.
 #[derive(Debug, clap::Args)]
@@ -15,6 +16,24 @@ pub struct Source {
     /// Location of the backups: a directory, or s3://bucket/prefix.
     #[arg(long, value_name = "LOCATION")]
     from: String,
+    #[command(flatten)]
+    folder: Folder,
+}
+
+/// The backups of one cluster, by default at the location in a node's configuration.
+#[derive(Debug, clap::Args)]
+pub struct ConfiguredSource {
+    /// Location of the backups: a directory, or s3://bucket/prefix. Default: backup.to in the node's configuration,
+    /// whose S3 settings are then the defaults of the --s3 options.
+    #[arg(long, value_name = "LOCATION")]
+    from: Option<String>,
+    #[command(flatten)]
+    folder: Folder,
+}
+
+/// How to find a cluster's folder at a location.
+#[derive(Debug, clap::Args)]
+struct Folder {
     /// The cluster whose backups to use. Needed if the location has those of several clusters, as it does after a
     /// restore.
     #[arg(long, value_name = "ID")]
@@ -56,7 +75,31 @@ pub struct Key {
 impl Source {
     /// Opens the repository, and finds the cluster in it.
     pub async fn open(&self) -> Result<(Repository, ClusterFolder)> {
-        let repository = self.s3.open(&self.from)?;
+        self.folder.find(self.folder.s3.open(&self.from)?).await
+    }
+}
+
+impl ConfiguredSource {
+    /// Opens the repository, and finds the cluster in it. With --from, nothing of `configured` is used.
+    pub async fn open(
+        &self,
+        configured: Option<&BackupConfig>,
+    ) -> Result<(Repository, ClusterFolder)> {
+        let s3 = &self.folder.s3;
+        let repository = match (&self.from, configured) {
+            (Some(from), _) => s3.open(from)?,
+            (None, Some(backup)) => Repository::open(&backup.to, &s3.over(backup.s3.clone()))?,
+            (None, None) => bail!(UsageError(
+                "the location of the backups is missing; pass --from, or a --config that has a [backup] section"
+                    .to_owned()
+            )),
+        };
+        self.folder.find(repository).await
+    }
+}
+
+impl Folder {
+    async fn find(&self, repository: Repository) -> Result<(Repository, ClusterFolder)> {
         let folder = repository.find_cluster(self.cluster_id).await?;
         Ok((repository, folder))
     }
@@ -65,14 +108,19 @@ impl Source {
 impl S3 {
     /// Opens a location. It is parsed here because the argument parser would repeat a URL with a password.
     pub fn open(&self, location: &str) -> Result<Repository> {
-        let settings = S3Settings {
-            endpoint: self.s3_endpoint.clone(),
-            region: self.s3_region.clone(),
-            credentials_file: self.s3_credentials_file.clone(),
-            ca: self.s3_ca.clone(),
-            allow_http: self.s3_allow_http,
-        };
+        let settings = self.over(S3Settings::default());
         Ok(Repository::open(&location.parse::<Location>()?, &settings)?)
+    }
+
+    /// Replaces those of the defaults for which an option is given.
+    fn over(&self, defaults: S3Settings) -> S3Settings {
+        S3Settings {
+            endpoint: self.s3_endpoint.clone().or(defaults.endpoint),
+            region: self.s3_region.clone().or(defaults.region),
+            credentials_file: (self.s3_credentials_file.clone()).or(defaults.credentials_file),
+            ca: self.s3_ca.clone().or(defaults.ca),
+            allow_http: self.s3_allow_http || defaults.allow_http,
+        }
     }
 }
 
@@ -98,6 +146,7 @@ pub fn exit_of(error: &anyhow::Error) -> Option<Exit> {
         | Error::Truncated { .. }
         | Error::Damaged { .. }
         | Error::NewerFormat { .. }
+        | Error::Segment { .. }
         | Error::Gap { .. } => Exit::Failure,
         // The node's answer decides.
         Error::Source { .. } => return None,

@@ -94,3 +94,37 @@ fn a_prune_needs_a_retention_and_a_rate_has_a_minimum() {
     assert!(!parses("ordo backup create --to x --rate 0"));
     assert!(parses("ordo backup create --to x --rate 1k"));
 }
+
+#[tokio::test]
+async fn a_restore_without_from_uses_the_configured_bucket() {
+    let directory = tempfile::tempdir().unwrap();
+    let root = directory.path().to_str().unwrap();
+    let config = format!("{root}/node.toml");
+    let restore = async |section: &str, flags: &[&str]| {
+        let text = format!("node_id = 1\ndata_dir = \"{root}/data\"\n{section}");
+        fs::write(&config, text).unwrap();
+        let words = [&["ordo", "restore", "--config", &config], flags].concat();
+        let cli = Cli::try_parse_from(words).unwrap();
+        let Command::Restore(args) = cli.command else {
+            panic!("not a restore")
+        };
+        let restored = crate::commands::restore::run(&cli.global, args).await;
+        format!("{:#}", restored.unwrap_err())
+    };
+    assert!(restore("", &[]).await.contains("pass --from"));
+
+    // Neither credentials file exists, so no request is sent.
+    let bucket = format!(
+        "[backup]\nto = \"s3://bucket\"\n[backup.s3]\nendpoint = \"http://127.0.0.1:1\"\n\
+         credentials_file = \"{root}/configured\"\n"
+    );
+    let given = format!("{root}/given");
+    for (flags, part) in [
+        (&[][..], "/configured"),
+        (&["--s3-credentials-file", &given], "/given"),
+        (&["--from", root], "has no backups"),
+    ] {
+        let text = restore(&bucket, flags).await;
+        assert!(text.contains(part), "{text}");
+    }
+}
