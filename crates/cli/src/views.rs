@@ -34,7 +34,7 @@ pub use message::{Event, HistoryRow, Message, MessageRow};
 pub use order::{ItemRow, OrderRow};
 pub use refusal::RefusalRow;
 pub use restore::{loss_report, recovery, survey};
-pub use restored::{Selection, release_command};
+pub use restored::{Selection, release_command, shorten_receivers_ahead};
 pub use watch::WatchEvent;
 
 use chrono::DateTime;

@@ -1,5 +1,6 @@
 //! `ordo delivery`.
 
+mod ahead;
 mod received;
 
 use anyhow::Result;
@@ -20,7 +21,8 @@ pub enum Command {
     /// Record that a receiver already has every message through a sequence or control id, so that they are not sent.
     ///
     /// Use this after a restore, before delivery is released, for a receiver that has no position (MLLP) or is ahead.
-    /// Messages that are not yet released still pass their stages. To send a message after all, use `ordo resend`.
+    /// Messages that are not yet released still pass their stages. A message that the receiver saw only as a skip marker,
+    /// or refused, then counts as delivered too, and needs `ordo resend`.
     Received(received::Args),
 }
 

@@ -7,7 +7,7 @@ use ordo_client::proto::{Held, Interface};
 
 use crate::args::Global;
 use crate::output::{self, Output};
-use crate::views::{HeldRow, is_of_key};
+use crate::views::{HeldRow, is_of_key, shorten_receivers_ahead};
 
 #[derive(Debug, clap::Args)]
 pub struct Args {
@@ -18,7 +18,7 @@ pub struct Args {
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
     let admin = global.admin()?;
-    let held = admin.all_held(&args.prefix).await?;
+    let mut held = admin.all_held(&args.prefix).await?;
     let interfaces = admin.all_interfaces(&args.prefix).await?;
     if interfaces.is_empty() && !args.prefix.is_empty() {
         output::note(&format!("no interface name starts with {:?}", args.prefix));
@@ -26,21 +26,21 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let has_holds = held
         .iter()
         .any(|held| held.expired_orders == 0 && held.ahead.is_none());
-    let has_receivers_ahead = held.iter().any(|held| held.ahead.is_some());
     let restore = HeldRow::of_restore(&args.prefix, &interfaces);
     let dead_letters = dead_letter_rows(&held, interfaces);
+    let output = Output::new(global.output);
+    let about_receivers = match output.is_json() {
+        true => None,
+        false => shorten_receivers_ahead(&mut held, &args.prefix),
+    };
     let rows = held.into_iter().map(HeldRow::from).chain(dead_letters);
     let rows = restore.into_iter().chain(rows);
-    let output = Output::new(global.output);
     output.rows(
         &rows.collect::<Vec<_>>(),
         "nothing is waiting for an operator",
     )?;
-    if has_receivers_ahead && !output.is_json() {
-        output::line(
-            "\n`received` leaves out what the receiver already has; `resume` sends it again. Lost messages that \
-             their senders resend get new sequences, and reach the receiver a second time.",
-        )?;
+    if let Some(text) = about_receivers {
+        output::line(&format!("\n{text}"))?;
     }
     if !has_holds || output.is_json() {
         return Ok(());

@@ -4,7 +4,7 @@ use ordo_client::proto;
 use serde::Serialize;
 
 use super::held::decide_message;
-use super::restored::Ahead;
+use super::restored::{Ahead, RECEIVED_CAVEAT};
 use super::{span, time, word};
 use crate::output::{Row, table};
 use crate::values::on_failure_text;
@@ -202,7 +202,7 @@ impl Destination {
             let [received, resume] = ahead.commands(interface, name);
             return Some(format!(
                 "{name} is held because {}\nto leave out what the receiver has:\n  {received}\n\
-                 to send everything from #{head} on:\n  {resume}",
+                 to send everything from #{head} on:\n  {resume}\n{RECEIVED_CAVEAT}",
                 ahead.sentence()
             ));
         }

@@ -623,6 +623,7 @@ pub(super) mod tests {
             "3 sequences that the cluster has lost",
             "ordo delivery received rad --destination default --through 9",
             "ordo delivery resume rad --destination default",
+            "counts as delivered, and needs `ordo resend`",
         ] {
             assert!(below.contains(part), "{below}");
         }

@@ -7,12 +7,28 @@ use super::counted;
 use super::held::destination_option;
 use crate::values::shell_word;
 
+/// Most receivers that are ahead in the table of `ordo held`.
+const AHEAD_SHOWN_MAX: usize = 10;
+/// Goes with every suggestion of `ordo delivery received`.
+pub(super) const RECEIVED_CAVEAT: &str = "After `received`, a message that the receiver saw only as a skip marker, or \
+                                          refused, counts as delivered, and needs `ordo resend`.";
+
 /// The interfaces that a command names.
 #[derive(Clone, Copy)]
 pub enum Selection<'a> {
     Name(&'a str),
     /// All of them if it is empty.
     Prefix(&'a str),
+}
+
+impl Selection<'_> {
+    fn arguments(self) -> String {
+        match self {
+            Self::Name(name) => name.to_owned(),
+            Self::Prefix("") => "--all".to_owned(),
+            Self::Prefix(prefix) => format!("--prefix {}", shell_word(prefix)),
+        }
+    }
 }
 
 /// The command that releases what is held; `None` if nothing is.
@@ -23,12 +39,43 @@ pub fn release_command(selection: Selection<'_>, ingest: bool, delivery: bool) -
         (false, true) => "--delivery",
         (true, true) => "--ingest --delivery",
     };
-    let interfaces = match selection {
-        Selection::Name(name) => name.to_owned(),
-        Selection::Prefix("") => "--all".to_owned(),
-        Selection::Prefix(prefix) => format!("--prefix {}", shell_word(prefix)),
-    };
+    let interfaces = selection.arguments();
     Some(format!("ordo interface release {interfaces} {holds}"))
+}
+
+/// Removes all but the first few receivers that are ahead from the holds of a prefix. Returns the text for below the
+/// table, if there are any.
+pub fn shorten_receivers_ahead(held: &mut Vec<proto::Held>, prefix: &str) -> Option<String> {
+    let (mut count, mut related) = (0, 0);
+    held.retain(|held| {
+        let Some(ahead) = held.ahead else {
+            return true;
+        };
+        count += 1;
+        related += u64::from(!ahead.unrelated);
+        count <= AHEAD_SHOWN_MAX
+    });
+    if count == 0 {
+        return None;
+    }
+    let mut lines = Vec::new();
+    if count > AHEAD_SHOWN_MAX {
+        lines.push(format!(
+            "{count} receivers are ahead, and the first {AHEAD_SHOWN_MAX} are shown; give a prefix to see others, or \
+             -o json to see all."
+        ));
+    }
+    lines.push(format!(
+        "`received` leaves out what the receiver already has; `resume` sends it again. Lost messages that their \
+         senders resend get new sequences, and reach the receiver a second time.\n{RECEIVED_CAVEAT}"
+    ));
+    if related > 1 {
+        lines.push(format!(
+            "To run the suggested `received` for {related} receivers at once:\n  ordo delivery received {} --ahead",
+            Selection::Prefix(prefix).arguments()
+        ));
+    }
+    Some(lines.join("\n"))
 }
 
 /// Where a restore ended an incarnation of an interface.
@@ -113,5 +160,35 @@ impl Ahead {
             format!("ordo delivery received {interface}{destination} --through {through}"),
             format!("ordo delivery resume {interface}{destination}"),
         ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn thousands_of_receivers_that_are_ahead_are_a_few_rows_and_one_command() {
+        let ahead = |number| proto::Held {
+            ahead: Some(proto::ReceiverAhead {
+                unrelated: number < 3,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let mut held: Vec<_> = (0..25_000).map(ahead).collect();
+        held.push(proto::Held::default());
+        let text = shorten_receivers_ahead(&mut held, "lab/").unwrap_or_default();
+        assert_eq!(held.len(), AHEAD_SHOWN_MAX + 1);
+        for part in [
+            "25000 receivers are ahead",
+            "for 24997 receivers",
+            "ordo delivery received --prefix lab/ --ahead",
+            "skip marker",
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
+        let mut other = held.split_off(AHEAD_SHOWN_MAX);
+        assert_eq!(shorten_receivers_ahead(&mut other, ""), None);
     }
 }

@@ -1,9 +1,10 @@
-//! After a restore: a receiver without a position, and the cursors of watches.
+//! After a restore: receivers that are ahead or have no position, and the cursors of watches.
 
-use super::text;
+use super::{list, text};
 use crate::shell::Shell;
 use bytes::Bytes;
 use ordo_client::Message;
+use ordo_tests::eventually;
 use ordo_tests::load::{consume, id, send};
 use ordo_tests::mllp::{Sender, framed, gateway};
 use ordo_tests::scripted_lab::{ReceivedOrder, ScriptedLab, Step};
@@ -72,6 +73,63 @@ async fn an_mllp_receiver_gets_nothing_twice_once_its_last_control_id_is_given()
     shell.says("ordo audit list", 0, "received").await;
     listening.shutdown().await;
     sending.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_command_marks_all_receivers_that_are_ahead() {
+    let mut shell = Shell::new().await;
+    let names: Vec<_> = (1..=12).map(|n| format!("lab/{n}")).collect();
+    let names: Vec<_> = names.iter().map(String::as_str).collect();
+    for name in &names {
+        shell.ok(&format!("ordo interface create {name}")).await;
+        shell.fill(&[name], 1, 10).await;
+    }
+    // The backup has #1, undelivered, and each receiver then gets #1 and #2.
+    shell.ok("ordo backup create --to backups").await;
+    let cluster = shell.nodes.cluster().unwrap();
+    let _consumer = consume(&cluster, &names).unwrap();
+    for name in &names {
+        shell.fill(&[name], 1, 10).await;
+        shell.wait_delivered(name, 2).await;
+    }
+    shell.destroy();
+    shell.restore("--from backups").await;
+    shell.serve(0).await;
+    let ahead = async || {
+        let held = shell.json("ordo held").await;
+        let rows = list(&held).iter();
+        rows.filter(|row| row["ahead"].is_object()).count()
+    };
+    eventually("all positions", async || {
+        (ahead().await == 12).then_some(())
+    })
+    .await;
+    let shown = shell.ok("ordo held").await;
+    assert_eq!(shown.matches("--through 1 ").count(), 10, "{shown}");
+    assert!(shown.contains("received --all --ahead"), "{shown}");
+
+    for (arguments, status, part) in [
+        ("--all --dry-run", 0, "would mark 12 of 12 receivers"),
+        ("lab", 3, "lab"),
+        ("--prefix rad", 3, "no interface name starts with"),
+        ("lab/1", 0, "marked 1 of 1 receiver"),
+        ("--prefix lab/1", 0, "marked 3 of 3 receivers"),
+        ("--all", 0, "marked 8 of 8 receivers"),
+        ("--all", 0, "no receiver is ahead"),
+    ] {
+        let line = format!("ordo delivery received --ahead {arguments}");
+        shell.says(&line, status, part).await;
+    }
+    assert_eq!(ahead().await, 0);
+    for interface in cluster.admin().all_interfaces("").await.unwrap() {
+        let at = &interface.destinations[0];
+        assert_eq!(at.checkpoint.max(at.received_through), 1, "{interface:?}");
+    }
+    shell
+        .ok("ordo interface release --all --ingest --delivery")
+        .await;
+    shell.fill(&["lab/7"], 1, 10).await;
+    shell.wait_delivered("lab/7", 2).await;
 }
 
 /// The first event after a cursor.

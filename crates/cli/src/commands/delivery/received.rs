@@ -6,10 +6,12 @@ use ordo_client::proto::{DestinationState, FindMessagesRequest, Header};
 use ordo_client::{Admin, CallError};
 use serde_json::json;
 
+use super::ahead;
 use crate::args;
 use crate::commands::message::found;
 use crate::exit::{Conflict, NotFound, UsageError};
 use crate::output::Output;
+use crate::views::Selection;
 
 /// The header in which a gateway stores the control id.
 const CONTROL_ID: &str = "MSH-10";
@@ -17,10 +19,20 @@ const CONTROL_ID: &str = "MSH-10";
 const LISTED_MAX: u32 = 10;
 
 #[derive(Debug, clap::Args)]
-#[command(group(ArgGroup::new("last").required(true).args(["through", "control_id"])))]
+#[command(
+    group(ArgGroup::new("interfaces").required(true).args(["interface", "prefix", "all"])),
+    group(ArgGroup::new("last").required(true).args(["through", "control_id", "ahead"]))
+)]
 pub struct Args {
     /// The interface's name.
-    interface: String,
+    #[arg(value_parser = args::not_blank)]
+    interface: Option<String>,
+    /// With --ahead: the interfaces whose names start with this prefix.
+    #[arg(long, value_parser = args::not_blank, conflicts_with_all = ["through", "control_id"])]
+    prefix: Option<String>,
+    /// With --ahead: all interfaces.
+    #[arg(long, conflicts_with_all = ["through", "control_id"])]
+    all: bool,
     /// The destination's name.
     #[arg(long, value_name = "NAME", default_value = "default", value_parser = args::not_blank)]
     destination: String,
@@ -31,10 +43,25 @@ pub struct Args {
     /// (--index-header), and the search needs the role reader.
     #[arg(long, value_name = "ID", value_parser = args::not_blank)]
     control_id: Option<String>,
+    /// For every receiver that is ahead, at any destination, use the sequence that `ordo held` suggests: the last
+    /// message that it saw and the cluster still has. A receiver whose position is from another restore stays held, and
+    /// the exit status is then 4.
+    #[arg(long, conflicts_with = "destination")]
+    ahead: bool,
+    /// With --ahead: count the receivers, without changing anything.
+    #[arg(long, conflicts_with_all = ["through", "control_id"])]
+    dry_run: bool,
 }
 
 pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
-    let (interface, destination) = (&args.interface, &args.destination);
+    let selection = match &args.interface {
+        Some(name) => Selection::Name(name),
+        None => Selection::Prefix(args.prefix.as_deref().unwrap_or_default()),
+    };
+    let (Selection::Name(interface), false) = (selection, args.ahead) else {
+        return ahead::run(admin, output, selection, args.dry_run).await;
+    };
+    let destination = &args.destination;
     let through = match args.through {
         Some(through) => through,
         None => sequence_of(admin, interface, args.control_id.unwrap_or_default()).await?,
@@ -109,11 +136,36 @@ fn the_only(interface: &str, sequences: &[u64], more: bool) -> Result<u64> {
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
     use ordo_client::Refusal;
     use ordo_wire::status::Failure;
 
     use super::*;
+    use crate::cli::Cli;
     use crate::exit::Exit;
+
+    #[test]
+    fn several_interfaces_and_a_dry_run_need_ahead() {
+        for (words, is_valid) in [
+            ("rad --through 1 --destination pacs", true),
+            ("rad --ahead", true),
+            ("--all --ahead --dry-run", true),
+            ("--prefix lab/ --ahead", true),
+            ("--ahead", false),
+            ("--all", false),
+            ("--prefix= --ahead", false),
+            ("rad --all --ahead", false),
+            ("--all --through 1", false),
+            ("--prefix lab/ --control-id 1", false),
+            ("rad --through 1 --dry-run", false),
+            ("rad --through 1 --ahead", false),
+            ("rad --ahead --destination pacs", false),
+        ] {
+            let line = format!("ordo delivery received {words}");
+            let parsed = Cli::try_parse_from(line.split(' '));
+            assert_eq!(parsed.is_ok(), is_valid, "{words}");
+        }
+    }
 
     #[test]
     fn a_control_id_must_belong_to_exactly_one_message() {

@@ -1,0 +1,189 @@
+//! `ordo delivery received --ahead`.
+
+use anyhow::{Context, Result, bail, ensure};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use ordo_client::Admin;
+use ordo_client::proto::Held;
+use serde::Serialize;
+
+use crate::exit::{Conflict, NotFound};
+use crate::output::Output;
+use crate::views::{Selection, counted};
+
+/// Calls in flight. The leader commits concurrent changes together.
+const CALLS_MAX: usize = 256;
+
+/// Numbers of receivers. `ahead` is the sum of the other three.
+#[derive(Debug, Default, Serialize)]
+struct Counts {
+    dry_run: bool,
+    ahead: u64,
+    marked: u64,
+    /// Left alone, because their positions are from another restore.
+    unrelated: u64,
+    /// Not known to be marked, because a call failed.
+    unfinished: u64,
+}
+
+pub async fn run(
+    admin: &Admin,
+    output: Output,
+    selection: Selection<'_>,
+    dry_run: bool,
+) -> Result<()> {
+    let held = held_in(admin, selection).await?;
+    let mark = async |held: &Held, through| {
+        if !dry_run {
+            let (interface, destination) = (&held.interface, &held.destination);
+            let marked = admin.mark_received(interface, destination, through).await;
+            marked.with_context(|| {
+                format!(
+                    "stopped at destination {destination:?} of {interface:?}; repeat the command to continue"
+                )
+            })?;
+        }
+        Ok(())
+    };
+    let (counts, result) = mark_all(&held, mark).await;
+    let counts = Counts { dry_run, ..counts };
+    output.done(&counts.summary(), &counts)?;
+    result
+}
+
+/// Lists the holds of the interfaces. Fails if the selection matches none.
+async fn held_in(admin: &Admin, selection: Selection<'_>) -> Result<Vec<Held>> {
+    match selection {
+        Selection::Name(name) => {
+            admin.get_interface(name).await?;
+            let mut held = admin.all_held(name).await?;
+            held.retain(|held| held.interface == name);
+            Ok(held)
+        }
+        Selection::Prefix(prefix) => {
+            let held = admin.all_held(prefix).await?;
+            if held.is_empty()
+                && !prefix.is_empty()
+                && admin.all_interfaces(prefix).await?.is_empty()
+            {
+                bail!(NotFound(format!(
+                    "no interface name starts with {prefix:?}"
+                )));
+            }
+            Ok(held)
+        }
+    }
+}
+
+/// Marks each receiver that is ahead, and fails if any remains. After a failed call it only awaits those in flight.
+async fn mark_all(
+    held: &[Held],
+    mark: impl AsyncFn(&Held, u64) -> Result<()>,
+) -> (Counts, Result<()>) {
+    let (unrelated, related): (Vec<_>, Vec<_>) = (held.iter())
+        .filter_map(|held| Some((held, held.ahead?)))
+        .partition(|(_, ahead)| ahead.unrelated);
+    let mut counts = Counts {
+        ahead: (related.len() + unrelated.len()) as u64,
+        unrelated: unrelated.len() as u64,
+        ..Counts::default()
+    };
+    let mut waiting = (related.into_iter()).map(|(held, it)| mark(held, it.through_sequence));
+    let mut calls: FuturesUnordered<_> = waiting.by_ref().take(CALLS_MAX).collect();
+    let mut result = Ok(());
+    while let Some(marked) = calls.next().await {
+        counts.marked += u64::from(marked.is_ok());
+        result = result.and(marked);
+        if result.is_ok() {
+            calls.extend(waiting.next());
+        }
+    }
+    counts.unfinished = counts.ahead - counts.unrelated - counts.marked;
+    let result = result.and_then(|()| counts.check_unrelated());
+    (counts, result)
+}
+
+impl Counts {
+    fn summary(&self) -> String {
+        if self.ahead == 0 {
+            return "no receiver is ahead".to_owned();
+        }
+        format!(
+            "{} {} of {} ahead of the cluster",
+            if self.dry_run { "would mark" } else { "marked" },
+            self.marked,
+            counted(self.ahead, "receiver")
+        )
+    }
+
+    fn check_unrelated(&self) -> Result<()> {
+        ensure!(
+            self.unrelated == 0,
+            Conflict(format!(
+                "still held: {} whose position is from another restore, so the cluster cannot tell which messages it \
+                 has; see `ordo held`, check at the receiver, and give the sequence with --through",
+                counted(self.unrelated, "receiver")
+            ))
+        );
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use std::cell::{Cell, RefCell};
+
+    use ordo_client::proto::ReceiverAhead;
+
+    use super::*;
+    use crate::exit::Exit;
+
+    fn ahead(through_sequence: u64, unrelated: bool) -> Held {
+        Held {
+            ahead: Some(ReceiverAhead {
+                sequence: through_sequence + 5,
+                through_sequence,
+                unrelated,
+                ..Default::default()
+            }),
+            ..Held::default()
+        }
+    }
+
+    #[tokio::test]
+    async fn receivers_are_marked_concurrently_except_those_of_another_restore() {
+        let mut held = vec![Held::default(), ahead(7, true)];
+        held.extend((0..25_000).map(|through| ahead(through, false)));
+        let (marks, started, most) = (RefCell::new(Vec::new()), Cell::new(0), Cell::new(0));
+        let mark = async |_: &Held, through| {
+            started.set(started.get() + 1);
+            most.set(most.get().max(started.get() - marks.borrow().len()));
+            tokio::task::yield_now().await;
+            marks.borrow_mut().push(through);
+            Ok(())
+        };
+        let (counts, result) = mark_all(&held, mark).await;
+        let mut marks = marks.into_inner();
+        marks.sort_unstable();
+        assert!(marks.into_iter().eq(0..25_000));
+        assert!((2..=CALLS_MAX).contains(&most.get()), "{most:?}");
+        assert_eq!((counts.unrelated, counts.unfinished), (1, 0));
+        assert!(counts.summary().starts_with("marked 25000 of 25001 "));
+        assert_eq!(Exit::of(&result.unwrap_err()), Exit::Conflict);
+    }
+
+    #[tokio::test]
+    async fn no_call_starts_after_one_has_failed() {
+        let held: Vec<_> = (0..1_000).map(|through| ahead(through, false)).collect();
+        let mark = async |_: &Held, through| {
+            ensure!(through != 0, "no quorum");
+            Ok(())
+        };
+        let (counts, result) = mark_all(&held, mark).await;
+        assert_eq!(result.unwrap_err().to_string(), "no quorum");
+        let marked = CALLS_MAX as u64 - 1;
+        assert_eq!((counts.marked, counts.unfinished), (marked, 1_000 - marked));
+    }
+}
