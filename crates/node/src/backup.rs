@@ -49,6 +49,8 @@ pub(crate) enum BackupError {
     Silent(Duration),
     #[error("it cannot reach a leader with a quorum: {0}")]
     NoLeader(String),
+    #[error("{0}")]
+    OldLeader(String),
     #[error("it lags behind the leader, which is at log index {index}")]
     Behind { index: u64 },
     #[error("its state differs from that of the other nodes; run `ordo cluster rebuild`")]
@@ -60,6 +62,15 @@ pub(crate) enum BackupError {
 }
 
 impl BackupError {
+    /// The error for a call that the leader did not serve.
+    pub(crate) fn not_forwarded(status: &tonic::Status) -> Self {
+        let text = status.message().to_owned();
+        match status.code() {
+            tonic::Code::Unimplemented => Self::OldLeader(text),
+            _ => Self::NoLeader(text),
+        }
+    }
+
     /// The text with all causes.
     fn text(&self) -> String {
         let mut text = self.to_string();

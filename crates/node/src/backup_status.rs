@@ -51,6 +51,8 @@ struct State {
     prune_error: Option<String>,
     /// An index that is to be archived without waiting for the interval.
     wanted_index: Option<u64>,
+    /// The end of a gap that this node has seen in the repository, until it has also seen a backup after it there.
+    unchecked_gap: Option<u64>,
 }
 
 /// This node's situation, taken several times a second.
@@ -144,9 +146,26 @@ impl BackupStatus {
         self.lock().report.archive_next_index
     }
 
-    /// Notes how far the archive reaches, and the last range of entries that it lacks before that.
+    /// Notes how far this node has seen the archive reach, and the last range of entries that it lacks before that.
     pub(crate) fn archived(&self, next_index: u64, gap: Option<ArchiveGap>) {
-        self.lock().learn_archive(Some(next_index), gap);
+        let mut state = self.lock();
+        state.unchecked_gap = state.unchecked_gap.max(gap.map(|it| it.last_index));
+        state.learn_archive(Some(next_index), gap);
+    }
+
+    /// The end of a gap for which this node should look in the repository now: the reports name a backup after it,
+    /// but that may be lost, as the gap's entries are.
+    pub(crate) fn gap_to_check(&self) -> Option<u64> {
+        let state = self.lock();
+        let is_settled = !state.is_due(&self.config) && state.running_on(self.own).is_none();
+        state
+            .unchecked_gap
+            .filter(|_| is_settled && state.report.is_connected)
+    }
+
+    /// Notes that the repository has a backup after the gap that ends at `last_index`.
+    pub(crate) fn gap_checked(&self, last_index: u64) {
+        self.lock().unchecked_gap.take_if(|it| *it <= last_index);
     }
 
     /// Asks for the entries through `index` to be archived now, if this node archives.

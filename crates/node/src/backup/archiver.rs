@@ -55,6 +55,8 @@ struct Cursor {
     flushed_at: Option<Instant>,
     /// When `next` was last set.
     moved_at: Instant,
+    /// The end of the archive that the nodes reported when this node last looked for entries that it lacks.
+    reported: Option<u64>,
 }
 
 impl<'a> Archiver<'a> {
@@ -161,6 +163,7 @@ impl<'a> Archiver<'a> {
             next: self.context.rules.archive_goes_on_from(next, committed),
             flushed_at: None,
             moved_at: Instant::now(),
+            reported: None,
         }))
     }
 
@@ -205,16 +208,29 @@ impl<'a> Archiver<'a> {
         first: u64,
         leads: bool,
     ) -> Result<bool, BackupError> {
-        let known = self.status.archive_next_index();
-        if let Some(next) = known.filter(|next| *next > cursor.next) {
-            self.move_to(cursor, next);
-            return Ok(true);
-        }
         let patience = match self.status.holder_of(cursor.next) {
             Some(node_id) if node_id != self.context.config.node_id => STAND_IN_WITHIN,
             _ => exchange_time(self.context),
         };
-        if !leads || cursor.moved_at.elapsed() < patience {
+        let gives_up = leads && cursor.moved_at.elapsed() >= patience;
+        // What other nodes report is only a reason to look. They may have written to an unmounted share, or the bucket
+        // may have been rolled back.
+        let reported = self.status.archive_next_index();
+        if !gives_up && reported <= cursor.reported.max(Some(cursor.next)) {
+            return Ok(false);
+        }
+        let cursor = Cursor { reported, ..cursor };
+        let look = move |writer: Writer| async move { recorded_end(&writer, first).await };
+        let (end, last_gap) = self.uploader.run(OPERATION_WITHIN, look).await?;
+        if let Some(last) = end.filter(|last| *last >= cursor.next) {
+            self.status.archived(last + 1, last_gap);
+            self.succeeded();
+            self.move_to(cursor, last + 1);
+            return Ok(true);
+        }
+        if !gives_up {
+            self.succeeded();
+            self.cursor = Some(cursor);
             return Ok(false);
         }
         let gap = Gap {
@@ -264,16 +280,24 @@ impl<'a> Archiver<'a> {
     }
 }
 
-/// The next index to archive, and the last range that the archive lacks before it. The node's log begins at `first`.
-async fn find_end(writer: Writer, first: u64) -> Result<(u64, Option<ArchiveGap>), BackupError> {
+/// The last index that is in a segment or in a recorded gap, and the last such gap. The node's log begins at `first`.
+async fn recorded_end(
+    writer: &Writer,
+    first: u64,
+) -> Result<(Option<u64>, Option<ArchiveGap>), BackupError> {
     let folder = writer.folder();
     let end = folder.archive_end(first.saturating_sub(1)).await?;
     let gap = folder.gaps().await?.last().map(gap_to_proto);
-    if let Some(last) = end.max(gap.map(|gap| gap.last_index)) {
+    Ok((end.max(gap.map(|gap| gap.last_index)), gap))
+}
+
+/// The next index to archive, and the last range that the archive lacks before it. The node's log begins at `first`.
+async fn find_end(writer: Writer, first: u64) -> Result<(u64, Option<ArchiveGap>), BackupError> {
+    if let (Some(last), gap) = recorded_end(&writer, first).await? {
         return Ok((last + 1, gap));
     }
     // A new archive begins with the node's log, which is a gap only if the newest backup ends before that.
-    let backups = folder.backups().await?.readable;
+    let backups = writer.folder().backups().await?.readable;
     Ok(match backups.last() {
         Some(newest) => (first.min(newest.snapshot.index + 1), None),
         None => {

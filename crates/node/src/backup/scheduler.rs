@@ -59,11 +59,14 @@ impl<'a> Scheduler<'a> {
     }
 
     /// Waits until there is something to do, and this node has been the chosen one for long enough to have heard of a
-    /// better one.
+    /// better one. The node that has seen a gap checks for itself that a backup follows.
     async fn wait_for_turn(&mut self) {
         let mut chosen_at = None;
         loop {
             sleep(TICK).await;
+            if self.status.gap_to_check().is_some() {
+                return;
+            }
             let has_work = self.status.is_backup_due() || self.looked_at.elapsed() >= LOOK_EVERY;
             if !(has_work && self.status.is_chosen()) {
                 chosen_at = None;
@@ -80,11 +83,12 @@ impl<'a> Scheduler<'a> {
             let backups = writer.folder().backups().await?.readable;
             Ok(backups.last().map(last_backup))
         };
-        let newest = self.uploader.run(LOOK_WITHIN, look).await?;
         let known = self.status.last_backup();
+        let newest = self.uploader.run(LOOK_WITHIN, look).await?;
         let was_deleted = newest.map(|it| it.index) < known.map(|it| it.index);
         if let Some(newest) = newest {
             self.status.backed_up(newest);
+            self.status.gap_checked(newest.index);
         }
         if was_deleted || self.status.is_backup_due() {
             self.status.set_running(true);
@@ -99,7 +103,7 @@ impl<'a> Scheduler<'a> {
         let (context, began) = (self.context, Instant::now());
         // The backup must reach past any gap, so this node first catches up with the leader.
         let index = context.forwarder().forward(Vec::new()).await;
-        let index = index.map_err(|status| BackupError::NoLeader(status.message().to_owned()))?;
+        let index = index.map_err(|status| BackupError::not_forwarded(&status))?;
         let mut snapshot = BackupSnapshot::take(context, index).await?;
         let options = BackupOptions {
             rate: NonZeroU64::new(self.status.config.rate_bytes),
@@ -124,6 +128,7 @@ impl<'a> Scheduler<'a> {
             "a full backup was taken"
         );
         context.metrics.backup.backups.inc();
+        self.status.gap_checked(created.manifest.snapshot.index);
         self.status.backed_up(LastBackup {
             taken_at_ms: now_ms,
             ..last_backup(&created.manifest)

@@ -10,7 +10,7 @@ use ordo_core::{AccessChange, ClusterTime, Command, Entry, Reply, RunPosition, W
 use ordo_wire::internal::v1 as proto;
 use std::time::Duration;
 use tokio::time::Instant;
-use tonic::Status;
+use tonic::{Code, Status};
 
 const FORWARD_WITHIN: Duration = Duration::from_secs(2);
 
@@ -48,7 +48,8 @@ impl Forwarder {
         let mut client = self
             .peers
             .client(node_id, &member.peer, Purpose::Heartbeat)?;
-        let response = within(FORWARD_WITHIN, client.forward(request)).await?;
+        let response = within(FORWARD_WITHIN, client.forward(request)).await;
+        let response = response.map_err(|status| explained(node_id, status))?;
         Ok(response.into_inner().applied_index)
     }
 
@@ -92,6 +93,17 @@ impl Forwarder {
     }
 }
 
+/// Explains the response of a leader that does not have this call yet.
+fn explained(leader: u64, status: Status) -> Status {
+    match status.code() {
+        Code::Unimplemented => Status::unimplemented(format!(
+            "the leader, node {leader}, runs version 0.1; move leadership to an upgraded node with `ordo cluster \
+             transfer`"
+        )),
+        _ => status,
+    }
+}
+
 fn may_be_forwarded(command: &Command) -> bool {
     match command {
         Command::RecordAction(_) => true,
@@ -100,5 +112,23 @@ fn may_be_forwarded(command: &Command) -> bool {
             Command::ChangeAccess(it) if matches!(it.change, AccessChange::Recover { .. })
         ),
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::backup::BackupError;
+
+    #[test]
+    fn a_backup_says_that_the_leader_is_too_old() {
+        let text = |status| BackupError::not_forwarded(&explained(2, status)).to_string();
+        let too_old = text(Status::unimplemented(""));
+        assert!(too_old.starts_with("the leader, node 2, runs version 0.1; move leadership"));
+        let unavailable = text(Status::unavailable("timeout"));
+        assert_eq!(
+            unavailable,
+            "it cannot reach a leader with a quorum: timeout"
+        );
     }
 }

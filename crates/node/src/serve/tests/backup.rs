@@ -8,7 +8,7 @@ use ordo_backup::object_store::memory::InMemory;
 use ordo_backup::object_store::throttle::{ThrottleConfig, ThrottledStore};
 use ordo_backup::{ClusterFolder, Identities, Repository, Until, generate_key};
 use ordo_storage::decode_record;
-use ordo_wire::v1::BackupStatus;
+use ordo_wire::v1::{BackupStatus, LastBackup};
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -206,6 +206,34 @@ async fn unarchived_log_is_kept_up_to_its_limit_and_a_backup_follows_a_gap() {
     let gaps = folder.gaps().await.unwrap();
     let gaps: Vec<_> = gaps.iter().map(|gap| (gap.first, gap.last)).collect();
     assert_eq!(gaps, [(status.archived_index.unwrap() + 1, purged)]);
+    assert!(restorable_index(&folder).await >= written);
+    cluster.shutdown().await;
+}
+
+#[tokio::test]
+async fn what_only_other_nodes_report_as_archived_is_a_gap_and_a_backup_follows() {
+    let mount = Mount::new();
+    let cluster = Cluster::backed_up(1, mount.config(), None).await;
+    let is_idle = |it: &BackupStatus| it.last_backup.is_some() && it.running_on_node_id == 0;
+    cluster.until(1, "there is a backup", is_idle).await;
+    cluster.until_archived(1, cluster.write_many(1).await).await;
+
+    mount.set_works(false);
+    let written = cluster.write_many(260).await;
+    // What a former leader reports that has written to an unmounted share.
+    let context = cluster.nodes[&1].context();
+    let status = context.backups.as_ref().unwrap();
+    status.archived(written + 1, None);
+    status.backed_up(LastBackup {
+        index: written,
+        ..status.last_backup().unwrap()
+    });
+    let purged = cluster.purge().await;
+    mount.set_works(true);
+    let backups = &context.metrics.backup.backups;
+    eventually("a backup follows", || backups.get() >= 2).await;
+    let folder = cluster.repository_folder();
+    assert_eq!(folder.gaps().await.unwrap()[0].last, purged);
     assert!(restorable_index(&folder).await >= written);
     cluster.shutdown().await;
 }
