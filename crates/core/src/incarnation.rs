@@ -28,7 +28,7 @@ pub struct RestorePoint {
     pub log_index: u64,
     /// The number of the last audit row that both histories share.
     pub audit_number: u64,
-    /// The wall time of that log entry.
+    /// The wall time of the last log entry that was kept.
     pub restored_to: WallTime,
     /// The time of the restore.
     pub at: WallTime,

@@ -31,6 +31,7 @@ mod reply;
 mod rules;
 mod save;
 mod session;
+mod shared_history;
 mod sorted_blocks;
 mod state;
 mod terms;
@@ -78,6 +79,7 @@ pub use mutation::{
 pub use reply::{Refusal, Reply};
 pub use rules::{Production, Rules};
 pub use session::Unheard;
+pub use shared_history::{SharedHistory, SharedInterface};
 pub use state::{HeldInterfaces, State};
 pub use terms::IndexKey;
 pub use variants::Variant;

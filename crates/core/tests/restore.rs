@@ -3,7 +3,7 @@
 use ordo_core::{
     BeginOrder, BodyId, ClusterTime, Command, Entry, Epoch, ExpireOrder, FeatureLevel,
     HeldInterfaces, Incarnation, InterfaceId, Key, MessageId, QuarantineInterface, ReceiverAhead,
-    Refusal, Reply, Row, Rules, Sequence, WallTime,
+    Refusal, Reply, Row, Rules, Sequence, SharedHistory, WallTime,
 };
 use ordo_test_support::state_machine::bench::Replica;
 use ordo_test_support::state_machine::scenario::{Scenario, Words, id_of, play, play_on, run};
@@ -571,6 +571,82 @@ fn a_body_keeps_the_incarnation_in_which_it_was_accepted_or_edited() {
     );
     let mut keys = scenario.bench.store.rows.keys();
     assert!(!keys.any(|key| matches!(key, Key::LaterEdits(..))));
+}
+
+/// Plays `tail` as entries that are not known to be committed, and begins `incarnation` after them.
+fn recover(scenario: &mut Scenario, tail: &str, incarnation: u32) -> SharedHistory {
+    let shared = SharedHistory::of(&scenario.bench.state, scenario.bench.index);
+    play_on(scenario, tail);
+    let shared = shared.differing_from(&scenario.bench.state);
+    let mut command = scenario.command(&Words::of(&format!("restore {incarnation}")));
+    if let Command::Restore(restore) = &mut command {
+        restore.shared = Some(Box::new(shared.clone()));
+    }
+    assert!(matches!(apply(scenario, 0, command), Reply::Done));
+    shared
+}
+
+#[test]
+fn a_recovery_branches_before_its_tail() {
+    let mut scenario = play(
+        "raise                      -> done
+         interface idle to=his      -> version 1
+         interface lab to=his       -> version 1
+         ingest a                   -> 1",
+    );
+    let committed = scenario.bench.index;
+    let tail = "
+        ingest b                    -> 2
+        interface new to=his        -> version 1
+        ingest c                    -> 1";
+    assert_eq!(recover(&mut scenario, tail, 2).interfaces.len(), 2);
+    let state = &scenario.bench.state;
+    assert_eq!(state.restores()[0].log_index, committed);
+    for (name, shared, last) in [("idle", 0, 0), ("lab", 1, 2), ("new", 0, 1)] {
+        let interface = state.interface_named(name).expect("it was kept");
+        let branch = interface.branches()[0];
+        assert_eq!(
+            (branch.watermark.0, branch.last_sequence.0),
+            (shared, shared)
+        );
+        assert_eq!(interface.last_sequence.0, last);
+    }
+
+    // The receiver's 2 may be another message, with the key that `b` had.
+    scenario.interface = Some(InterfaceId(id_of("lab")));
+    play_on(
+        &mut scenario,
+        "grant his position=2 -> epoch 33554433 after 1",
+    );
+    let position = ahead(&scenario).expect("it is held");
+    assert_eq!((position.kept(), position.lost()), (0, 1));
+    let of = |origin| {
+        scenario
+            .interface()
+            .incarnation_of(BodyId::of(Sequence(origin)))
+    };
+    assert_eq!((of(1).0, of(2).0), (1, 2));
+}
+
+#[test]
+fn edits_in_a_tail_belong_to_the_new_incarnation() {
+    let mut scenario = play(
+        "raise                      -> done
+         interface lab stages=check to=his on_failure=halt  -> version 1
+         ingest a                   -> 1
+         reject 1 check             -> done
+         resolve 1 edit             -> turn 3 released 0
+         restore 2                  -> done",
+    );
+    let tail = "
+        reject 1 check              -> done
+        resolve 1 edit              -> turn 5 released 0";
+    recover(&mut scenario, tail, 3);
+    let of = |edits| {
+        let body = BodyId::of(Sequence(1)).edited(edits);
+        scenario.interface().incarnation_of(body).0
+    };
+    assert_eq!([0, 1, 2].map(of), [1, 1, 3]);
 }
 
 #[test]

@@ -71,6 +71,7 @@ pub async fn restore(
         voted_term: 0,
         backup: Some(plan.manifest.id.clone()),
         committed_index: None,
+        shared: None,
     };
     let building = directory.begin(RESTORING)?;
     let mut replica = cluster.open_replica(&building)?;

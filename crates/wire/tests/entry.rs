@@ -11,8 +11,8 @@ use ordo_core::{
     NewItem, NoteDelivery, OnFailure, Operate, Outcome, ProbeStage, ProducerSession,
     QuarantineInterface, RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest,
     ReleaseInterfaces, RepairInterface, Report, Resend, ResendMessage, Resolve, ResolveKey,
-    Restore, ResumeDelivery, RunPosition, Sequence, SetProducerSequence, SkipDelivery, StageConfig,
-    StageNumber, Turn, UpdateInterface, WallTime,
+    Restore, ResumeDelivery, RunPosition, Sequence, SetProducerSequence, SharedHistory,
+    SharedInterface, SkipDelivery, StageConfig, StageNumber, Turn, UpdateInterface, WallTime,
 };
 use ordo_test_support::by_prost;
 use ordo_test_support::damage::damage;
@@ -578,13 +578,29 @@ fn delivery_command() -> impl Strategy<Value = Command> {
 }
 
 fn restores() -> impl Strategy<Value = Command> {
-    let restore = (any::<(u32, u64, u64)>(), uuid(), ".{0,8}", ".{0,8}").prop_map(
-        |((incarnation, log_index, restored_to), previous_cluster, actor, why)| {
+    let shared = (any::<[u64; 5]>(), interface(), any::<u16>()).prop_map(
+        |([log_index, audit_number, watermark, last, origin], interface, edits)| {
+            let before_tail = SharedInterface {
+                watermark: Sequence(watermark),
+                last_sequence: Sequence(last),
+                edits: [(Sequence(origin), edits)].into(),
+            };
+            Box::new(SharedHistory {
+                log_index,
+                audit_number,
+                interfaces: [(interface, before_tail)].into(),
+            })
+        },
+    );
+    let shared = prop::option::of(shared);
+    let restore = (any::<(u32, u64, u64)>(), uuid(), shared, ".{0,8}", ".{0,8}").prop_map(
+        |((incarnation, log_index, restored_to), previous_cluster, shared, actor, why)| {
             Command::Restore(Restore {
                 incarnation: Incarnation(incarnation),
                 previous_cluster,
                 log_index,
                 restored_to: WallTime(restored_to),
+                shared,
                 actor,
                 why,
             })

@@ -118,8 +118,22 @@ pub fn survey(survey: &Survey) -> String {
     let rows: Vec<_> = rows
         .map(|it| NodeRow(&it.directory, it.node.as_ref()))
         .collect();
-    let table = output::table(&rows);
+    let mut table = output::table(&rows);
+    let mut has_trusted = false;
+    for NodeRow(directory, node) in rows {
+        match node.map(StoppedNode::distrust) {
+            Some(Some(why)) => {
+                table += &format!("\n\nThe node in {directory} {why}, so it ranks last.")
+            }
+            Some(None) => has_trusted = true,
+            None => {}
+        }
+    }
     match &survey.most_advanced {
+        Some(directory) if !has_trusted => format!(
+            "{table}\n\nThe most advanced is {directory}, but its state may be wrong. Prefer another node, or `ordo \
+             restore`."
+        ),
         Some(directory) if survey.problems.is_empty() => format!(
             "{table}\n\nThe most advanced is {directory}. If a quorum cannot be started again, run `ordo cluster recover \
              --force` with that node's configuration."
@@ -154,10 +168,12 @@ impl Row for NodeRow<'_> {
             Role::Learner => "learner",
             Role::None => "none",
         };
+        let diverged = node.diverged_index.map(|_| "DIVERGED");
+        let marks = [Some(role), diverged, node.rebuilding.then_some("REBUILD")];
         vec![
             directory,
             node.node_id.to_string(),
-            role.to_owned(),
+            Vec::from_iter(marks.into_iter().flatten()).join(", "),
             node.cluster_id.to_string(),
             node.incarnation.to_string(),
             node.last_term.to_string(),
@@ -181,7 +197,8 @@ pub fn recovery(node: &StoppedNode) -> Vec<String> {
     ];
     if committed < last {
         lines.push(format!(
-            "Entries {} to {last} are not known to be committed, and will take effect.",
+            "Entries {} to {last} are not known to be committed, and will take effect. Their messages may repeat \
+             stage effects and deliveries.",
             committed + 1
         ));
     }
@@ -197,6 +214,7 @@ mod tests {
         let interface = |number: u64| InterfaceLoss {
             name: format!("ward-{number}"),
             last_sequence: number,
+            shared_sequence: number,
             branch_point: 0,
             last_message_id: None,
             producers: Vec::new(),

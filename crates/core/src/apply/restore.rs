@@ -11,6 +11,7 @@ use crate::level::FeatureLevel;
 use crate::limits::{RESEND_MS, RESTORES_MAX, SESSIONS_MAX};
 use crate::mutation::{Key, Mutation, Row};
 use crate::reply::{Refusal, Reply};
+use crate::shared_history::SharedInterface;
 use crate::state::State;
 
 impl CommandContext<'_> {
@@ -24,16 +25,18 @@ impl CommandContext<'_> {
             return Err(Refusal::RestoresFull);
         }
         let ids: Vec<InterfaceId> = self.state.interfaces().map(|it| it.id).collect();
+        let shared = command.shared.as_deref();
         for id in &ids {
-            self.any_interface(*id)?.branch(given);
+            let before_tail = shared.and_then(|it| it.interfaces.get(id));
+            self.any_interface(*id)?.branch(given, before_tail);
         }
         let state = &mut *self.state;
         state.restores.push(RestorePoint {
             incarnation: given,
             previous: current,
             previous_cluster: command.previous_cluster,
-            log_index: command.log_index,
-            audit_number: state.audit.last,
+            log_index: shared.map_or(command.log_index, |it| it.log_index),
+            audit_number: shared.map_or(state.audit.last, |it| it.audit_number),
             restored_to: command.restored_to,
             at: state.clock.wall_time,
         });
@@ -116,13 +119,17 @@ impl ReleaseInterfaces {
 
 impl InterfaceContext<'_> {
     /// Ends the interface's incarnation, and holds the new one.
-    fn branch(&mut self, incarnation: Incarnation) {
+    fn branch(&mut self, incarnation: Incarnation, before_tail: Option<&SharedInterface>) {
         let (interface, now) = (&mut *self.interface, self.clock.cluster_time);
-        let branch = Branch {
+        let mut branch = Branch {
             incarnation: std::mem::replace(&mut interface.incarnation, incarnation),
             watermark: interface.watermark,
             last_sequence: interface.last_sequence,
         };
+        if let Some(shared) = before_tail {
+            branch.watermark = branch.watermark.min(shared.watermark);
+            branch.last_sequence = branch.last_sequence.min(shared.last_sequence);
+        }
         let known_messages = (interface.remembered.counted() + interface.slots.len()) as u64;
         interface.touch_config();
         self.change_holds(|restored| {
@@ -138,6 +145,27 @@ impl InterfaceContext<'_> {
             let destination = self.destination(number);
             destination.epoch = destination.epoch.max(incarnation.first_epoch());
             destination.holder = None;
+        }
+        if let Some(shared) = before_tail {
+            self.adopt_edits(shared);
+        }
+    }
+
+    /// Moves the edits that the tail made of shared messages to the new incarnation. The old cluster may have used
+    /// their numbers for other contents.
+    fn adopt_edits(&mut self, shared: &SharedInterface) {
+        let (id, incarnation) = (self.interface.id, self.interface.incarnation);
+        let edited = self.interface.edits.range(..=shared.last_sequence);
+        let edited = edited.filter_map(|(origin, edits)| {
+            let before = shared.edits.get(origin).copied().unwrap_or(0);
+            (*edits > before).then_some((*origin, before + 1))
+        });
+        for (origin, first) in edited.collect::<Vec<_>>() {
+            let later = self.interface.rare.later_edits.entry(origin).or_default();
+            later.retain(|(edit, _)| *edit < first);
+            later.push((first, incarnation));
+            let row = Row::LaterEdits(later.clone());
+            self.put(Key::LaterEdits(id, origin), row);
         }
     }
 

@@ -1,6 +1,7 @@
 //! Commands that begin a new incarnation, and that let it go on. All of them need feature level 3.
 
 use crate::ids::{DestinationNumber, Incarnation, InterfaceId, Sequence, WallTime};
+use crate::shared_history::SharedHistory;
 use uuid::Uuid;
 
 /// Begins a new incarnation: branches and holds every interface, ends all grants, raises all epochs, and writes an audit
@@ -17,6 +18,8 @@ pub struct Restore {
     pub log_index: u64,
     /// The wall time of that entry.
     pub restored_to: WallTime,
+    /// Where the histories branch, if that is before `log_index`: the later entries may never have been committed.
+    pub shared: Option<Box<SharedHistory>>,
     /// Who restores, for the audit row.
     pub actor: String,
     /// Why, for the audit row.

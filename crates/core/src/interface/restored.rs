@@ -30,7 +30,7 @@ pub struct Branch {
     pub incarnation: Incarnation,
     /// The release watermark, which is the branch point: both histories have the same outcomes through it.
     pub watermark: Sequence,
-    /// The last sequence: both histories have the same messages through it.
+    /// Both histories have the same messages through this sequence. A recovery may have kept later ones.
     pub last_sequence: Sequence,
 }
 

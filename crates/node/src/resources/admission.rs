@@ -695,6 +695,7 @@ pub(crate) mod tests {
             previous_cluster: Uuid::nil(),
             log_index: 1,
             restored_to: WallTime(0),
+            shared: None,
             actor: String::new(),
             why: String::new(),
         }));

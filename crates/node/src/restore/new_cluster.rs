@@ -15,7 +15,7 @@ use ordo_backup::{Claim, Repository};
 use ordo_core::limits::{ACTOR_BYTES_MAX, RESTORES_MAX};
 use ordo_core::{
     Command, FeatureLevel, Incarnation, Production, RaiseLevel, Restore, Rules, RunPosition,
-    WallTime,
+    SharedHistory, WallTime,
 };
 use ordo_storage::log::{Log, LogOptions, PurgePoint};
 use ordo_storage::{
@@ -46,6 +46,8 @@ pub struct Options {
     pub why: String,
     /// The command that starts the node, for the loss report.
     pub serve_command: String,
+    /// Lets a recovery use a node that has diverged, or whose data a rebuild was about to delete.
+    pub allow_diverged: bool,
     /// The rules of apply. Only simulations have others than those of [`Production`].
     pub rules: &'static dyn Rules,
     /// Progress and cancellation.
@@ -58,6 +60,7 @@ impl Default for Options {
             actor: String::new(),
             why: String::new(),
             serve_command: "ordo serve".to_owned(),
+            allow_diverged: false,
             rules: &Production,
             watch: Watch::default(),
         }
@@ -73,6 +76,8 @@ pub(super) struct Origin {
     pub(super) backup: Option<String>,
     /// The last index known to be committed, in a recovery.
     pub(super) committed_index: Option<u64>,
+    /// Where the state stood at that index, if later entries were applied.
+    pub(super) shared: Option<SharedHistory>,
 }
 
 /// The new cluster's state is complete, and in a snapshot.
@@ -194,6 +199,7 @@ impl<'a> NewCluster<'a> {
             previous_cluster: origin.cluster_id,
             log_index: old.index,
             restored_to,
+            shared: origin.shared.map(Box::new),
             actor: self.options.actor.clone(),
             why: self.options.why.clone(),
         };

@@ -13,15 +13,25 @@ use crate::identity::{IdentityError, RECOVERING};
 use crate::metrics::ConnectionMetrics;
 use crate::serve::Seams;
 use crate::transport::peer_dialer::PeerDialer;
-use ordo_backup::Repository;
-use ordo_storage::StoppedStorage;
+use ordo_backup::{ClusterFolder, Repository};
+use ordo_core::{Incarnation, SharedHistory};
+use ordo_storage::{Entry, EntryPayload, StoppedStorage};
+use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// Time that the repository has to say how far it reaches.
+const COMPARE_WITHIN: Duration = Duration::from_secs(10);
 
 /// A recovery that is ready to run. It holds the data directory's lock, and has changed nothing yet.
 pub struct Recovery<'a> {
     cluster: NewCluster<'a>,
     stopped: Opened,
     dialer: Arc<PeerDialer>,
+    repository: Option<Repository>,
+    /// Warnings about the node and the repository, which are not checked again.
+    own_warnings: Vec<String>,
     warnings: Vec<String>,
     directory: Directory,
 }
@@ -39,7 +49,8 @@ impl<'a> Recovery<'a> {
     /// `seams` it uses the dialer and what [`restore`](super::restore) does. Simulated storage is changed in place.
     ///
     /// # Errors
-    /// If the node is running, its directory is damaged or another node's, or a quorum responds.
+    /// If the node is running, its directory is damaged or another node's, its state is not trusted, or a quorum
+    /// responds.
     pub async fn prepare(
         config: &'a Config,
         options: &'a Options,
@@ -67,17 +78,61 @@ impl<'a> Recovery<'a> {
                 configured: config.node_id,
             }));
         }
+        let distrust = check_trust(&stopped.node, options)?;
         // The state is shared with the old directory by hard links.
         cluster.check_room(0)?;
         let mut recovery = Self {
             cluster,
             stopped,
             dialer,
+            repository: None,
+            own_warnings: Vec::from_iter(distrust),
             warnings: Vec::new(),
             directory,
         };
+        recovery.compare_with_repository().await?;
         recovery.check_quorum().await?;
         Ok(Prepared::Ready(Box::new(recovery)))
+    }
+
+    /// Opens the repository of `[backup]`, if there is one, and warns if it reaches further than the node's log.
+    async fn compare_with_repository(&mut self) -> Result<(), RestoreError> {
+        let (cluster, node) = (&mut self.cluster, self.stopped.node);
+        let Some(backup) = &cluster.config.backup else {
+            return Ok(());
+        };
+        let (location, last) = (&backup.to, node.last_index);
+        let unknown = |why: &dyn Display| {
+            format!(
+                "cannot tell whether {location} has more than this node ({why}); if `ordo backup list` shows log \
+                 entries after {last}, `ordo restore` loses less"
+            )
+        };
+        let simulated = cluster.seams.repository.take();
+        let repository = match simulated.map_or_else(|| Repository::open(location, &backup.s3), Ok)
+        {
+            Ok(repository) => repository,
+            Err(error) => {
+                self.own_warnings.push(unknown(&error));
+                cluster.warn([unclaimed(location, error)]);
+                return Ok(());
+            }
+        };
+        let folder = repository.cluster(node.cluster_id);
+        let asked = timeout(COMPARE_WITHIN, last_index_in(&folder, last));
+        let warning = match cluster.options.watch.until_stopped(asked).await? {
+            Ok(Ok(end)) => end.filter(|end| *end > last).map(|end| {
+                format!(
+                    "the archive or a backup in {location} reaches log entry {end}, but this node's log ends at \
+                     {last}; `ordo restore` may lose less than this recovery (see `ordo backup list`)"
+                )
+            }),
+            Ok(Err(error)) => Some(unknown(&error)),
+            Err(_) => Some(unknown(&format!("no response within {} s", COMPARE_WITHIN.as_secs()))),
+        };
+        self.own_warnings.extend(warning);
+        self.repository = Some(repository);
+        Ok(())
     }
 
     /// Asks the old cluster's other members again, as after a wait for confirmation.
@@ -91,6 +146,7 @@ impl<'a> Recovery<'a> {
             let text = "this node is not in the last membership that it has, so its data may be far behind";
             self.warnings.push(text.to_owned());
         }
+        self.warnings.extend_from_slice(&self.own_warnings);
         Ok(())
     }
 
@@ -131,18 +187,19 @@ impl<'a> Recovery<'a> {
         let Self {
             mut cluster,
             stopped: Opened { node, storage, .. },
+            repository,
             warnings,
             mut directory,
             ..
         } = self;
         let watch = &cluster.options.watch;
         cluster.warn(warnings);
-        let repository = open_repository(&mut cluster);
-        let origin = Origin {
+        let mut origin = Origin {
             cluster_id: node.cluster_id,
             voted_term: storage.voted_term(),
             backup: None,
             committed_index: Some(node.committed_index),
+            shared: None,
         };
         watch.enter(Phase::Loading)?;
         let building = directory.begin(RECOVERING)?;
@@ -151,7 +208,7 @@ impl<'a> Recovery<'a> {
             .map_err(RestoreError::storage)?;
         let mut replica = cluster.open_replica(&building)?;
         let branched = async {
-            replay(&mut replica, storage, watch).await?;
+            origin.shared = replay(&mut replica, storage, watch).await?;
             cluster
                 .branch(&mut replica, origin, repository.as_ref())
                 .await
@@ -162,29 +219,87 @@ impl<'a> Recovery<'a> {
     }
 }
 
-/// Opens the repository of `[backup]`, or warns that it cannot be used.
-fn open_repository(cluster: &mut NewCluster<'_>) -> Option<Repository> {
-    let backup = cluster.config.backup.as_ref()?;
-    let simulated = cluster.seams.repository.take();
-    let opened = simulated.map_or_else(|| Repository::open(&backup.to, &backup.s3), Ok);
-    let opened = opened.inspect_err(|error| cluster.warn([unclaimed(&backup.to, error)]));
-    opened.ok()
+/// Refuses a node whose state may be wrong, or returns a warning if the operator has allowed that.
+fn check_trust(node: &StoppedNode, options: &Options) -> Result<Option<String>, RestoreError> {
+    let Some(why) = node.distrust() else {
+        return Ok(None);
+    };
+    let text = format!("node {} {why}, so its state may be wrong", node.node_id);
+    match options.allow_diverged {
+        true => Ok(Some(format!(
+            "{text}, and so may that of the new cluster; check its interfaces before you release them"
+        ))),
+        false => Err(RestoreError::Conflict(format!(
+            "{text}. Recover another node, or use `ordo restore`. If neither is possible, add --allow-diverged"
+        ))),
+    }
 }
 
-/// Brings a copy of the node's state to the end of its log.
+/// The highest index in the archive or in a backup. The archive is listed from `hint` on.
+async fn last_index_in(
+    folder: &ClusterFolder,
+    hint: u64,
+) -> Result<Option<u64>, ordo_backup::Error> {
+    let backed_up = folder
+        .backups()
+        .await?
+        .readable
+        .last()
+        .map(|it| it.snapshot.index);
+    Ok(folder.archive_end(hint).await?.max(backed_up))
+}
+
+/// Brings a copy of the node's state to the end of its log. If that has a tail of entries that are not known to be
+/// committed, returns where the state stood before them.
 async fn replay(
     replica: &mut Replica,
     storage: StoppedStorage,
     watch: &Watch,
-) -> Result<(), RestoreError> {
+) -> Result<Option<SharedHistory>, RestoreError> {
     replica.catch_up_with_snapshot().await?;
     let last = storage.last_log_id().map_or(0, |last| last.index);
+    let incarnation = replica.query(|view| view.state.incarnation()).await?;
+    let (committed, mut shared) = (storage.committed_index(), None);
     for entries in storage.unapplied() {
-        replica
-            .apply(entries.map_err(RestoreError::storage)?)
-            .await?;
+        let mut entries = entries.map_err(RestoreError::storage)?;
+        let mut tail =
+            entries.split_off(entries.partition_point(|it| it.log_id.index <= committed));
+        if !entries.is_empty() {
+            replica.apply(entries).await?;
+        }
+        if shared.is_none() && !tail.is_empty() {
+            let captured = replica.query(move |view| SharedHistory::of(view.state, committed));
+            shared = Some(captured.await?);
+        }
+        if let Some(shared) = &shared {
+            for entry in &mut tail {
+                limit_positions(entry, shared, incarnation)?;
+            }
+            replica.apply(tail).await?;
+        }
         let index = replica.applied().map_or(0, |applied| applied.index);
         watch.enter(Phase::Replaying { index, last })?;
+    }
+    let differing = replica.query(|view| shared.map(|it| it.differing_from(view.state)));
+    differing.await
+}
+
+/// Keeps the positions in an entry of the tail from moving a checkpoint beyond the branch point.
+fn limit_positions(
+    entry: &mut Entry,
+    shared: &SharedHistory,
+    incarnation: Incarnation,
+) -> Result<(), RestoreError> {
+    let EntryPayload::Normal(data) = &mut entry.payload else {
+        return Ok(());
+    };
+    let mut decoded = ordo_wire::entry::decode(data.0.clone()).map_err(RestoreError::storage)?;
+    let mut is_changed = false;
+    for command in &mut decoded.commands {
+        is_changed |= shared.limit_position(incarnation, command);
+    }
+    if is_changed {
+        *data = ordo_wire::entry::encode(&decoded).into();
     }
     Ok(())
 }

@@ -73,7 +73,10 @@ pub struct InterfaceLoss {
     pub name: String,
     /// Its last sequence.
     pub last_sequence: u64,
-    /// Its release watermark. Receivers' positions up to it are honored.
+    /// The last sequence that certainly stood for the same message in the old cluster. It is below `last_sequence` if a
+    /// recovery has kept messages that were not known to be committed.
+    pub shared_sequence: u64,
+    /// Its release watermark at the last entry known to be committed. Receivers' positions up to it are honored.
     pub branch_point: u64,
     /// The id of the last message that a producer sent; `None` if there is none, or if its record has expired.
     pub last_message_id: Option<Uuid>,
@@ -142,7 +145,10 @@ impl LossReport {
         if let Some(committed) = self.committed_index.filter(|committed| *committed < last) {
             sentences.push(format!(
                 "Log entries {} to {last} were not known to be committed, and are committed now. Messages and changes \
-                 in them have taken effect, even if their callers saw an error or no response.",
+                 in them have taken effect, even if their callers saw an error or no response. The old cluster may have \
+                 given their sequences to other messages, so positions and cursors count only through entry \
+                 {committed}. A message in them may repeat its stage effects, under a new idempotency key, and its \
+                 delivery.",
                 committed + 1
             ));
         }
@@ -157,6 +163,11 @@ impl LossReport {
              with another sequence and idempotency key. Its stages run again."
                 .to_owned(),
         );
+        sentences.push(format!(
+            "A message that failed, or that a receiver refused, after {time} has lost its dead letter. Under the \
+             receiver's position or `ordo delivery received` it counts as delivered. Check the receivers' skip markers \
+             and refusals, and send those messages again with `ordo resend`."
+        ));
         sentences.push(format!(
             "Tokens revoked, roles withdrawn and certificates denied after {time} are valid again. Tokens, roles and \
              interfaces created after it do not exist. Repeat those changes before you release interfaces."
@@ -202,12 +213,24 @@ fn next_steps(config: &Config, serve_command: &str) -> Vec<NextStep> {
     }
     steps.extend([
         step(
+            "Revoke again each token that was revoked after the restored time; do the same for roles and certificates",
+            "ordo token revoke NAME",
+        ),
+        step(
             "Let consumers connect, then see which receivers are ahead of the cluster",
             "ordo held",
         ),
         step(
             "Stop the senders, so that new messages do not overtake lost ones; release ingest, and have them resend",
             "ordo interface release --all --ingest",
+        ),
+        step(
+            "For every receiver that is ahead, mark what the cluster still has as received",
+            "ordo delivery received --all --ahead",
+        ),
+        step(
+            "For each MLLP receiver, which presents no position, name the last message that it has",
+            "ordo delivery received INTERFACE --control-id ID",
         ),
         step(
             "Release stages and delivery",
@@ -225,10 +248,12 @@ pub(super) fn interfaces(view: View<'_>) -> Result<Vec<InterfaceLoss>, StoreErro
             name: name.clone(),
             last_number: producer.last,
         });
+        let branch = interface.branches().last();
         Ok(InterfaceLoss {
             name: interface.name.to_string(),
             last_sequence: interface.last_sequence.0,
-            branch_point: interface.branches().last().map_or(0, |it| it.watermark.0),
+            shared_sequence: branch.map_or(0, |it| it.last_sequence.0),
+            branch_point: branch.map_or(0, |it| it.watermark.0),
             last_message_id: last_message_id(interface, view.store)?.map(|id| id.0),
             producers: producers.collect(),
             broken_invariant: interface.quarantined().map(str::to_owned),

@@ -1,6 +1,7 @@
 //! Compares the data directories of stopped nodes, without changing them.
 
 use super::error::RestoreError;
+use crate::identity::markers::{Diverged, Marker, RebuildRecord};
 use crate::identity::{self, IDENTITY, IdentityError};
 use crate::serve::SimulatedStorage;
 use ordo_storage::{LogId, Membership, StoppedStorage};
@@ -12,8 +13,8 @@ use uuid::Uuid;
 /// What a survey found. The field names are those of its JSON form.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Survey {
-    /// The readable directory whose log ends last, by term and then by index. `None` if there is none, or if the
-    /// directories belong to different clusters.
+    /// The readable directory whose log ends last, by term and then by index. One that has diverged or was being
+    /// rebuilt comes after all others. `None` if there is none, or if the directories belong to different clusters.
     pub most_advanced: Option<String>,
     /// The directories, in the order given.
     pub directories: Vec<SurveyedDirectory>,
@@ -52,9 +53,26 @@ pub struct StoppedNode {
     pub committed_index: u64,
     /// The last index in its state on the disk.
     pub applied_index: u64,
+    /// The log index at which its state differed from that of a majority, if it has diverged.
+    pub diverged_index: Option<u64>,
+    /// True if a rebuild was about to delete its data.
+    pub rebuilding: bool,
     /// Orders logs as an election does: by leader, of which a term may have several, and then by index.
     #[serde(skip)]
     last: LogId,
+}
+
+impl StoppedNode {
+    /// Why its state cannot be trusted, as words that follow its name.
+    #[must_use]
+    pub fn distrust(&self) -> Option<String> {
+        match self.diverged_index {
+            Some(index) => Some(format!("has diverged from a majority at log index {index}")),
+            None => self
+                .rebuilding
+                .then(|| "was about to be rebuilt".to_owned()),
+        }
+    }
 }
 
 /// A node's role in a membership.
@@ -101,7 +119,9 @@ pub fn survey(directories: &[PathBuf]) -> Survey {
         ));
     }
     // Reversed, so that the first of equal ones wins.
-    let best = nodes().rev().max_by_key(|(_, node)| node.last);
+    let best = nodes()
+        .rev()
+        .max_by_key(|(_, node)| (node.distrust().is_none(), node.last));
     let best = best.filter(|_| is_comparable);
     Survey {
         most_advanced: best.map(|(best, _)| best.directory.clone()),
@@ -150,6 +170,10 @@ pub(super) fn open(
         Some(_) => Role::Learner,
         None => Role::None,
     };
+    // A marker about another storage id is about data that a rebuild or a recovery has replaced.
+    let ids = (cluster_id, storage_id);
+    let diverged = Diverged::read(path)?.filter(|it| (it.cluster_id, it.storage_id) == ids);
+    let rebuild = RebuildRecord::read(path)?.filter(|it| (it.cluster_id, it.storage_id) == ids);
     let node = StoppedNode {
         node_id,
         cluster_id,
@@ -159,6 +183,8 @@ pub(super) fn open(
         last_index: last.index,
         committed_index: storage.committed_index(),
         applied_index: storage.applied().map_or(0, |applied| applied.index),
+        diverged_index: diverged.map(|it| it.index),
+        rebuilding: rebuild.is_some(),
         last,
     };
     Ok(Opened {

@@ -1,6 +1,6 @@
 //! Checks the events of a drill.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use uuid::Uuid;
@@ -9,7 +9,8 @@ use super::event::{Event, InterfaceEvent};
 use super::loss::{InterfaceLoss, Loss};
 use crate::name::{Digest, Name};
 
-/// What must hold in a drill. A message is *lost* if its sequence is beyond the last one that a restore kept.
+/// What must hold in a drill. A message is *lost* if its sequence is beyond the last one that a restore kept. One in
+/// the *tail* of a recovery, which is kept but beyond the last shared sequence, counts as lost, but need not be resent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rule {
     /// A restore keeps every message that was archived.
@@ -20,7 +21,8 @@ pub enum Rule {
     EveryMessageArrives,
     /// The receiver stores a message twice only if it was lost, and gets none that was marked as received.
     DeliveredOnce,
-    /// A stage has one idempotency key for a message that is not lost, and no key serves two effects.
+    /// A stage has one idempotency key for a message that is not lost, and no key serves two effects. The key of a lost
+    /// message is not used again.
     EffectsHappenOnce,
     /// A delivery is the output of the stages for that message, and not that of a stale report.
     PayloadsAreTheirOwn,
@@ -60,7 +62,7 @@ pub struct Findings {
     pub messages: u64,
     /// Messages that a restore lost.
     pub lost: u64,
-    /// Lost messages that were stored again.
+    /// Messages that were lost or in a tail, and were stored again.
     pub repeated: u64,
     /// Stages that ran both before and after a restore, with the same key.
     pub keys_kept: u64,
@@ -103,6 +105,8 @@ struct Message {
     number: u64,
     digest: Digest,
     has_arrived: bool,
+    /// The sequence that it had in the tail of a recovery.
+    tail_sequence: Option<u64>,
     /// This field and the following ones are reset when the message is lost.
     sequence: Option<u64>,
     is_stored: bool,
@@ -117,6 +121,8 @@ struct Interface {
     by_sequence: BTreeMap<u64, Uuid>,
     /// The message and stage of each idempotency key.
     effects: BTreeMap<Uuid, (Uuid, Name)>,
+    /// The keys of lost messages.
+    retired_keys: BTreeSet<Uuid>,
     /// By sender: the highest number that was ever stored, and the last one stored since the last restore.
     numbers: BTreeMap<Name, (u64, u64)>,
     /// The receiver's stored incarnation and sequence.
@@ -161,6 +167,7 @@ impl Interface {
                     number,
                     digest,
                     has_arrived: false,
+                    tail_sequence: None,
                     sequence: None,
                     is_stored: false,
                     keys: BTreeMap::new(),
@@ -284,6 +291,11 @@ impl Interface {
             Rule::EffectsHappenOnce,
             format_args!("{effect:?} got the key of {owner:?}"),
         );
+        self.require(
+            !self.retired_keys.contains(&key),
+            Rule::EffectsHappenOnce,
+            format_args!("{effect:?} got a key from beyond the shared history"),
+        );
     }
 
     fn store(&mut self, message_id: Uuid, digest: Digest, findings: &mut Findings) {
@@ -331,11 +343,13 @@ impl Interface {
             Rule::EpochsRise,
             format_args!("incarnation {} followed {previous}", loss.incarnation),
         );
-        for message_id in self.by_sequence.split_off(&(last_sequence + 1)).values() {
-            if let Some(message) = self.messages.get_mut(message_id) {
+        for (sequence, message_id) in self.by_sequence.split_off(&(kept.shared_sequence + 1)) {
+            if let Some(message) = self.messages.get_mut(&message_id) {
                 (message.sequence, message.is_stored) = (None, false);
-                message.keys.clear();
-                findings.lost += 1;
+                let keys = std::mem::take(&mut message.keys).into_values();
+                self.retired_keys.extend(keys.map(|(key, _)| key));
+                message.tail_sequence = (sequence <= last_sequence).then_some(sequence);
+                findings.lost += u64::from(sequence > last_sequence);
             }
         }
         for (_, last) in self.numbers.values_mut() {
@@ -356,7 +370,11 @@ impl Interface {
 
     fn end(&mut self) {
         for (message_id, message) in &self.messages {
-            let text = match (message.has_arrived, message.sequence) {
+            // A message of a tail need not be seen again, unless another one turns out to have its sequence.
+            let in_tail = message
+                .tail_sequence
+                .filter(|it| !self.by_sequence.contains_key(it));
+            let text = match (message.has_arrived, message.sequence.or(in_tail)) {
                 (true, Some(_)) => continue,
                 (true, None) => format!("{message_id} was lost and not accepted again"),
                 (false, sequence) => format!("{message_id} at {sequence:?} never arrived"),

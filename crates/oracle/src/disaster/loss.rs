@@ -23,7 +23,9 @@ pub struct InterfaceLoss {
     pub name: Name,
     /// Later sequences are lost.
     pub last_sequence: u64,
-    /// The restored release watermark.
+    /// Later sequences may have been other messages in the old cluster.
+    pub shared_sequence: u64,
+    /// The release watermark at the last entry that was known to be committed.
     pub branch_point: u64,
     /// The id of the message with the last sequence.
     pub last_message_id: Option<Uuid>,

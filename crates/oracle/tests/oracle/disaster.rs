@@ -62,12 +62,17 @@ fn delivered(message: u64, sequence: u64, incarnation: u32) -> Event {
 }
 
 fn restored(incarnation: u32) -> Event {
+    recovered(incarnation, 2)
+}
+
+fn recovered(incarnation: u32, shared_sequence: u64) -> Event {
     Event::Restored(Loss {
         old_incarnation: OLD,
         incarnation,
         interfaces: vec![InterfaceLoss {
             name: "lab".into(),
             last_sequence: 2,
+            shared_sequence,
             branch_point: 1,
             last_message_id: Some(id(2)),
             producers: Vec::new(),
@@ -146,6 +151,33 @@ fn a_correct_drill_passes_and_its_cases_are_counted() {
         receivers_ahead: 1,
     };
     assert_eq!(check(&correct()), expected);
+}
+
+#[test]
+fn a_message_of_a_tail_may_repeat_under_a_new_key_and_one_that_it_displaced_must_be_resent() {
+    let broken = |after: &[Event]| {
+        let mut events = vec![sent(OTHER)];
+        for n in 1..=2 {
+            events.extend([sent(n), worked(n, n, OLD), delivered(n, n, OLD)]);
+        }
+        events.extend([recovered(NEW, 1), on(ReleasingDelivery)]);
+        events.extend_from_slice(after);
+        let violations = check(&events).violations.into_iter();
+        violations.map(|it| it.rule).collect::<Vec<_>>()
+    };
+    let other = |sequence| delivered(OTHER, sequence, NEW);
+    assert_eq!(broken(&[other(3)]), []);
+    assert_eq!(
+        broken(&[worked(2, 2, NEW), delivered(2, 2, NEW), other(3)]),
+        []
+    );
+    assert_eq!(
+        broken(&[worked(2, 2, OLD), other(3)]),
+        [Rule::EffectsHappenOnce]
+    );
+    // The survivor had another message as 2.
+    assert_eq!(broken(&[other(2), delivered(2, 3, NEW)]), []);
+    assert_eq!(broken(&[other(2)]), [Rule::EveryMessageArrives]);
 }
 
 #[test]

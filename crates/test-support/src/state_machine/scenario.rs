@@ -362,6 +362,7 @@ impl Scenario {
                 previous_cluster: Uuid::nil(),
                 log_index: self.bench.index,
                 restored_to: self.bench.state.wall_time(),
+                shared: None,
                 actor: "operator".to_owned(),
                 why: String::new(),
             }),

@@ -12,7 +12,8 @@ use ordo_core::{
     Outcome, ProbeStage, ProducerSession, QuarantineInterface, RaiseLevel, RecordAction,
     RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairInterface,
     Report, Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, Sequence,
-    SetProducerSequence, SkipDelivery, StageNumber, Turn, UpdateInterface, WallTime,
+    SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageNumber, Turn,
+    UpdateInterface, WallTime,
 };
 use std::num::NonZeroU64;
 use uuid::Uuid;
@@ -117,6 +118,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 previous_cluster: uuid(&c.previous_cluster_id, "previous_cluster_id")?,
                 log_index: c.log_index,
                 restored_to: WallTime(c.restored_to_ms),
+                shared: c.shared.as_ref().map(shared_history).transpose()?,
                 actor: c.actor,
                 why: c.why,
             }),
@@ -394,6 +396,26 @@ pub(super) fn uuid(bytes: &[u8], field: &'static str) -> Result<Uuid, DecodeErro
 
 pub(super) fn interface(bytes: &[u8]) -> Result<InterfaceId, DecodeError> {
     uuid(bytes, "interface_id").map(InterfaceId)
+}
+
+fn shared_history(shared: &proto::SharedHistory) -> Result<Box<SharedHistory>, DecodeError> {
+    let interfaces = shared.interfaces.iter().map(|it| {
+        let edits = it.edits.iter().map(|it| {
+            let edits = u16::try_from(it.edits).map_err(|_| DecodeError::Field("edits"))?;
+            Ok((Sequence(it.origin), edits))
+        });
+        let before_tail = SharedInterface {
+            watermark: Sequence(it.watermark),
+            last_sequence: Sequence(it.last_sequence),
+            edits: edits.collect::<Result<_, DecodeError>>()?,
+        };
+        Ok((interface(&it.interface_id)?, before_tail))
+    });
+    Ok(Box::new(SharedHistory {
+        log_index: shared.log_index,
+        audit_number: shared.audit_number,
+        interfaces: interfaces.collect::<Result<_, DecodeError>>()?,
+    }))
 }
 
 fn small(number: u32, field: &'static str) -> Result<u8, DecodeError> {

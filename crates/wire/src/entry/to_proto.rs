@@ -5,7 +5,7 @@ use crate::internal::v1 as proto;
 use bytes::Bytes;
 use ordo_core::{
     Answer, AnswerKind, Command, DeadLetterKey, Decision, DestinationNumber, Edit, Ingest, NewItem,
-    Outcome, Report, ResendMessage,
+    Outcome, Report, ResendMessage, SharedHistory,
 };
 use uuid::Uuid;
 
@@ -109,6 +109,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             previous_cluster_id: id(c.previous_cluster),
             log_index: c.log_index,
             restored_to_ms: c.restored_to.0,
+            shared: c.shared.as_deref().map(shared_history),
             actor: c.actor.clone(),
             why: c.why.clone(),
         }),
@@ -369,6 +370,26 @@ fn answer_to_proto(c: &Answer) -> proto::Answer {
         epoch: c.epoch.0,
         sequence: c.sequence.0,
         answer: Some(answer),
+    }
+}
+
+fn shared_history(shared: &SharedHistory) -> proto::SharedHistory {
+    let interfaces = shared.interfaces.iter().map(|(interface, it)| {
+        let edits = it.edits.iter().map(|(origin, edits)| proto::SharedEdits {
+            origin: origin.0,
+            edits: u32::from(*edits),
+        });
+        proto::SharedInterface {
+            interface_id: id(interface.0),
+            watermark: it.watermark.0,
+            last_sequence: it.last_sequence.0,
+            edits: edits.collect(),
+        }
+    });
+    proto::SharedHistory {
+        log_index: shared.log_index,
+        audit_number: shared.audit_number,
+        interfaces: interfaces.collect(),
     }
 }
 

@@ -67,6 +67,13 @@ impl Disasters<'_> {
         let loss = serde_json::to_value(&report).and_then(serde_json::from_value);
         let loss: Loss = loss.expect("the drill reads the JSON form of a report");
         let index = report.restored_index;
+        // The drill allows repeats beyond the shared sequences.
+        let has_tail = report.committed_index.is_some_and(|it| it < index);
+        let mut interfaces = loss.interfaces.iter();
+        if !has_tail && interfaces.any(|it| it.shared_sequence != it.last_sequence) {
+            let notes = &self.world.notes;
+            notes.violation("committed_log_is_shared", format_args!("{loss:?}"));
+        }
         self.world
             .notes
             .line(format_args!("restored through {index}: {loss:?}"));

@@ -62,7 +62,20 @@ async fn a_learner_in_another_site_is_recovered_and_clients_refuse_the_old_clust
     shell.serve(LEARNER).await;
     drill.release(&loss).await.unwrap();
     let informed = shell.nodes.cluster().unwrap();
-    informed.admin().get_interface("drill/0").await.unwrap();
+    // Only entries that the learner did not know to be committed are outside the shared history.
+    let has_tail = number(&report["committed_index"]) < number(&report["restored_index"]);
+    for kept in &loss.interfaces {
+        assert!(
+            has_tail || kept.shared_sequence == kept.last_sequence,
+            "{report}"
+        );
+        let interface = informed.admin().get_interface(&kept.name).await.unwrap();
+        let branch = &interface.branches[0];
+        assert_eq!(
+            (branch.branch_point, branch.last_sequence),
+            (kept.branch_point, kept.shared_sequence)
+        );
+    }
     assert_eq!(informed.incarnation(), loss.incarnation);
 
     // The first site comes back with a quorum, and serves a client that knows no better.

@@ -4,7 +4,7 @@ use std::io::{self, IsTerminal};
 
 use anyhow::{Result, bail};
 use ordo_node::Seams;
-use ordo_node::restore::{LossReport, Prepared, Recovery, Watch};
+use ordo_node::restore::{LossReport, Options, Prepared, Recovery, Watch};
 use tokio::sync::oneshot;
 
 use crate::args::Global;
@@ -26,6 +26,9 @@ pub struct Args {
     /// Recover a node that is still the only voter of a cluster that was restored or recovered before.
     #[arg(long)]
     again: bool,
+    /// Recover a node that has diverged, or whose data a rebuild was about to delete. Its state may be wrong.
+    #[arg(long)]
+    allow_diverged: bool,
 }
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
@@ -40,7 +43,10 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let config = args.target.config()?;
     let publisher = args.target.publisher(global, &config)?;
     let report = watched(async |watch| {
-        let options = args.target.options(global, watch);
+        let options = Options {
+            allow_diverged: args.allow_diverged,
+            ..args.target.options(global, watch)
+        };
         let prepared = Recovery::prepare(&config, &options, Seams::default()).await;
         match prepared.map_err(failed)? {
             Prepared::Ready(recovery) => recover(*recovery, &args, watch).await,

@@ -16,6 +16,7 @@ fn restore(world: &mut World) {
         previous_cluster: Uuid::nil(),
         log_index: world.index,
         restored_to: world.state.wall_time(),
+        shared: None,
         actor: String::new(),
         why: String::new(),
     };

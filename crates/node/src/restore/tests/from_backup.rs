@@ -143,6 +143,7 @@ async fn a_restored_node_leads_alone_and_gives_its_state_to_an_empty_one() {
     let lab = InterfaceLoss {
         name: "lab".to_owned(),
         last_sequence: 4,
+        shared_sequence: 4,
         branch_point: 1,
         last_message_id: Some(Uuid::from_u128(4)),
         producers: vec![ProducerLoss {
@@ -152,6 +153,20 @@ async fn a_restored_node_leads_alone_and_gives_its_state_to_an_empty_one() {
         broken_invariant: None,
     };
     assert_eq!(report.interfaces, [lab]);
+    let consequences = report.consequences.concat();
+    assert!(
+        consequences.contains("lost its dead letter") && consequences.contains("`ordo resend`")
+    );
+    let commands: Vec<_> = report.next_steps.iter().map(|it| &*it.command).collect();
+    let last_steps = [
+        "ordo token revoke NAME",
+        "ordo held",
+        "ordo interface release --all --ingest",
+        "ordo delivery received --all --ahead",
+        "ordo delivery received INTERFACE --control-id ID",
+        "ordo interface release --all --delivery",
+    ];
+    assert!(commands.ends_with(&last_steps), "{commands:?}");
     assert_eq!(LossReport::read(&restored.data_dir).unwrap(), report);
     assert_eq!(
         site.repository.claims().await.unwrap(),

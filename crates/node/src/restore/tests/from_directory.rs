@@ -1,9 +1,11 @@
 use super::*;
 use crate::config::BackupConfig;
+use crate::identity::markers::{Diverged, Marker, RebuildRecord};
 use crate::identity::{self, Identity, IdentityError, RECOVERED, RECOVERING};
 use crate::restore::{LossReport, Options, Prepared, Recovery, RestoreError, Role, survey};
 use crate::serve::SimulatedStorage;
-use ordo_backup::Repository;
+use ordo_backup::{Recipients, Repository};
+use ordo_core::{ConsumerId, DestinationNumber, Grant, Incarnation};
 use ordo_storage::{FileDisk, StoppedStorage};
 use ordo_test_support::{MemDisk, MemoryState};
 
@@ -127,6 +129,11 @@ async fn a_learner_is_recovered_with_its_whole_log_and_leads_alone() {
         report.consequences[1].contains("entries 7 to 7"),
         "{report:?}"
     );
+    let lab = &report.interfaces[0];
+    assert_eq!(
+        (lab.branch_point, lab.shared_sequence, lab.last_sequence),
+        (1, 3, 4)
+    );
     assert_eq!(repository.claims().await.unwrap(), [report.incarnation]);
 
     config.backup = None;
@@ -145,6 +152,120 @@ async fn a_learner_is_recovered_with_its_whole_log_and_leads_alone() {
     let running = prepare(&config, &options, seams(&[])).await;
     assert!(matches!(running, Err(RestoreError::Conflict(text)) if text.contains("in use")));
     node.shutdown().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_position_in_the_tail_counts_only_up_to_the_branch_point() {
+    let root = tempfile::tempdir().unwrap();
+    let config = config(1, root.path().to_owned(), &peers());
+    // The tail releases message 1, and a receiver presents that sequence.
+    let mut entries = history(&peers());
+    let EntryPayload::Normal(data) = &mut entries[4].payload else {
+        panic!("it has commands");
+    };
+    let mut tail = ordo_wire::entry::decode(data.0.clone()).unwrap();
+    tail.commands.push(Command::Grant(Grant {
+        interface: id("lab"),
+        destination: DestinationNumber(0),
+        consumer: ConsumerId(Uuid::from_u128(1)),
+        name: "his".to_owned(),
+        position: Some((Incarnation::FIRST, Sequence(1))),
+    }));
+    *data = ordo_wire::entry::encode(&tail).into();
+    let disk = FileDisk::open(root.path().join("log")).unwrap();
+    write_log(Arc::new(disk), &entries[..=4]).await;
+    write_state(root.path(), &entries[..=1]).await;
+    join(&config, OLD_CLUSTER);
+
+    let report = recover(&config, seams(&[])).await;
+    assert_eq!(report.interfaces[0].branch_point, 0);
+    let replica = Replica::open(root.path(), None, MachineOptions::default()).unwrap();
+    let found = replica.query(|view| {
+        let lab = view.state.interface_named("lab").unwrap();
+        let log_index = view.state.restores()[0].log_index;
+        (log_index, lab.watermark.0, lab.destinations[0].checkpoint.0)
+    });
+    let found = found.await;
+    assert_eq!(replica.close(found).await.unwrap(), (3, 1, 0));
+}
+
+#[tokio::test]
+async fn a_node_that_diverged_or_was_being_rebuilt_ranks_last_and_needs_a_flag() {
+    let root = tempfile::tempdir().unwrap();
+    let (root, peers) = (root.path(), peers());
+    let nodes = [
+        stopped(root, 1, &peers, (2, 7)).await,
+        stopped(root, 2, &peers, (2, 5)).await,
+        stopped(root, 3, &peers, (2, 3)).await,
+    ];
+    let paths = nodes.each_ref().map(|it| it.data_dir.clone());
+    let diverged = Diverged {
+        cluster_id: OLD_CLUSTER,
+        storage_id: Uuid::from_u128(1),
+        index: 2,
+    };
+    let rebuild = RebuildRecord {
+        cluster_id: OLD_CLUSTER,
+        storage_id: Uuid::from_u128(2),
+        was_voter: true,
+        public: String::new(),
+        may_drop: false,
+    };
+    // Each is about one storage id only.
+    for path in &paths {
+        diverged.write(path).unwrap();
+        rebuild.write(path).unwrap();
+    }
+    let found = survey(&paths);
+    assert_eq!(found.most_advanced, Some(paths[2].display().to_string()));
+    let seen = found.directories.iter().map(|it| it.node.unwrap());
+    let seen: Vec<_> = seen.map(|it| (it.diverged_index, it.rebuilding)).collect();
+    assert_eq!(seen, [(Some(2), false), (None, true), (None, false)]);
+
+    let mut options = Options::default();
+    for config in &nodes[..2] {
+        let refused = prepare(config, &options, seams(&[])).await;
+        assert!(
+            matches!(refused, Err(RestoreError::Conflict(text)) if text.contains("--allow-diverged"))
+        );
+    }
+    options.allow_diverged = true;
+    let recovery = prepare(&nodes[0], &options, seams(&[])).await.unwrap();
+    let report = recovery.run().await.unwrap();
+    assert!(
+        report.warnings[0].starts_with("node 1 has diverged"),
+        "{report:?}"
+    );
+    let recovered = survey(&paths[..1]).directories[0].node.unwrap();
+    assert_eq!(recovered.distrust(), None);
+}
+
+#[tokio::test]
+async fn a_recovery_warns_beforehand_if_the_archive_reaches_further() {
+    let root = tempfile::tempdir().unwrap();
+    let mut config = stopped(root.path(), 1, &peers(), (2, 5)).await;
+    let backup = BackupConfig::to_directory(root.path().join("backups"));
+    fs::create_dir(root.path().join("backups")).unwrap();
+    let repository = Repository::open(&backup.to, &backup.s3).unwrap();
+    let writer = repository
+        .cluster(OLD_CLUSTER)
+        .writer(Recipients::default());
+    config.backup = Some(backup);
+    let options = Options::default();
+    for index in [5, 6] {
+        let entry = ordo_backup::Entry {
+            index,
+            wall_time_ms: time_of(index),
+            data: Bytes::from_static(b"entry"),
+        };
+        writer.append(vec![entry]).await.unwrap();
+        let recovery = prepare(&config, &options, seams(&[])).await.unwrap();
+        match (index, recovery.warnings()) {
+            (5, []) => {}
+            (6, [text]) if text.contains("entry 6") && text.contains("`ordo restore`") => {}
+            other => panic!("{other:?}"),
+        }
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -20,6 +20,7 @@ impl Node {
             previous_cluster: ::uuid::Uuid::nil(),
             log_index,
             restored_to: WallTime(0),
+            shared: None,
             actor: "test".to_owned(),
             why: String::new(),
         });
