@@ -311,7 +311,7 @@ mod tests {
         let cells = HeldRow::of_restore("", &interfaces).map(|row| row.cells());
         let cells = cells.unwrap_or_default();
         assert_eq!(cells[..2], ["*", "ingest: 25000, delivery: 7"]);
-        assert_eq!(cells[6], "ordo interface release --all --ingest --delivery");
+        assert_eq!(cells[6], "ordo interface release --all --ingest");
         let some = HeldRow::of_restore("lab/", &interfaces[7..]).map(|row| row.command);
         assert_eq!(
             some.as_deref(),

@@ -619,7 +619,7 @@ pub(super) mod tests {
         );
         let below = interface.below().unwrap();
         for part in [
-            "ordo interface release rad --ingest --delivery",
+            "ordo interface release rad --ingest",
             "3 sequences that the cluster has lost",
             "ordo delivery received rad --destination default --through 9",
             "ordo delivery resume rad --destination default",

@@ -35,9 +35,9 @@ impl Selection<'_> {
 pub fn release_command(selection: Selection<'_>, ingest: bool, delivery: bool) -> Option<String> {
     let holds = match (ingest, delivery) {
         (false, false) => return None,
-        (true, false) => "--ingest",
+        // Senders resend before anything is delivered.
+        (true, _) => "--ingest",
         (false, true) => "--delivery",
-        (true, true) => "--ingest --delivery",
     };
     let interfaces = selection.arguments();
     Some(format!("ordo interface release {interfaces} {holds}"))

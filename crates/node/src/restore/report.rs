@@ -125,7 +125,7 @@ impl LossReport {
     pub(super) fn explained(self, config: &Config, serve_command: &str) -> Self {
         Self {
             consequences: self.consequences(),
-            next_steps: next_steps(config, serve_command),
+            next_steps: next_steps(config, serve_command, self.incarnation),
             ..self
         }
     }
@@ -193,12 +193,18 @@ pub(super) fn resend_from_ms(restored_to: WallTime, now: WallTime) -> u64 {
     restored_to.min(now).0.saturating_sub(RESEND_MARGIN_MS)
 }
 
-fn next_steps(config: &Config, serve_command: &str) -> Vec<NextStep> {
+fn next_steps(config: &Config, serve_command: &str, incarnation: u64) -> Vec<NextStep> {
     let step = |purpose: &str, command: &str| NextStep {
         purpose: purpose.to_owned(),
         command: command.to_owned(),
     };
-    let mut steps = vec![step("Start this node", serve_command)];
+    let mut steps = vec![
+        step("Start this node", serve_command),
+        step(
+            "Keep the following commands away from old nodes that have come back",
+            &format!("export ORDO_MIN_INCARNATION={incarnation}"),
+        ),
+    ];
     let others = config.peers.iter();
     for other in others.filter(|it| it.node_id != config.node_id) {
         let (node_id, peer, public) = (other.node_id, &other.peer, &other.public);
