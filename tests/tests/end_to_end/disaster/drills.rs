@@ -89,7 +89,7 @@ impl Site {
             .restore(drill, &self.source(User::Writer), [1, 3])
             .await;
         assert_ne!(report["cluster_id"], report["old_cluster_id"]);
-        let release = "ordo interface release --all --ingest --delivery";
+        let release = "ordo interface release --all --ingest";
         self.shell.says("ordo held", 0, release).await;
 
         std::fs::rename(&saved, &third).unwrap();
