@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Seen, ensure};
 use crate::history::{Content, EventKind, InterfaceStatus, MessageStatus, SkipCause};
-use crate::interface_history::InterfaceHistory;
+use crate::interface_history::{FinalMessage, InterfaceHistory};
 use crate::name::Name;
 
 pub(super) const SENTENCE: &str = "In the end every sequence was delivered or skipped at every destination, and every failure is a dead letter or was resolved (guarantees 8 and 9).";
@@ -124,8 +124,15 @@ fn failures_are_kept(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         );
         let refusals = message.events.iter();
         for event in refusals.filter(|event| event.kind == EventKind::DeliveryRejected) {
+            // Refused while its key was held for a later origin, it is parked and re-enters with the decision on the key.
+            let reentered = |later: &FinalMessage<'_>| {
+                let mut events = later.events.iter();
+                later.redrive_of == sequence
+                    && events.any(|it| it.kind == EventKind::Redriven && it.place == event.place)
+            };
             ensure!(
-                known.contains(&(sequence, Some(&event.place))),
+                known.contains(&(sequence, Some(&event.place)))
+                    || history.messages.iter().any(reentered),
                 [message.at],
                 "{} refused sequence {sequence}, which is neither a dead letter in the end nor was it resolved",
                 event.place
