@@ -1,0 +1,1 @@
+//! Ordo's HTTP API and web console.
