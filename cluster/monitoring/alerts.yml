@@ -1,0 +1,276 @@
+# Prometheus alert rules for Ordo; see docs/operating/monitoring.md.
+#
+# Scrape each cluster's nodes in one job, and give that job and the gateways' a name that begins with "ordo". The links
+# lead to the manual that the Debian package installs. `ordo status` names the interfaces behind an alert.
+
+groups:
+  - name: ordo-cluster
+    rules:
+      - alert: OrdoNoLeader
+        expr: sum by (job) (ordo_raft_is_leader) == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The cluster has no leader, and accepts and delivers nothing."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#no-leader
+
+      - alert: OrdoProcessDown
+        expr: up{job=~"ordo.*"} == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not answer."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-node-is-down
+
+      - alert: OrdoNodeCutOff
+        expr: ordo_raft_leader == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} knows no leader."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#no-leader
+
+      - alert: OrdoFrequentElections
+        expr: max by (job) (changes(ordo_raft_term[15m])) > 5
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster held {{ $value }} elections in 15 minutes."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#no-leader
+
+      - alert: OrdoNodeBehind
+        expr: ordo_raft_applied_index < on (job) group_left max by (job) (ordo_raft_applied_index offset 5m)
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} is more than 5 minutes behind."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-node-is-down
+
+      - alert: OrdoDiskLow
+        expr: ordo_disk_free_bytes < 2 * ordo_disk_free_bytes_min
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value | humanize1024 }}B of disk space left."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#disk-is-full
+
+      - alert: OrdoNodeFull
+        expr: sum by (job) (rate(ordo_refusals_total{reason="NODE_FULL"}[5m])) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Messages are refused because nodes lack disk space or memory."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#ingest-is-refused
+
+      - alert: OrdoReplicasDiffer
+        expr: max by (job) (ordo_state_differences) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "The state of a replica is damaged."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#replicas-differ
+
+      - alert: OrdoIncarnationsDiffer
+        expr: max by (job) (ordo_incarnation) != min by (job) (ordo_incarnation)
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "A node from before a restore is running."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#after-a-restore
+
+      - alert: OrdoArchiveBehind
+        expr: max by (job) (ordo_archive_lag_seconds) > 60
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A restore would lose the last {{ $value | humanizeDuration }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#backups-fail
+
+      - alert: OrdoArchiveGap
+        expr: max by (job) (ordo_archive_gap_entries) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The archive has a gap. Nothing after it can be restored until the next backup."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#backups-fail
+
+      - alert: OrdoBackupsFail
+        expr: max by (job) (ordo_backup_failing) == 1 or max by (job) (ordo_archive_failing) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Backups or the archive fail."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#backups-fail
+
+      - alert: OrdoBackupOld
+        expr: min by (job) (ordo_backup_age_seconds) > 36 * 3600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The newest backup is {{ $value | humanizeDuration }} old."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#backups-fail
+
+  - name: ordo-interfaces
+    rules:
+      - alert: OrdoQuarantine
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="quarantined"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Quarantined interfaces: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#quarantine
+
+      - alert: OrdoReceiverUnreachable
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="destination_unreachable"}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Interfaces that wait for an unreachable receiver: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-receiver-is-unreachable
+
+      - alert: OrdoStageSuspended
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="stage_suspended"}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Interfaces that wait in a suspended stage: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-stage-is-suspended
+
+      - alert: OrdoClientMissing
+        expr: max by (job, kind) (ordo_problem_interfaces{kind=~"no_workers|no_consumer"}) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Interfaces with messages and nobody to take them ({{ $labels.kind }}): {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#no-worker-or-consumer-is-connected
+
+      - alert: OrdoHeld
+        expr: max by (job, kind) (ordo_problem_interfaces{kind=~"head_held|destination_held"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Interfaces that are stopped until an operator decides ({{ $labels.kind }}): {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#messages-wait-for-an-operator
+
+      - alert: OrdoKeysOrOrdersHeld
+        expr: max by (job, kind) (ordo_problem_interfaces{kind=~"keys_held|orders_expired"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Interfaces with messages that wait for an operator ({{ $labels.kind }}): {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#messages-wait-for-an-operator
+
+      - alert: OrdoHeldSinceRestore
+        expr: max by (job, kind) (ordo_problem_interfaces{kind=~"restore_hold|receiver_ahead"}) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Interfaces that are held since a restore ({{ $labels.kind }}): {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#after-a-restore
+
+      - alert: OrdoInterfaceFull
+        expr: max by (job, kind) (ordo_problem_interfaces{kind=~"window_full|backlog_full|dead_letter_cap"}) > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Interfaces that have reached a limit ({{ $labels.kind }}): {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#ingest-is-refused
+
+      - alert: OrdoMessagesLate
+        expr: max by (job, kind) (ordo_problem_interfaces{kind=~"head_stuck|delivery_stuck|destination_retrying"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Interfaces whose messages make no progress ({{ $labels.kind }}): {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#messages-are-late
+
+      - alert: OrdoDeadLetters
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="dead_letters"}) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Interfaces with dead letters: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#dead-letters
+
+      - alert: OrdoInterfaceSilent
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="silent"}) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "Interfaces that have had no message for longer than expected: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#an-interface-is-silent
+
+  - name: ordo-security
+    rules:
+      - alert: OrdoCertificateExpires
+        expr: ordo_tls_certificate_expiry_days < 30 or ordo_gateway_tls_certificate_expiry_days < 30
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires in {{ $value | humanize }} days."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-certificate-expires
+
+      - alert: OrdoAuthorityExpires
+        expr: ordo_tls_ca_expiry_days < 30 or ordo_gateway_tls_ca_expiry_days < 30
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A CA that {{ $labels.instance }} trusts expires in {{ $value | humanize }} days."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-certificate-expires
+
+      - alert: OrdoTlsFilesUnusable
+        expr: ordo_tls_reload_failed == 1 or ordo_gateway_tls_reload_failed == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its new TLS files, and would not start with them."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-certificate-expires
+
+      - alert: OrdoHandshakesFail
+        expr: rate(ordo_tls_handshake_failures_total[5m]) > 0 or rate(ordo_gateway_tls_handshake_failures_total[5m]) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "TLS handshakes keep failing at {{ $labels.instance }} ({{ $labels.cause }})."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-tls-handshake-fails
+
+      - alert: OrdoRequestsDenied
+        expr: sum by (job) (rate(ordo_access_denied_total[5m])) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Requests keep being denied."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-request-is-denied
+
+  - name: ordo-gateway
+    rules:
+      - alert: OrdoGatewayCutOff
+        expr: ordo_gateway_cluster_reached == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "The gateway at {{ $labels.instance }} reaches no leader."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#no-leader
+
+      - alert: OrdoGatewayDenied
+        expr: ordo_gateway_credentials_refused == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The cluster refuses the credentials of the gateway at {{ $labels.instance }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-request-is-denied
+
+      - alert: OrdoGatewayRefusesMessages
+        expr: sum by (job, instance) (rate(ordo_gateway_refusals_total[5m])) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The gateway at {{ $labels.instance }} refuses messages."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-message-does-not-arrive
+
+      - alert: OrdoReceiverDoesNotAnswer
+        expr: sum by (job, instance) (rate(ordo_gateway_repeats_total[15m])) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The gateway at {{ $labels.instance }} sends messages again that got no answer. Receivers may see duplicates."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-receiver-is-unreachable

@@ -1,0 +1,104 @@
+// The alert rules, evaluated by promtool on made-up series.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { test } from "node:test";
+
+import { ROOT, Workspace } from "./support/processes.js";
+
+const read = (path) => readFileSync(join(ROOT, path), "utf8");
+const RULES = "cluster/monitoring/alerts.yml";
+
+const kind = (name) => [`ordo_problem_interfaces{kind="${name}"}`, "0x30", "500x30"];
+const counter = (series) => [series, "7x30", "0+5x30"];
+const flag = (series) => [series, "0x30", "1x30"];
+const days = (series) => [series, "90x30", "29x30"];
+
+/** For each alert: a series, its values in a healthy cluster, and values for which only this alert fires. */
+const CASES = {
+  OrdoNoLeader: [["ordo_raft_is_leader", "1x30", "0x30"]],
+  OrdoProcessDown: [["up", "1x30", "0x30"]],
+  OrdoNodeCutOff: [["ordo_raft_leader", "2x30", "0x30"]],
+  OrdoFrequentElections: [["ordo_raft_term", "3x20 4x10", "3+1x30"]],
+  OrdoNodeBehind: [['ordo_raft_applied_index{instance="b"}', "0+1000x30", "1000x30"]],
+  OrdoDiskLow: [["ordo_disk_free_bytes", "5000x30", "1500x30"]],
+  OrdoNodeFull: [counter('ordo_refusals_total{reason="NODE_FULL"}')],
+  OrdoReplicasDiffer: [flag("ordo_state_differences")],
+  OrdoIncarnationsDiffer: [['ordo_incarnation{instance="b"}', "9x30", "1x30"]],
+  OrdoArchiveBehind: [["ordo_archive_lag_seconds", "10x30", "120x30"]],
+  OrdoArchiveGap: [flag("ordo_archive_gap_entries")],
+  OrdoBackupsFail: [flag("ordo_backup_failing"), flag("ordo_archive_failing")],
+  OrdoBackupOld: [["ordo_backup_age_seconds", "86000x30", "140000x30"]],
+  OrdoQuarantine: [kind("quarantined")],
+  OrdoReceiverUnreachable: [kind("destination_unreachable")],
+  OrdoStageSuspended: [kind("stage_suspended")],
+  OrdoClientMissing: ["no_workers", "no_consumer"].map(kind),
+  OrdoHeld: ["head_held", "destination_held"].map(kind),
+  OrdoKeysOrOrdersHeld: ["keys_held", "orders_expired"].map(kind),
+  OrdoHeldSinceRestore: ["restore_hold", "receiver_ahead"].map(kind),
+  OrdoInterfaceFull: ["window_full", "backlog_full", "dead_letter_cap"].map(kind),
+  OrdoMessagesLate: ["head_stuck", "delivery_stuck", "destination_retrying"].map(kind),
+  OrdoDeadLetters: [kind("dead_letters")],
+  OrdoInterfaceSilent: [kind("silent")],
+  OrdoCertificateExpires: ["ordo_tls_certificate_expiry_days", "ordo_gateway_tls_certificate_expiry_days"].map(days),
+  OrdoAuthorityExpires: ["ordo_tls_ca_expiry_days", "ordo_gateway_tls_ca_expiry_days"].map(days),
+  OrdoTlsFilesUnusable: ["ordo_tls_reload_failed", "ordo_gateway_tls_reload_failed"].map(flag),
+  OrdoHandshakesFail: ["ordo_tls_handshake_failures_total", "ordo_gateway_tls_handshake_failures_total"].map(counter),
+  OrdoRequestsDenied: [counter("ordo_access_denied_total")],
+  OrdoGatewayCutOff: [["ordo_gateway_cluster_reached", "1x30", "0x30"]],
+  OrdoGatewayDenied: [flag("ordo_gateway_credentials_refused")],
+  OrdoGatewayRefusesMessages: [counter("ordo_gateway_refusals_total")],
+  OrdoReceiverDoesNotAnswer: [counter("ordo_gateway_repeats_total")],
+};
+
+/** What the series of the cases are compared with. */
+const OTHERS = [
+  ['ordo_raft_applied_index{instance="a"}', "50+1000x30"],
+  ['ordo_incarnation{instance="a"}', "9x30"],
+  ["ordo_disk_free_bytes_min", "1000x30"],
+];
+
+/** A promtool test in which `failing` has its bad values, and exactly `alerts` fire. */
+function scenario(name, failing, alerts) {
+  const all = [...Object.values(CASES).flat(), ...OTHERS];
+  const inJob = (series) => (series.includes("{") ? series.replace("{", '{job="ordo",') : `${series}{job="ordo"}`);
+  return {
+    name,
+    interval: "1m",
+    input_series: all.map((it) => ({ series: inJob(it[0]), values: it === failing ? it[2] : it[1] })),
+    promql_expr_test: [
+      {
+        expr: 'count by (alertname) (ALERTS{alertstate="firing"})',
+        eval_time: "30m",
+        exp_samples: alerts.map((alert) => ({ labels: `{alertname="${alert}"}`, value: 1 })),
+      },
+    ],
+  };
+}
+
+test("each alert fires for its cause alone, and none in a healthy cluster", async (context) => {
+  const names = [...read(RULES).matchAll(/alert: (\w+)/g)].map(([, name]) => name);
+  assert.deepEqual(Object.keys(CASES), names);
+  const tests = Object.entries(CASES).flatMap(([alert, cases]) => cases.map((it) => scenario(it[0], it, [alert])));
+  tests.push(scenario("healthy", null, []));
+  const workspace = new Workspace();
+  context.after(() => workspace.close());
+  const file = workspace.write("tests.yml", JSON.stringify({ rule_files: [join(ROOT, RULES)], tests }));
+  const { status, stdout, stderr } = await workspace.run("promtool", ["test", "rules", file]);
+  assert.equal(status, 0, stdout + stderr);
+});
+
+test("each alert links to a section of the troubleshooting page", () => {
+  const headings = [...read("docs/operating/troubleshooting.md").matchAll(/^#+ (.+)$/gm)];
+  const anchors = headings.map(([, text]) => text.toLowerCase().replace(/[^\w -]/g, "").replaceAll(" ", "-"));
+  for (const rule of read(RULES).split("- alert: ").slice(1)) {
+    const anchor = rule.match(/runbook_url: \S+\/operating\/troubleshooting\.md#(\S+)/)?.[1];
+    assert.ok(anchors.includes(anchor), `no section for ${rule}`);
+  }
+});
+
+test("the rules name only metrics that exist", () => {
+  const reference = read("docs/reference/metrics.md");
+  for (const name of read(RULES).match(/ordo_\w+/g)) assert.ok(reference.includes(`| \`${name}\` |`), name);
+});

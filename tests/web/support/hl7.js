@@ -1,0 +1,56 @@
+// An HL7 sender and a laboratory, over MLLP.
+
+import { once } from "node:events";
+import { connect, createServer } from "node:net";
+
+const frame = (message) => `\x0b${message}\x1c\r`;
+
+/** An order with that control id, about that patient. */
+export function order(controlId, patient = "DOE^JANE") {
+  return [
+    `MSH|^~\\&|HIS|WARD|LIS|LAB|20260105080000||ORM^O01|${controlId}|P|2.5`,
+    `PID|1||P${controlId}^^^HIS^MR||${patient}`,
+    `ORC|NW|O${controlId}`,
+    `OBR|1|O${controlId}||CBC^Blood count`,
+    "",
+  ].join("\r");
+}
+
+/** Calls `handle` with each message that arrives on the socket. */
+function receive(socket, handle) {
+  let pending = "";
+  socket.setEncoding("utf8").on("data", (data) => {
+    const frames = (pending + data).split("\x1c\r");
+    pending = frames.pop();
+    for (const text of frames) handle(text.slice(1));
+  });
+}
+
+/** Sends one message, and returns the reply. */
+export function send(address, message) {
+  const [host, port] = address.split(":");
+  return new Promise((done, fail) => {
+    const socket = connect(port, host, () => socket.write(frame(message)));
+    socket.on("error", fail).on("close", () => fail(new Error("closed without a reply")));
+    receive(socket, (reply) => {
+      done(reply);
+      socket.destroy();
+    });
+  });
+}
+
+/** Starts a laboratory that accepts everything. `received` has the control ids in order of arrival. */
+export async function laboratory(address) {
+  const [host, port] = address.split(":");
+  const received = [];
+  const server = createServer((socket) => {
+    socket.unref().on("error", () => socket.destroy());
+    receive(socket, (message) => {
+      const controlId = message.split("|")[9];
+      received.push(controlId);
+      socket.write(frame(`MSH|^~\\&|LIS|LAB|HIS|WARD|20260105080001||ACK|A${controlId}|P|2.5\rMSA|AA|${controlId}\r`));
+    });
+  });
+  await once(server.listen(port, host).unref(), "listening");
+  return { received };
+}
