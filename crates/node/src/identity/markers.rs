@@ -3,7 +3,7 @@
 //! Both name the cluster and the storage that they are about, so neither affects a directory that has got another
 //! identity since.
 
-use super::{IDENTITY, IdentityError, lock, parse};
+use super::{IDENTITY, IdentityError, lock, parse, remove, sync_folder};
 use crate::config::Config;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -38,12 +38,12 @@ pub(crate) trait Marker: Serialize + DeserializeOwned {
             fs::rename(&new, &path)
         };
         write().map_err(IdentityError::io("write", &path))?;
-        sync(folder)
+        sync_folder(folder)
     }
 
     fn remove(folder: &Path) -> Result<(), IdentityError> {
         remove(&folder.join(Self::FILE))?;
-        sync(folder)
+        sync_folder(folder)
     }
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn drop_data_if_due(config: &Config) -> Result<(), IdentityError> {
     Diverged::remove(folder)?;
     // Last, so that a start after a crash gets here again, and no old data gets a new identity.
     remove(&path)?;
-    sync(folder)
+    sync_folder(folder)
 }
 
 /// Removes the contents of a directory. The directory stays, since it may be a mount point or a link to another disk.
@@ -112,18 +112,7 @@ fn empty(folder: &Path) -> Result<(), IdentityError> {
     for entry in entries {
         remove(&entry.map_err(IdentityError::io("read", folder))?.path())?;
     }
-    sync(folder)
-}
-
-fn remove(path: &Path) -> Result<(), IdentityError> {
-    let removed = match path.is_dir() {
-        true => fs::remove_dir_all(path),
-        false => fs::remove_file(path),
-    };
-    match removed {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.map_err(IdentityError::io("remove", path)),
-    }
+    sync_folder(folder)
 }
 
 fn read_text(path: &Path) -> Result<Option<String>, IdentityError> {
@@ -131,11 +120,6 @@ fn read_text(path: &Path) -> Result<Option<String>, IdentityError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         text => text.map(Some).map_err(IdentityError::io("read", path)),
     }
-}
-
-fn sync(folder: &Path) -> Result<(), IdentityError> {
-    let synced = File::open(folder).and_then(|folder| folder.sync_all());
-    synced.map_err(IdentityError::io("sync", folder))
 }
 
 #[cfg(test)]
