@@ -8,7 +8,8 @@ use crate::limits::{
     HOLD_MS_MAX, IN_FLIGHT_DEFAULT, IN_FLIGHT_MAX, INDEXED_HEADERS_MAX, INTERFACE_NAME_BYTES_MAX,
     KEEP_HOURS_MAX, LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN, LOSSES_DEFAULT, LOSSES_MAX,
     NAME_BYTES_MAX, PAUSE_MS_MAX, PAUSE_MS_MAX_DEFAULT, PAYLOAD_BYTES_DEFAULT, PAYLOAD_BYTES_MAX,
-    RECORD_HOURS_DEFAULT, STAGES_MAX, WINDOW_DEFAULT, WINDOW_MAX, WORK_MS_MAX,
+    RECORD_HOURS_DEFAULT, SILENCE_MS_MAX, SILENCE_MS_MIN, STAGES_MAX, WINDOW_DEFAULT, WINDOW_MAX,
+    WORK_MS_MAX,
 };
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -58,6 +59,9 @@ pub struct InterfaceConfig {
     /// While true, messages can be found by their ids for as long as their records are kept.
     #[serde(skip)]
     pub index_message_ids: bool,
+    /// Time without a new message after which the interface is reported as silent, in milliseconds; 0 for never.
+    #[serde(skip)]
+    pub silence_ms: u64,
 }
 
 /// What a failed message does to those behind it, once everything before it is released.
@@ -173,6 +177,7 @@ impl Default for InterfaceConfig {
             keep_record_hours: RECORD_HOURS_DEFAULT,
             indexed_headers: Vec::new(),
             index_message_ids: false,
+            silence_ms: 0,
         }
     }
 }
@@ -376,7 +381,7 @@ impl InterfaceConfig {
         }
         compare!(changes, "", old, new: window backlog dedup_messages payload_bytes_max dead_letters_max
             dead_letter_bytes_max on_failure halt_after_failures hold_key keep_payload_hours keep_record_hours
-            index_message_ids);
+            index_message_ids silence_ms);
         for new in &new.stages {
             let of = format!("{}: ", new.name);
             if let Some(old) = old.stages.iter().find(|old| old.name == new.name) {
@@ -473,7 +478,25 @@ impl InterfaceConfig {
             self.keep_payload_hours.max(DEDUP_HOURS as u32),
             KEEP_HOURS_MAX,
         )?;
+        if self.silence_ms > 0 {
+            within(
+                "silence_ms".into(),
+                self.silence_ms,
+                SILENCE_MS_MIN,
+                SILENCE_MS_MAX,
+            )?;
+        }
         self.validate_index()
+    }
+
+    /// Describes a setting in use that needs feature level 3.
+    #[must_use]
+    pub fn setting_of_level_3(&self) -> Option<String> {
+        let mut destinations = self.destinations.iter();
+        match destinations.find_map(DestinationConfig::setting_of_level_3) {
+            Some(setting) => Some(format!("{setting} for a destination")),
+            None => (self.silence_ms > 0).then(|| "a silence alarm".to_owned()),
+        }
     }
 
     fn validate_index(&self) -> Result<(), ConfigError> {

@@ -1,5 +1,7 @@
 //! An interface in memory: its messages, destinations and dead letters.
 
+mod activity;
+mod changes;
 mod contents;
 mod dead_letters;
 mod destination;
@@ -19,6 +21,7 @@ mod slot_row;
 mod stage;
 mod wait;
 
+pub use activity::Activity;
 pub use contents::Contents;
 pub use dead_letters::{DeadLetter, DeadLetters, LetterSummary};
 pub use destination::{
@@ -77,7 +80,7 @@ const _: () = assert!(
 /// Unfinished messages are in a ring, so that a sequence's slot is found by subtraction. A second ring below it holds
 /// the last finished ones, for deduplication.
 ///
-/// Thousands of interfaces are in no cache, and each takes nine cache lines. So the fields stay in this order: first
+/// Thousands of interfaces are in no cache, and each takes about nine cache lines. So the fields stay in this order: first
 /// what everyone looks at, in three lines, then what every command needs beside it, in one or two more.
 #[derive(Clone, Debug)]
 #[repr(C)]
@@ -118,6 +121,8 @@ pub struct Interface {
     pub bodies_forgotten_through: Sequence,
     /// Version of the configuration, from 1.
     pub config_version: u64,
+    /// When it last accepted and delivered a message.
+    pub activity: Activity,
     /// Producers' sessions, the most recently heard from last.
     pub(crate) sessions: Vec<Session>,
     /// The last finished messages, for deduplication.
@@ -203,6 +208,7 @@ impl Interface {
             incarnation: Incarnation::FIRST,
             restored: None,
             config_version: 1,
+            activity: Activity::default(),
             config: Arc::new(config),
             last_sequence: Sequence::ZERO,
             watermark: Sequence::ZERO,

@@ -63,7 +63,7 @@ pub use ids::{
 };
 pub use incarnation::RestorePoint;
 pub use interface::{
-    Branch, Contents, DeadLetter, DeadLetters, Destination, DestinationDetails,
+    Activity, Branch, Contents, DeadLetter, DeadLetters, Destination, DestinationDetails,
     DestinationExtension, Details, FailCause, GivenUp, HeldKey, Holder, Interface, InterfaceExtras,
     KeptBody, LetterSummary, Order, OrderItem, OrderRow, Outage, Producer, Quarantine, Receiver,
     ReceiverAhead, Refused, Renumbered, Restored, Setbacks, Slot, StageState, Status, Stopwatch,

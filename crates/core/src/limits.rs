@@ -48,6 +48,10 @@ pub const PAUSE_MS_MAX_DEFAULT: u32 = 5 * 60 * 1_000;
 pub const PAUSE_MS_MAX: u32 = 24 * 60 * 60 * 1_000;
 /// The longest time for which a failed message may be held before it is skipped, in milliseconds.
 pub const HOLD_MS_MAX: u64 = 90 * 24 * 60 * 60 * 1_000;
+/// Shortest time of a silence alarm, in milliseconds.
+pub const SILENCE_MS_MIN: u64 = 1_000;
+/// Longest time of a silence alarm, in milliseconds.
+pub const SILENCE_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1_000;
 /// Edits of one message.
 pub const EDITS_MAX: u16 = 1_000;
 /// Headers by whose values an interface's messages can be found.

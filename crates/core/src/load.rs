@@ -108,6 +108,7 @@ impl Loader {
                 interface.forgotten_through = row.forgotten_through;
                 interface.failures_in_a_row = row.failures_in_a_row;
                 interface.clock = row.clock;
+                interface.activity = row.activity;
                 interface.bodies_forgotten_through = row.bodies_forgotten_through;
                 interface.sessions = sessions(&row.sessions);
                 if (row.redrives, row.key_holds) != (0, 0) {

@@ -11,8 +11,8 @@ use crate::ids::{
 };
 use crate::incarnation::RestorePoint;
 use crate::interface::{
-    DeadLetter, Destination, Details, HeldKey, KeptBody, OrderItem, OrderRow, Producer, Quarantine,
-    Restored, Slot, StageState, Status, Stopwatch,
+    Activity, DeadLetter, Destination, Details, HeldKey, KeptBody, OrderItem, OrderRow, Producer,
+    Quarantine, Restored, Slot, StageState, Status, Stopwatch,
 };
 use crate::level::FeatureLevel;
 use crate::session::Unheard;
@@ -290,6 +290,9 @@ pub struct CountersRow {
     /// may be ahead of it. Since feature level 3.
     #[serde(skip)]
     pub work_left_after: Option<Sequence>,
+    /// When it last accepted and delivered a message. Since feature level 3.
+    #[serde(skip)]
+    pub activity: Activity,
 }
 
 /// A producer's session on an interface.

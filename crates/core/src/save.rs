@@ -185,6 +185,7 @@ impl CountersRow {
             work_left_after: interface
                 .has_work_left
                 .then(|| interface.finished_through()),
+            activity: interface.activity,
         }
     }
 }

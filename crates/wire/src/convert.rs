@@ -183,6 +183,7 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig
         keep_record_hours: or(config.keep_record_hours, limits::RECORD_HOURS_DEFAULT),
         indexed_headers: config.indexed_headers,
         index_message_ids: config.index_message_ids,
+        silence_ms: config.silence_ms.unwrap_or(0),
     }
 }
 
@@ -282,5 +283,6 @@ pub fn interface_config_to_proto(config: &InterfaceConfig) -> v1::InterfaceConfi
         keep_record_hours: config.keep_record_hours,
         indexed_headers: config.indexed_headers.clone(),
         index_message_ids: config.index_message_ids,
+        silence_ms: Some(config.silence_ms).filter(|ms| *ms > 0),
     }
 }

@@ -109,7 +109,7 @@ fn config() -> impl Strategy<Value = InterfaceConfig> {
     let destinations = prop::collection::vec(destination, 1..4);
     let numbers = any::<(u32, u64, u32, bool, u32, u32, u64)>();
     let failures = (on_failure(), any::<(u32, bool, bool)>());
-    let hours = (any::<u32>(), 1..=u32::MAX);
+    let hours = (any::<u32>(), 1..=u32::MAX, any::<u64>());
     let index = (prop::collection::vec(".{0,8}", 0..3), any::<bool>());
     (stages, destinations, numbers, failures, hours, index).prop_map(
         |(stages, destinations, n, (on_failure, failures), hours, index)| InterfaceConfig {
@@ -130,6 +130,7 @@ fn config() -> impl Strategy<Value = InterfaceConfig> {
             keep_record_hours: hours.1,
             indexed_headers: index.0,
             index_message_ids: index.1,
+            silence_ms: hours.2,
         },
     )
 }

@@ -56,6 +56,9 @@ impl InterfaceContext<'_> {
             .iter()
             .filter(|outcome| outcome.kind == WatchKind::Delivered);
         let delivered = delivered.count() as u64;
+        if delivered > 0 && self.level >= FeatureLevel::V3 {
+            self.interface.activity.delivered_at = self.clock.wall_time;
+        }
         self.tell(Some(number), &outcomes);
         let destination = self.destination(number);
         destination.delivered += delivered;

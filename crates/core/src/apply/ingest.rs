@@ -189,6 +189,9 @@ impl InterfaceContext<'_> {
         let id = self.interface.id;
         let terms = self.terms_of(&command);
         self.index(sequence, terms);
+        if self.level >= FeatureLevel::V3 {
+            self.interface.activity.accepted_at = self.clock.wall_time;
+        }
         let (count, bytes) = (command.headers.len(), header_bytes(&command.headers));
         let payload_bytes = command.payload.len();
         let payload = PayloadRow {

@@ -34,8 +34,9 @@ impl CommandContext<'_> {
         self.state.totals.dedup_messages += u64::from(interface.config.dedup_messages);
         self.state.names.insert(Arc::clone(&interface.name), id);
         self.state.interfaces.insert(interface);
-        self.interface(id)?
-            .effect(Effect::Interface { interface: id });
+        let mut context = self.interface(id)?;
+        context.start_silence_alarm(false);
+        context.effect(Effect::Interface { interface: id });
         Ok(Reply::Configured {
             interface: id,
             config_version: 1,
@@ -44,20 +45,14 @@ impl CommandContext<'_> {
 
     pub(super) fn update_interface(&mut self, command: UpdateInterface) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
-        let (given, current) = (command.config_version, context.interface.config_version);
-        if given != current {
-            return Err(Refusal::ConfigVersion { given, current });
-        }
-        if command.discard && context.only_removes_destinations(&command.config) {
-            context.check_drained_but_for_removed(&command.config)?;
+        let (level, now) = (context.level, context.clock.cluster_time);
+        context.interface.check_update(&command, level, now)?;
+        if context.interface.discards_for(&command, level) {
             let left = context.discard_letters_of_removed()?;
             if left > 0 {
                 context.release();
                 return Ok(Reply::Discarding { left });
             }
-        } else {
-            context.check_drained_for(&command.config)?;
-            context.check_held(&command.config, command.release_held)?;
         }
         context.set_paused(command.config.paused);
         for gone in command.config.destinations.len()..context.interface.destinations.len() {
@@ -86,7 +81,9 @@ impl CommandContext<'_> {
         let unscreened: Vec<_> = numbers
             .filter(|number| !renumbers && !context.interface.screens(*number))
             .collect();
+        let was_expecting = context.interface.expects_messages();
         context.interface.configure(command.config, context.level);
+        context.start_silence_alarm(was_expecting);
         for number in unscreened {
             context.interface.screen_from_watermark(number);
         }
@@ -117,7 +114,7 @@ impl CommandContext<'_> {
         self.state.interfaces.share_config(&command.interface);
         Ok(Reply::Configured {
             interface: command.interface,
-            config_version: current + 1,
+            config_version: command.config_version + 1,
         })
     }
 }
@@ -126,20 +123,10 @@ impl CommandContext<'_> {
     /// Removes an interface with everything that it has. Its id never comes back, since leaders draw them at random.
     pub(super) fn delete_interface(&mut self, command: &DeleteInterface) -> Result<Reply, Refusal> {
         let id = command.interface;
-        // What a quarantined interface has can't be counted on: only a person can say that it may go.
-        let interface = match command.discard {
-            true => self.any_interface(id)?.interface,
-            false => self.interface(id)?.interface,
-        };
+        let interface = self.any_interface(id)?.interface;
+        interface.check_delete(command)?;
         let undelivered = interface.undelivered();
         let dead_letters = interface.dead_letters.len() as u64;
-        if undelivered + dead_letters > 0 && !command.discard {
-            return Err(Refusal::NotDrained {
-                change: "deleting it".to_owned(),
-                undelivered,
-                dead_letters,
-            });
-        }
         let unheard = interface.unheard_messages();
         if let Some(interface) = self.state.interfaces.remove(&id) {
             self.state.names.remove(&interface.name);
@@ -167,25 +154,6 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
-    /// Refuses a configuration that ends a hold at once, unless that is what is wanted.
-    fn check_held(&self, config: &InterfaceConfig, release_held: bool) -> Result<(), Refusal> {
-        let now = self.clock.cluster_time;
-        match self.interface.releases_held(config, now) {
-            Some(held) if !release_held => Err(Refusal::ReleasesHeld(held)),
-            _ => Ok(()),
-        }
-    }
-
-    /// True if a configuration removes destinations and keeps the stages, at a feature level that can discard for that.
-    fn only_removes_destinations(&self, config: &InterfaceConfig) -> bool {
-        let before = &self.interface.config;
-        let mut destinations = before.destinations.iter();
-        let stages = before.stages.iter().map(|stage| &stage.name);
-        self.level >= FeatureLevel::V3
-            && destinations.any(|there| config.destination_number(&there.name).is_none())
-            && stages.eq(config.stages.iter().map(|stage| &stage.name))
-    }
-
     /// True if every destination keeps its number.
     fn keeps_destinations(&self, config: &InterfaceConfig) -> bool {
         let before = self.interface.config.destinations.iter();
@@ -225,38 +193,10 @@ impl InterfaceContext<'_> {
         }
     }
 
-    /// Allows changes of stages, and the removal of destinations, only while nothing refers to them by number.
-    fn check_drained_for(&self, config: &InterfaceConfig) -> Result<(), Refusal> {
-        let stages = |config: &InterfaceConfig| {
-            config
-                .stages
-                .iter()
-                .map(|s| s.name.clone())
-                .collect::<Vec<_>>()
-        };
-        let names = |config: &InterfaceConfig| {
-            config
-                .destinations
-                .iter()
-                .map(|d| d.name.clone())
-                .collect::<Vec<_>>()
-        };
-        let change = if stages(config) != stages(&self.interface.config) {
-            "changing stages"
-        } else if !names(config).starts_with(&names(&self.interface.config)) {
-            "removing or reordering destinations"
-        } else {
-            return Ok(());
-        };
-        let undelivered = self.interface.undelivered();
-        let dead_letters = self.interface.dead_letters.len() as u64;
-        match undelivered == 0 && dead_letters == 0 {
-            true => Ok(()),
-            false => Err(Refusal::NotDrained {
-                change: change.to_owned(),
-                undelivered,
-                dead_letters,
-            }),
+    /// Starts the silence alarm's time if the interface has just begun to expect messages.
+    pub(super) fn start_silence_alarm(&mut self, was_expecting: bool) {
+        if !was_expecting && self.interface.expects_messages() && self.level >= FeatureLevel::V3 {
+            self.interface.activity.expecting_since = self.clock.wall_time;
         }
     }
 }

@@ -183,7 +183,9 @@ impl InterfaceContext<'_> {
     /// Changes the holds, and with them the totals and the interface's clock.
     fn change_holds(&mut self, change: impl FnOnce(&mut Restored)) {
         self.totals.held.remove(self.interface);
+        let was_expecting = self.interface.expects_messages();
         self.change_restored(change);
+        self.start_silence_alarm(was_expecting);
         self.totals.held.add(self.interface);
         self.set_paused(self.interface.config.paused);
         let interface = self.interface.id;

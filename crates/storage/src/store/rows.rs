@@ -71,7 +71,9 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
         Row::Restored(row) => encode_fields(row, out),
         Row::LaterEdits(row) => encode_fields(row, out),
         Row::Quarantine(row) => encode_fields(row, out),
-        Row::Counters(row) => encode_extended(row, COUNTERS, &row.work_left_after, out),
+        Row::Counters(row) => {
+            encode_extended(row, COUNTERS, &(row.work_left_after, row.activity), out)
+        }
         Row::Hours(row) => encode_fields(row, out),
         Row::Stage(row) => encode_fields(row, out),
         Row::Destination(row) => encode_destination(row, out),
@@ -126,7 +128,7 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
         Key::Counters(..) => Row::Counters(decode_extended(
             bytes,
             COUNTERS,
-            |row: &mut CountersRow, after| row.work_left_after = after,
+            |row: &mut CountersRow, extension| (row.work_left_after, row.activity) = extension,
         )?),
         Key::Hours(..) | Key::TermHours(..) | Key::WatchHours => Row::Hours(decode_fields(bytes)?),
         Key::Stage(..) => Row::Stage(decode_fields(bytes)?),

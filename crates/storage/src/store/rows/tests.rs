@@ -208,6 +208,7 @@ fn counters() -> impl Strategy<Value = (Key, Row)> {
                 key_holds,
                 bodies_forgotten_through: Sequence(e),
                 work_left_after: Default::default(),
+                activity: Default::default(),
             };
             (Key::Counters(ID), Row::Counters(row))
         },
@@ -635,6 +636,7 @@ proptest! {
         let plain = bytes_of(&row);
         let parked = DestinationSet::from_iter([DestinationNumber(2)]);
         match &mut row {
+            Row::Counters(row) if row.failed % 2 == 0 => row.activity.accepted_at = WallTime(7),
             Row::Counters(row) => row.work_left_after = Some(Sequence::ZERO),
             Row::Variant(row) => row.retained_since = Some(ClusterTime(7)),
             Row::Destination(row) => row.details.get_or_insert_default().extension.losses = 1,
@@ -864,6 +866,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
                 key_holds: 0,
                 bodies_forgotten_through: Sequence::ZERO,
                 work_left_after: Default::default(),
+                activity: Default::default(),
             }),
         ),
         (

@@ -1,0 +1,38 @@
+//! When an interface last accepted and delivered a message, and its silence alarm.
+
+use super::Interface;
+use crate::ids::WallTime;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Times of an interface's last activity; 0 for none. They are kept from feature level 3 on, and apply decides nothing
+/// by them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Activity {
+    /// When it last accepted a new message. Duplicates, redrives and resends do not count.
+    pub accepted_at: WallTime,
+    /// When a destination last acknowledged a message. Skip markers do not count.
+    pub delivered_at: WallTime,
+    /// When it last began to expect messages: its silence alarm was set, or it was resumed or released.
+    pub expecting_since: WallTime,
+}
+
+impl Interface {
+    /// The time for which the interface has waited for a message, if that is at least its `silence_ms`. It counts from
+    /// the last message, or from when the interface began to expect messages if that is later.
+    #[must_use]
+    pub fn silent_for(&self, now: WallTime) -> Option<Duration> {
+        if !self.expects_messages() {
+            return None;
+        }
+        let since = self.activity.accepted_at.max(self.activity.expecting_since);
+        let waited_ms = now.0.saturating_sub(since.0);
+        (waited_ms >= self.config.silence_ms).then(|| Duration::from_millis(waited_ms))
+    }
+
+    /// True if it has a silence alarm, and is neither paused, draining nor held since a restore.
+    pub(crate) fn expects_messages(&self) -> bool {
+        let config = &self.config;
+        config.silence_ms > 0 && !config.paused && !config.draining && !self.is_held()
+    }
+}
