@@ -428,6 +428,7 @@ macro_rules! unused {
 
 unused! {
     update_interface UpdateInterfaceRequest => UpdateInterfaceResponse;
+    change_interfaces ChangeInterfacesRequest => ChangeInterfacesResponse;
     list_interfaces ListInterfacesRequest => ListInterfacesResponse;
     get_message GetMessageRequest => GetMessageResponse;
     explain_interface ExplainInterfaceRequest => ExplainInterfaceResponse;

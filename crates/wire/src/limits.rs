@@ -14,6 +14,8 @@ use std::time::Duration;
 /// Bytes of one frame of messages, reports, assignments or deliveries, in either direction: enough for the largest
 /// payload allowed, and others beside it.
 pub const FRAME_BYTES_MAX: usize = 32 << 20;
+/// Changes in one `ChangeInterfaces` call.
+pub const INTERFACE_CHANGES_MAX: usize = 1_000;
 /// Time for which a node may serve the same page of metrics.
 pub const METRICS_CACHED_FOR: Duration = Duration::from_millis(100);
 /// Bytes of one frame from a consumer: it carries no payloads.

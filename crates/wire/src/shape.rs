@@ -86,6 +86,32 @@ pub const REDRIVE: Shape =
     Shape::of(&[(tags::redrive_dead_letter_request::EDIT, Part::Nested, &EDIT)]);
 const EDIT: Shape = Shape::of(&[(tags::message_edit::HEADERS, Part::Header, &FLAT)]);
 
+/// `ChangeInterfacesRequest`: its changes, and the lists in their configurations.
+pub const CHANGE_INTERFACES: Shape = Shape::of(&[(
+    tags::change_interfaces_request::CHANGES,
+    Part::Item,
+    &CHANGE,
+)]);
+const CHANGE: Shape = Shape::of(&[
+    (tags::interface_change::CREATE, Part::Nested, &CREATE),
+    (tags::interface_change::UPDATE, Part::Nested, &UPDATE),
+]);
+const CREATE: Shape = Shape::of(&[(
+    tags::create_interface_request::CONFIG,
+    Part::Nested,
+    &CONFIG,
+)]);
+const UPDATE: Shape = Shape::of(&[(
+    tags::update_interface_request::CONFIG,
+    Part::Nested,
+    &CONFIG,
+)]);
+const CONFIG: Shape = Shape::of(&[
+    (tags::interface_config::STAGES, Part::Lease, &FLAT),
+    (tags::interface_config::DESTINATIONS, Part::Lease, &FLAT),
+    (tags::interface_config::INDEXED_HEADERS, Part::Header, &FLAT),
+]);
+
 /// `AddItemsRequest`: its items.
 pub const ADD_ITEMS: Shape = Shape::of(&[(tags::add_items_request::ITEMS, Part::Item, &FLAT)]);
 

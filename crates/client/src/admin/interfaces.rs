@@ -2,13 +2,15 @@
 
 use super::Admin;
 use super::call::{Kind, present};
-use super::levels::destination_policy;
-use crate::error::CallError;
+use super::levels::setting_of_level_3;
+use crate::error::{CallError, Refusal};
 use ordo_wire::v1::{
-    CreateInterfaceRequest, DeleteInterfaceRequest, ExplainInterfaceRequest,
-    ExplainInterfaceResponse, GetInterfaceRequest, Interface, InterfaceConfig,
-    ListInterfacesRequest, ListInterfacesResponse, RepairInterfaceRequest, UpdateInterfaceRequest,
+    ChangeInterfacesRequest, CreateInterfaceRequest, DeleteInterfaceRequest,
+    ExplainInterfaceRequest, ExplainInterfaceResponse, GetInterfaceRequest, Interface,
+    InterfaceChange, InterfaceConfig, ListInterfacesRequest, ListInterfacesResponse,
+    RepairInterfaceRequest, UpdateInterfaceRequest,
 };
+use tonic::Code;
 
 impl Admin {
     /// Creates an interface. Values that are 0 or empty in `config` get their defaults.
@@ -20,7 +22,7 @@ impl Admin {
         name: &str,
         config: InterfaceConfig,
     ) -> Result<Interface, CallError> {
-        if let Some(setting) = destination_policy(&config) {
+        if let Some(setting) = setting_of_level_3(&config) {
             self.check_level(setting).await?;
         }
         let request = CreateInterfaceRequest {
@@ -64,7 +66,7 @@ impl Admin {
         &self,
         request: UpdateInterfaceRequest,
     ) -> Result<Interface, CallError> {
-        if let Some(setting) = request.config.as_ref().and_then(destination_policy) {
+        if let Some(setting) = request.config.as_ref().and_then(setting_of_level_3) {
             self.check_level(setting).await?;
         }
         let response = self
@@ -90,6 +92,39 @@ impl Admin {
         })
         .await?;
         Ok(())
+    }
+
+    /// Creates, updates and deletes up to 1,000 interfaces. Each change succeeds or fails by itself; its result is the new
+    /// configuration version (0 for a deletion) or the refusal. With `dry_run` nothing changes, and the results say
+    /// what would be refused.
+    ///
+    /// # Errors
+    /// See [`CallError`]. The whole call is refused if the caller lacks a role for one of the changes, and by nodes of
+    /// version 0.1.
+    pub async fn change_interfaces(
+        &self,
+        changes: Vec<InterfaceChange>,
+        dry_run: bool,
+    ) -> Result<Vec<Result<u64, Refusal>>, CallError> {
+        let count = changes.len();
+        let kind = if dry_run { Kind::Read } else { Kind::Change };
+        let request = ChangeInterfacesRequest { changes, dry_run };
+        let called = self.call(kind, request, async |mut c, r| c.change_interfaces(r).await);
+        let response = called.await.map_err(|error| match error.refusal().code {
+            Code::Unimplemented => {
+                let text = "changing many interfaces at once needs nodes of version 0.2; upgrade the cluster";
+                CallError::Refused(Box::new(Refusal::local(Code::Unimplemented, text)))
+            }
+            _ => error,
+        })?;
+        let results = present(Some(response.results).filter(|all| all.len() == count))?;
+        let results = results
+            .into_iter()
+            .map(|result| match result.error.is_empty() {
+                true => Ok(result.config_version),
+                false => Err(Refusal::of_item(result.reason, result.error, 0)),
+            });
+        Ok(results.collect())
     }
 
     /// Returns an interface: its configuration and its state.

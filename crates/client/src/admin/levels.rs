@@ -44,7 +44,10 @@ impl Admin {
 }
 
 /// Names a setting of the configuration that needs [`DESTINATION_POLICIES_LEVEL`].
-pub(super) fn destination_policy(config: &InterfaceConfig) -> Option<&'static str> {
+pub(super) fn setting_of_level_3(config: &InterfaceConfig) -> Option<&'static str> {
+    if config.silence_ms() > 0 {
+        return Some("a silence alarm");
+    }
     config.destinations.iter().find_map(|destination| {
         let action = destination.on_failure.map(|policy| policy.action());
         if action == Some(ordo_wire::v1::FailureAction::HoldKey) {

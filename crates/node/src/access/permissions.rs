@@ -55,6 +55,7 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AdminService/ListInterfaces", ANY_ROLE),
     ("/ordo.v1.AdminService/CreateInterface", OPERATOR),
     ("/ordo.v1.AdminService/UpdateInterface", OPERATOR),
+    ("/ordo.v1.AdminService/ChangeInterfaces", OPERATOR),
     ("/ordo.v1.AdminService/RepairInterface", OPERATOR),
     ("/ordo.v1.AdminService/ReleaseInterfaces", OPERATOR),
     ("/ordo.v1.AdminService/DeleteInterface", Permission::Interfaces(&[Admin])),

@@ -5,7 +5,7 @@ use super::events::HeldAssignment;
 use super::releaser::Releaser;
 use crate::ids::{DestinationKey, MessageRef};
 use ordo_core::{
-    ClusterTime, DeadLetter, DeadLetterKey, DeadLetterStore, InterfaceId, Sequence, State,
+    ClusterTime, DeadLetter, DeadLetterKey, DeadLetterStore, InterfaceId, Sequence, State, WallTime,
 };
 
 /// A read-only view of the state and of the leader's work in flight, at one applied index.
@@ -14,6 +14,8 @@ pub struct LeaderView<'a> {
     pub state: &'a State,
     /// The last applied log index.
     pub applied_index: u64,
+    /// This node's wall clock.
+    pub wall_time: WallTime,
     pub(crate) now: Now,
     pub(crate) store: &'a dyn DeadLetterStore,
     /// The leader's loops; `None` where this node does not lead.
@@ -38,6 +40,7 @@ impl<'a> LeaderView<'a> {
         Self {
             state,
             applied_index: 0,
+            wall_time: WallTime(cluster.0),
             store: &ordo_core::NoStore,
             now: Now {
                 instant: tokio::time::Instant::now(),

@@ -238,6 +238,7 @@ impl Loops {
             store: view.store,
             applied_index: view.applied_index,
             now: self.now(view.state),
+            wall_time: ordo_core::WallTime(self.proposer.wall_ms()),
             loops: self
                 .leading
                 .as_ref()

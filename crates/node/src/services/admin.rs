@@ -6,6 +6,7 @@ mod account;
 mod audit;
 mod backup;
 mod change;
+mod change_interfaces;
 mod cluster;
 mod consumer;
 mod contents;
@@ -133,6 +134,14 @@ impl AdminService for Admin {
     ) -> Answer<v1::UpdateInterfaceResponse> {
         let operator = self.operator(&request, &request.get_ref().name)?;
         respond(operator.update(request.into_inner()).await)
+    }
+
+    async fn change_interfaces(
+        &self,
+        request: Request<v1::ChangeInterfacesRequest>,
+    ) -> Answer<v1::ChangeInterfacesResponse> {
+        let operator = Operator::of(&self.reader, &request)?;
+        respond(operator.change_interfaces(request.into_inner()).await)
     }
 
     async fn get_interface(

@@ -64,6 +64,9 @@ pub(crate) fn public(path: &str) -> Rule {
         "/ordo.v1.IngestService/Ingest" => (FRAME_BYTES_MAX, &decoded_size::INGEST),
         "/ordo.v1.WorkService/Work" => (FRAME_BYTES_MAX, &decoded_size::WORK),
         "/ordo.v1.DeliveryService/Deliver" => (ANSWERS_BYTES_MAX, &decoded_size::DELIVER),
+        "/ordo.v1.AdminService/ChangeInterfaces" => {
+            (FRAME_BYTES_MAX, &decoded_size::CHANGE_INTERFACES)
+        }
         // These may carry a message's new contents.
         "/ordo.v1.AdminService/ResolveMessage" => (FRAME_BYTES_MAX, &decoded_size::RESOLVE_MESSAGE),
         "/ordo.v1.AdminService/ResolveKey" => (FRAME_BYTES_MAX, &decoded_size::RESOLVE_KEY),

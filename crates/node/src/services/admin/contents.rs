@@ -63,6 +63,8 @@ classify! {
     DeleteInterfaceResponse {}
     CreateInterfaceResponse { interface }
     UpdateInterfaceResponse { interface }
+    ChangeInterfacesResponse { results }
+    InterfaceChangeResult { error reason config_version }
     GetInterfaceResponse { interface }
     RepairInterfaceResponse { interface }
     ReleaseInterfacesResponse {
@@ -110,6 +112,7 @@ classify! {
     Interface {
         interface_id name incarnation config_version config last_sequence watermark destinations dead_letters failed
         filtered quarantine suspensions held_keys failures_in_a_row ingest_held delivery_held branches
+        last_accepted_ms last_delivered_ms silent_for_ms
     }
     Branch { incarnation branch_point last_sequence }
     ReceiverAhead { incarnation sequence kept lost through_sequence unrelated }

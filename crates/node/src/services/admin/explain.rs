@@ -1,6 +1,6 @@
 //! Explains, in sentences, what the head of an interface is waiting for.
 
-use super::interfaces::interface_to_proto;
+use super::interfaces::{interface_to_proto, silent_for_ms};
 use super::messages::unfinished;
 use super::reader::Reader;
 use super::restored::ahead_text;
@@ -136,6 +136,7 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>, wall_ms: u64) -> Seen {
     response.sentences.extend(expired_orders(interface));
     response.sentences.extend(full(interface));
     response.sentences.extend(closed(interface));
+    response.sentences.extend(silence(interface, view));
     response.sentences.extend(restore_holds(interface));
     for (number, destination) in (0u8..).zip(&interface.destinations) {
         response.sentences.push(destination_sentence(
@@ -199,6 +200,15 @@ fn closed(interface: &Interface) -> Option<String> {
             left.join(", ")
         ),
     })
+}
+
+/// Says that the silence alarm is raised.
+fn silence(interface: &Interface, view: &LeaderView<'_>) -> Option<String> {
+    Some(format!(
+        "the interface is silent: it has accepted no message for {}, and expects one every {}; check its senders",
+        span(silent_for_ms(interface, view)?),
+        span(interface.config.silence_ms)
+    ))
 }
 
 /// Says what is held since a restore.

@@ -148,7 +148,16 @@ pub(super) fn interface_to_proto(interface: &Interface, view: &LeaderView<'_>) -
         ingest_held: interface.is_ingest_held(),
         delivery_held: interface.is_delivery_held(),
         branches: interface.branches().iter().map(branch_to_proto).collect(),
+        last_accepted_ms: interface.activity.accepted_at.0,
+        last_delivered_ms: interface.activity.delivered_at.0,
+        silent_for_ms: silent_for_ms(interface, view).unwrap_or(0),
     }
+}
+
+/// See [`Interface::silent_for`].
+pub(super) fn silent_for_ms(interface: &Interface, view: &LeaderView<'_>) -> Option<u64> {
+    let silent_for = interface.silent_for(view.wall_time)?;
+    u64::try_from(silent_for.as_millis()).ok()
 }
 
 /// The stages of an interface that wait for the end of an outage.

@@ -2,58 +2,96 @@
 
 use super::interfaces::interface_to_proto;
 use super::operator::Operator;
-use crate::leader::LeaderView;
 use ordo_core::{
-    Command, DestinationConfig, FeatureLevel, Interface, InterfaceConfig, Refusal, Reply,
-    UpdateInterface,
+    Command, FeatureLevel, Interface, InterfaceConfig, InterfaceId, Refusal, Reply, UpdateInterface,
 };
 use ordo_wire::convert::{interface_config_from_proto, interface_config_to_proto};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 use std::sync::Arc;
 
-impl Operator {
-    pub(super) async fn update(
-        &self,
+/// The interface that an update is based on.
+pub(super) struct Current {
+    pub(super) id: InterfaceId,
+    config: Arc<InterfaceConfig>,
+}
+
+impl Current {
+    pub(super) fn of(interface: &Interface) -> Self {
+        Self {
+            id: interface.id,
+            config: Arc::clone(&interface.config),
+        }
+    }
+}
+
+/// A valid update that is ready to be proposed.
+pub(super) struct Update {
+    pub(super) command: UpdateInterface,
+    removes_destinations: bool,
+}
+
+impl Update {
+    pub(super) fn of(
         request: v1::UpdateInterfaceRequest,
-    ) -> Result<v1::UpdateInterfaceResponse, Failure> {
-        let name = request.name;
-        let look = |there: &Interface, _: &LeaderView<'_>| (there.id, Arc::clone(&there.config));
-        let (interface, current) = self.reader.read_interface(&name, false, look).await?;
+        current: &Current,
+        level: FeatureLevel,
+    ) -> Result<Self, Failure> {
         // If this is not the version that the request names, apply refuses it.
         let mut config = request.config.unwrap_or_default();
-        keep_unknown_settings(&mut config, interface_config_to_proto(&current));
+        keep_unknown_settings(&mut config, interface_config_to_proto(&current.config));
         let config = interface_config_from_proto(config)?;
-        self.check_level_for(&config).await?;
-        let mut destinations = current.destinations.iter();
-        let removes = destinations.any(|there| config.destination_number(&there.name).is_none());
-        let discard = request.discard && removes;
-        if discard {
-            self.require_level_3("removing a destination with its backlog")
-                .await?;
+        if let Some(setting) = config.setting_of_level_3() {
+            check_level_3(level, &setting)?;
         }
-        let update = UpdateInterface {
-            interface,
+        let mut destinations = current.config.destinations.iter();
+        let removes_destinations =
+            destinations.any(|there| config.destination_number(&there.name).is_none());
+        let discard = request.discard && removes_destinations;
+        if discard {
+            check_level_3(level, "removing a destination with its backlog")?;
+        }
+        let command = UpdateInterface {
+            interface: current.id,
             config_version: request.config_version,
             config,
             release_held: request.release_held,
             discard,
         };
-        let with_hint = |mut failure: Failure| {
-            if failure.reason == Reason::NotDrained && removes && !discard {
-                failure.text.push_str(
-                    "; with `--discard`, messages that only the removed destinations wait for are dropped",
-                );
-            }
-            failure
-        };
-        // Each command discards thousands of dead letters, and the one that finds none left changes the configuration.
-        loop {
-            let reply = self.change(Command::UpdateInterface(update.clone())).await;
-            if !matches!(reply.map_err(with_hint)?, Reply::Discarding { .. }) {
-                break;
-            }
+        Ok(Self {
+            command,
+            removes_destinations,
+        })
+    }
+
+    /// Adds to a refusal the option that would allow the update.
+    pub(super) fn with_hint(&self, mut failure: Failure) -> Failure {
+        if failure.reason == Reason::NotDrained
+            && self.removes_destinations
+            && !self.command.discard
+        {
+            failure.text.push_str(
+                "; with `--discard`, messages that only the removed destinations wait for are dropped",
+            );
         }
+        failure
+    }
+}
+
+impl Operator {
+    pub(super) async fn update(
+        &self,
+        request: v1::UpdateInterfaceRequest,
+    ) -> Result<v1::UpdateInterfaceResponse, Failure> {
+        let name = request.name.clone();
+        let (current, level) = self
+            .reader
+            .read_interface(&name, false, |there, view| {
+                (Current::of(there), view.state.level())
+            })
+            .await?;
+        self.propose_update(Update::of(request, &current, level)?)
+            .await?;
         let interface = self
             .reader
             .read_interface(&name, true, interface_to_proto)
@@ -63,17 +101,23 @@ impl Operator {
         })
     }
 
+    pub(super) async fn propose_update(&self, update: Update) -> Result<Reply, Failure> {
+        // Each command discards thousands of dead letters, and the one that finds none left changes the configuration.
+        loop {
+            match self
+                .change(Command::UpdateInterface(update.command.clone()))
+                .await
+            {
+                Ok(Reply::Discarding { .. }) => {}
+                result => return result.map_err(|failure| update.with_hint(failure)),
+            }
+        }
+    }
+
     /// Refuses settings that the cluster's feature level does not have.
     pub(super) async fn check_level_for(&self, config: &InterfaceConfig) -> Result<(), Failure> {
-        match config
-            .destinations
-            .iter()
-            .find_map(DestinationConfig::setting_of_level_3)
-        {
-            Some(setting) => {
-                self.require_level_3(&format!("{setting} for a destination"))
-                    .await
-            }
+        match config.setting_of_level_3() {
+            Some(setting) => self.require_level_3(&setting).await,
             None => Ok(()),
         }
     }
@@ -82,21 +126,27 @@ impl Operator {
     /// would apply the command without the fields that it does not know.
     pub(in crate::services) async fn require_level_3(&self, feature: &str) -> Result<(), Failure> {
         let level = self.reader.read(false, |view| view.state.level()).await?;
-        let (feature, needed) = (feature.to_owned(), FeatureLevel::V3);
-        match level >= needed {
-            true => Ok(()),
-            false => Err(Failure::from(&Refusal::FeatureLevel {
-                feature,
-                needed,
-                level,
-            })),
-        }
+        check_level_3(level, feature)
+    }
+}
+
+/// Refuses a feature if `level` is below 3.
+pub(super) fn check_level_3(level: FeatureLevel, feature: &str) -> Result<(), Failure> {
+    let (feature, needed) = (feature.to_owned(), FeatureLevel::V3);
+    match level >= needed {
+        true => Ok(()),
+        false => Err(Failure::from(&Refusal::FeatureLevel {
+            feature,
+            needed,
+            level,
+        })),
     }
 }
 
 /// Fills in the current values of the settings that the client which sent `given` does not know.
 fn keep_unknown_settings(given: &mut v1::InterfaceConfig, current: v1::InterfaceConfig) {
     let is_of_format_1 = is_of_format_1(given);
+    given.silence_ms = given.silence_ms.or(current.silence_ms);
     for destination in &mut given.destinations {
         let mut there = current.destinations.iter();
         if let Some(there) = there.find(|there| there.name == destination.name) {
@@ -151,6 +201,7 @@ fn is_of_format_1(given: &v1::InterfaceConfig) -> bool {
         ) == (0, 0, 0)
         && !(given.draining || given.hold_key || given.index_message_ids)
         && given.on_failure.is_none()
+        && given.silence_ms.is_none()
         && given.indexed_headers.is_empty()
         && stages
             .all(|stage| (stage.deadline_ms, stage.pause_ms_max, stage.work_ms_max) == (0, 0, 0))
@@ -163,7 +214,7 @@ fn is_of_format_1(given: &v1::InterfaceConfig) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ordo_core::{OnFailure, StageConfig};
+    use ordo_core::{DestinationConfig, OnFailure, StageConfig};
 
     fn current() -> v1::InterfaceConfig {
         interface_config_to_proto(&InterfaceConfig {
@@ -180,6 +231,7 @@ mod tests {
             on_failure: OnFailure::Halt,
             hold_key: true,
             keep_payload_hours: 48,
+            silence_ms: 60_000,
             ..InterfaceConfig::default()
         })
     }
@@ -198,6 +250,7 @@ mod tests {
         let mut given = expected.clone();
         given.destinations[0].max_losses = None;
         given.destinations[0].halt_after_failures = None;
+        given.silence_ms = None;
         assert_eq!(updated(given.clone()), expected);
 
         given.destinations[0].on_failure = None;
@@ -213,8 +266,12 @@ mod tests {
         (given.on_failure, given.hold_key, given.keep_payload_hours) = (None, false, 0);
         given.destinations[0].on_failure = None;
         given.destinations[0].max_losses = Some(0);
+        given.silence_ms = Some(0);
         assert_eq!(updated(given.clone()), given);
-        let defaults = v1::InterfaceConfig::default();
+        let defaults = v1::InterfaceConfig {
+            silence_ms: Some(0),
+            ..v1::InterfaceConfig::default()
+        };
         assert_eq!(updated(defaults.clone()), defaults);
     }
 }

@@ -8,8 +8,8 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
 
 pub(crate) use ordo_wire::shape::{
-    ADD_ITEMS, DELIVER, FLAT, INGEST, REDRIVE, RESOLVE_KEY, RESOLVE_MESSAGE, Shape, WORK,
-    void_excess,
+    ADD_ITEMS, CHANGE_INTERFACES, DELIVER, FLAT, INGEST, REDRIVE, RESOLVE_KEY, RESOLVE_MESSAGE,
+    Shape, WORK, void_excess,
 };
 
 /// Headers in one frame beyond those that its messages may have. They are scanned and not decoded.
