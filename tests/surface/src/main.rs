@@ -80,6 +80,10 @@ fn offered(source: &Path, ordo: &Path) -> Result<Items> {
     for part in ["bench", "cli-support", "demo"] {
         cli.include(read(part)?);
     }
+    // Version 0.1 has these types in the command line's own crate.
+    if source.join("crates/model").is_dir() {
+        cli.include(read("model")?);
+    }
     let mut items = command_line::list(ordo)?;
     items.extend(configuration::list(
         ordo,

@@ -7,9 +7,9 @@ mod survey;
 use std::time::Duration;
 
 use anyhow::{Error, Result, anyhow};
-use futures_util::future::join_all;
 use ordo_client::proto::{AddNodeRequest, MoveNodeRequest};
 use ordo_client::{Admin, CallError, Uuid};
+use ordo_model::cluster::status;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
@@ -17,7 +17,7 @@ use tonic::Code;
 use crate::args::Global;
 use crate::exit::{Conflict, Exit, NotFound};
 use crate::output::Output;
-use crate::views::{Answers, Reclaimed, Status};
+use crate::views::{Reclaimed, Status};
 
 /// Pause before nodes that are not there yet are asked again.
 const AGAIN: Duration = Duration::from_millis(200);
@@ -329,44 +329,4 @@ async fn init(admin: &Admin, address: &str, time_max: Duration) -> Result<Uuid> 
         }
         sleep(AGAIN).await;
     }
-}
-
-/// Most nodes asked for their status.
-const NODES_MAX: usize = 64;
-
-/// Asks every known node: the given ones, and those that their answers name.
-async fn status(admin: &Admin, named: &[String], hash: bool) -> Result<Status> {
-    let mut answers = ask(admin, named, hash).await;
-    if answers.values().all(Result::is_err) {
-        // Waits for a node as long as other calls do, and fails like them.
-        admin.cluster_status().await?;
-        answers = ask(admin, named, hash).await;
-    }
-    Ok(Status::new(named, answers))
-}
-
-async fn ask(admin: &Admin, named: &[String], hash: bool) -> Answers {
-    let mut answers = Answers::new();
-    let mut wanted: Vec<String> = named.to_vec();
-    while !wanted.is_empty() && answers.len() < NODES_MAX {
-        let calls = wanted.drain(..).map(|address| async move {
-            let answer = match hash {
-                true => admin.cluster_status_with_hash(&address).await,
-                false => admin.cluster_status_of(&address).await,
-            };
-            (address, answer.map_err(|error| error.to_string()))
-        });
-        answers.extend(join_all(calls).await);
-        let told = answers.values().flatten().flat_map(|answer| {
-            let members = answer.nodes.iter().map(|node| &node.public_address);
-            members.chain(&answer.configured_addresses)
-        });
-        wanted = told
-            .filter(|address| !answers.contains_key(*address))
-            .cloned()
-            .collect();
-        wanted.sort();
-        wanted.dedup();
-    }
-    answers
 }

@@ -9,6 +9,8 @@ use ordo_wire::status::Failure;
 
 use crate::output;
 
+pub use ordo_model::now_ms;
+
 pub mod access;
 pub mod audit;
 pub mod backup;
@@ -46,11 +48,6 @@ fn now() -> Duration {
     SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default()
-}
-
-/// The same in milliseconds.
-pub fn now_ms() -> u64 {
-    u64::try_from(now().as_millis()).unwrap_or(u64::MAX)
 }
 
 /// The error for an action that needs contents which a node has withheld.

@@ -1,22 +1,28 @@
 //! Tokens, grants and denied certificates.
 
+use ordo_cli_support::output::{Row, table};
 use ordo_client::proto;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::{time, word};
-use crate::output::{Row, table};
 
 /// What a token's identity has before its name.
 pub const TOKEN_PREFIX: &str = "token:";
 
 /// A token, in a list.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct TokenRow {
-    name: String,
-    identity: String,
-    state: String,
-    created_at_ms: u64,
-    expires_at_ms: u64,
+    /// Name of the token.
+    pub name: String,
+    /// The identity, such as `token:NAME` or `cert:NAME`.
+    pub identity: String,
+    /// Whether it is valid, by the clock of the answering node.
+    pub state: String,
+    /// When it was created, in milliseconds since 1970.
+    pub created_at_ms: u64,
+    /// When it expires, in milliseconds since 1970; 0 for never.
+    pub expires_at_ms: u64,
 }
 
 impl From<proto::Token> for TokenRow {
@@ -49,13 +55,18 @@ impl Row for TokenRow {
 }
 
 /// A role that an identity has on some interfaces.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct GrantRow {
-    identity: String,
-    role: String,
-    prefix: String,
-    stage: String,
-    destination: String,
+    /// The identity, such as `token:NAME` or `cert:NAME`.
+    pub identity: String,
+    /// The role that is granted.
+    pub role: String,
+    /// The grant covers interfaces whose names begin with this; empty for all of them and the cluster.
+    pub prefix: String,
+    /// The only stage that a worker may serve; empty for all.
+    pub stage: String,
+    /// The only destination that a consumer may read; empty for all.
+    pub destination: String,
 }
 
 impl From<proto::RoleGrant> for GrantRow {
@@ -99,10 +110,12 @@ impl Row for GrantRow {
 }
 
 /// Grants, and the serial numbers of denied certificates.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct AccessList {
-    grants: Vec<GrantRow>,
-    denied_certificates: Vec<String>,
+    /// The grants.
+    pub grants: Vec<GrantRow>,
+    /// Certificates that are refused although they are valid.
+    pub denied_certificates: Vec<String>,
 }
 
 impl AccessList {

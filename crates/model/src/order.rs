@@ -1,17 +1,20 @@
 //! Orders that come in parts.
 
+use ordo_cli_support::output::Row;
+use ordo_cli_support::values::key_text;
 use ordo_client::proto;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::{bytes, contents, span, time, uuid};
-use crate::output::Row;
-use crate::values::key_text;
 
 /// An item of an order, in a list.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct ItemRow {
-    key: String,
-    payload_bytes: u64,
+    /// The item's key.
+    pub key: String,
+    /// Size of the payload.
+    pub payload_bytes: u64,
 }
 
 impl From<proto::StoredItem> for ItemRow {
@@ -32,16 +35,24 @@ impl Row for ItemRow {
 }
 
 /// An order without a sequence, in a list.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct OrderRow {
-    order: String,
-    items: u64,
-    bytes: u64,
-    begun_at_ms: u64,
-    ends_in_ms: u64,
-    expired_at_ms: u64,
-    key: String,
-    withheld: bool,
+    /// The order's id.
+    pub order: String,
+    /// Number of items.
+    pub items: u64,
+    /// Total size of the items.
+    pub bytes: u64,
+    /// When it was begun, in milliseconds since 1970.
+    pub begun_at_ms: u64,
+    /// Time that its producer still has.
+    pub ends_in_ms: u64,
+    /// When it expired, in milliseconds since 1970; 0 if it has not.
+    pub expired_at_ms: u64,
+    /// The message's key; empty if it has none, or if it is withheld.
+    pub key: String,
+    /// True if contents are empty because the caller lacks the role `reader`.
+    pub withheld: bool,
 }
 
 impl OrderRow {

@@ -2,23 +2,31 @@
 
 use anyhow::Result;
 use chrono::{DateTime, SecondsFormat};
+use ordo_cli_support::output::Row;
 use ordo_client::proto::{AccountForMessagesRequest, DestinationAccount};
 use ordo_client::{Admin, proto};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::{AuditCursor, time};
-use crate::output::Row;
 
 /// An operator's action, in a list.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct AuditRow {
-    number: u64,
-    at_ms: u64,
-    actor: String,
-    action: String,
-    interface: String,
-    detail: String,
-    why: String,
+    /// Position in the audit log.
+    pub number: u64,
+    /// When it happened, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// The caller's identity, a part of Ordo (`system:`), or the name that a caller without credentials gave.
+    pub actor: String,
+    /// What was done, in a word.
+    pub action: String,
+    /// Name of the interface; empty for an action on the cluster.
+    pub interface: String,
+    /// Details of the action.
+    pub detail: String,
+    /// The reason that the caller gave.
+    pub why: String,
 }
 
 impl From<proto::AuditRow> for AuditRow {
@@ -68,13 +76,17 @@ impl Row for AuditRow {
 }
 
 /// An audit row for other systems.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct ExportedAuditRow {
-    cursor: AuditCursor,
-    time: String,
+    /// Where an export continues after this row.
+    pub cursor: AuditCursor,
+    /// The time in RFC 3339 format.
+    pub time: String,
+    /// The fields that a list shows.
     #[serde(flatten)]
-    row: AuditRow,
-    hash: String,
+    pub row: AuditRow,
+    /// The row's SHA-256 in the hash chain, in hexadecimal.
+    pub hash: String,
 }
 
 impl ExportedAuditRow {
@@ -105,22 +117,36 @@ pub struct Account {
 }
 
 /// The account of one destination, in a list.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct AccountRow {
-    interface: String,
-    destination: String,
-    from_sequence: u64,
-    last_sequence: u64,
-    delivered: u64,
-    failed: u64,
-    refused: u64,
-    filtered: u64,
-    cancelled: u64,
-    parked: u64,
-    passed: u64,
-    undelivered: u64,
-    unreleased: u64,
-    missing_sequence: u64,
+    /// Name of the interface.
+    pub interface: String,
+    /// Name of the destination.
+    pub destination: String,
+    /// The first sequence that is accounted for.
+    pub from_sequence: u64,
+    /// The last sequence that is accounted for.
+    pub last_sequence: u64,
+    /// Number of delivered messages.
+    pub delivered: u64,
+    /// Number of messages that failed in a stage.
+    pub failed: u64,
+    /// Number of messages that the receiver refused.
+    pub refused: u64,
+    /// Number of messages that a stage filtered out.
+    pub filtered: u64,
+    /// Number of canceled messages.
+    pub cancelled: u64,
+    /// Number of messages that were parked behind a held key.
+    pub parked: u64,
+    /// Number of messages that were meant for other destinations only.
+    pub passed: u64,
+    /// Number of messages that are released and not acknowledged.
+    pub undelivered: u64,
+    /// Number of messages that are not released.
+    pub unreleased: u64,
+    /// The first sequence without a record; 0 for none.
+    pub missing_sequence: u64,
 }
 
 impl Account {

@@ -1,25 +1,34 @@
 //! What an interface waits for.
 
+use ordo_cli_support::escape::one_line;
+use ordo_cli_support::output::Card;
 use ordo_client::proto;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::destination::{Destination, decisions_about, with_tries};
 use super::interface::{Interface, Suspension, lines};
 use super::{Message, span, unless_zero};
-use crate::escape::one_line;
-use crate::output::Card;
 
 /// Explains what an interface's head is waiting for.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct Explanation {
-    interface: Interface,
-    sentences: Vec<String>,
-    head: Option<Message>,
-    head_waiting_ms: u64,
-    behind: u64,
-    behind_ready: u64,
-    workers: u32,
-    withheld: bool,
+    /// The interface.
+    pub interface: Interface,
+    /// One sentence for the stages, and one for each destination.
+    pub sentences: Vec<String>,
+    /// The first unreleased message; absent if everything is released.
+    pub head: Option<Message>,
+    /// How long the head has been in its stage.
+    pub head_waiting_ms: u64,
+    /// Number of messages that wait behind it.
+    pub behind: u64,
+    /// Number of those that have passed all stages.
+    pub behind_ready: u64,
+    /// Number of workers connected for the head's stage.
+    pub workers: u32,
+    /// True if contents are empty because the caller lacks the role `reader`.
+    pub withheld: bool,
 }
 
 impl From<proto::ExplainInterfaceResponse> for Explanation {
@@ -102,7 +111,7 @@ mod tests {
     #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
     use super::*;
-    use crate::views::interface::tests::wire;
+    use crate::interface::tests::wire;
 
     #[test]
     fn what_was_tried_at_a_head_is_told_with_times_and_reasons() {

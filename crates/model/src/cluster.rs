@@ -1,113 +1,145 @@
 //! The cluster and its nodes.
 
+mod ask;
 mod backup;
 mod level;
 mod reclaimed;
 mod security;
 
+pub use ask::status;
+pub use backup::{Backups, Gap, LastBackup};
+pub use level::{Level, Levels, Support};
 pub use reclaimed::Reclaimed;
+pub use security::{ClusterSecurity, InsecureClient, ListenerSecurity, NodeSecurity};
 
 use std::collections::BTreeMap;
 
-use backup::Backups;
-use level::{LEVEL_OF_0_1, Level};
+use level::LEVEL_OF_0_1;
+use ordo_cli_support::escape::one_line;
+use ordo_cli_support::output::{Card, Row, table};
 use ordo_client::proto::{self, NodeRole};
-use security::{ClusterSecurity, NodeSecurity};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::{bytes, span, unless_zero, uuid, word};
-use crate::commands::now_ms;
-use crate::escape::one_line;
-use crate::output::{Card, Row, table};
+use crate::now_ms;
 
 /// Answers of all nodes that were asked, by address.
 pub type Answers = BTreeMap<String, Result<proto::GetClusterStatusResponse, String>>;
 
 /// The cluster, as a quorum of its nodes sees it.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct Status {
-    cluster_id: String,
+    /// The cluster's id; empty if it is not initialized.
+    pub cluster_id: String,
     /// 1 until the first restore; 0 without a cluster.
-    incarnation: u32,
+    pub incarnation: u32,
     /// Interfaces whose ingest or delivery is held since a restore.
-    held_interfaces: u64,
+    pub held_interfaces: u64,
     /// True if a quorum confirms all this. Otherwise it is the latest knowledge of one node.
-    confirmed: bool,
+    pub confirmed: bool,
     /// Number of the leader that a quorum knows; 0 for none.
-    leader_id: u64,
+    pub leader_id: u64,
     /// Number of the node whose view this is.
-    told_by: u64,
-    term: u64,
-    last_log_index: u64,
-    committed_index: u64,
+    pub told_by: u64,
+    /// The Raft term.
+    pub term: u64,
+    /// The last index in the log.
+    pub last_log_index: u64,
+    /// The last committed index.
+    pub committed_index: u64,
     /// The last comparison in which the states of a majority agreed.
-    state_agreement: Option<Agreement>,
+    pub state_agreement: Option<Agreement>,
+    /// The feature level.
     #[serde(flatten)]
-    level: Level,
-    nodes: Vec<Member>,
+    pub level: Level,
+    /// The members.
+    pub nodes: Vec<Member>,
     /// `None` without a `[backup]` section, or if the caller may not see it.
-    backup: Option<Backups>,
+    pub backup: Option<Backups>,
     /// Problems that a person should look at, with what to do.
-    problems: Vec<String>,
+    pub problems: Vec<String>,
     /// The caller's identity; empty if it has none.
-    caller: String,
+    pub caller: String,
+    /// What follows from the nodes' TLS and access settings.
     #[serde(flatten)]
-    security: ClusterSecurity,
+    pub security: ClusterSecurity,
 }
 
-#[derive(Debug, Serialize)]
-struct Agreement {
-    index: u64,
-    age_ms: u64,
+/// A comparison in which the states of a majority agreed.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Agreement {
+    /// The log index.
+    pub index: u64,
+    /// How long ago that was.
+    pub age_ms: u64,
 }
 
 /// One node.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct Member {
-    node_id: u64,
-    role: String,
-    public_address: String,
-    peer_address: String,
-    storage_id: String,
+    /// The node's id.
+    pub node_id: u64,
+    /// Its role, such as `leader`, `follower` or `learner`.
+    pub role: String,
+    /// Its address for clients.
+    pub public_address: String,
+    /// Its address for other nodes.
+    pub peer_address: String,
+    /// The id of its data directory.
+    pub storage_id: String,
     /// Last index that the leader knows to be on the node's disk.
-    matched_index: u64,
+    pub matched_index: u64,
     /// The index at which its state differed from the majority's.
-    diverged_index: Option<u64>,
+    pub diverged_index: Option<u64>,
     /// The highest feature level that it supports, if that is known.
-    feature_level_max: Option<u32>,
+    pub feature_level_max: Option<u32>,
     /// Memory and disk, and their limits.
     #[serde(skip_serializing_if = "Option::is_none")]
-    room: Option<Room>,
+    pub room: Option<Room>,
     /// The node's own information; `None` if it did not answer, or is not the node that the membership means.
     #[serde(flatten)]
-    own: Option<Own>,
+    pub own: Option<Own>,
     /// Reason why it did not answer.
     #[serde(skip_serializing_if = "Option::is_none")]
-    unreachable: Option<String>,
+    pub unreachable: Option<String>,
     /// `None` if it did not answer, runs version 0.1, or does not show this to the caller.
-    security: Option<NodeSecurity>,
+    pub security: Option<NodeSecurity>,
 }
 
-#[derive(Debug, Serialize)]
-struct Own {
-    applied_index: u64,
-    snapshot_index: u64,
-    state_hash: String,
-    version: String,
+/// What a node reports about itself.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Own {
+    /// The last index that it has applied.
+    pub applied_index: u64,
+    /// The last index in its snapshot.
+    pub snapshot_index: u64,
+    /// The hash of its state, if that was asked for.
+    pub state_hash: String,
+    /// Its version.
+    pub version: String,
     /// The cluster's level as this node has applied it; 0 from version 0.1.
     #[serde(skip)]
     applied_level: u32,
 }
 
-#[derive(Clone, Copy, Debug, Serialize)]
-struct Room {
-    memory_bytes: Option<u64>,
-    memory_bytes_max: u64,
-    disk_free_bytes: Option<u64>,
-    disk_free_bytes_min: u64,
-    disk_live_bytes: Option<u64>,
-    disk_reclaimable_bytes: Option<u64>,
-    disk_log_bytes: Option<u64>,
+/// A node's memory and disk, and their limits.
+#[derive(Clone, Copy, Debug, Serialize, ToSchema)]
+pub struct Room {
+    /// Memory in use, if that is known.
+    pub memory_bytes: Option<u64>,
+    /// Memory above which ingest is refused.
+    pub memory_bytes_max: u64,
+    /// Free disk space, if that is known.
+    pub disk_free_bytes: Option<u64>,
+    /// Free disk space below which ingest is refused.
+    pub disk_free_bytes_min: u64,
+    /// Disk space that the state needs.
+    pub disk_live_bytes: Option<u64>,
+    /// Estimated disk space that compaction would free.
+    pub disk_reclaimable_bytes: Option<u64>,
+    /// Size of the log.
+    pub disk_log_bytes: Option<u64>,
 }
 
 impl Status {
@@ -325,7 +357,7 @@ impl From<&proto::NodeRoom> for Room {
 
 impl Room {
     /// Formats as `12.0 GiB of disk left, 300.0 MiB of memory used`; if one is short, only that one.
-    fn sentence(&self) -> String {
+    pub fn sentence(&self) -> String {
         if let Some(free) = self
             .disk_free_bytes
             .filter(|free| *free < self.disk_free_bytes_min)
@@ -553,7 +585,7 @@ mod tests {
             .into_iter()
             .map(|(address, answer)| (address.to_owned(), answer));
         let status = Status::new(&named, answers.collect());
-        let text = crate::output::properties(&status.properties());
+        let text = ordo_cli_support::output::properties(&status.properties());
         let text = format!("{text}\n{}", status.below().unwrap_or_default());
         (status, text)
     }

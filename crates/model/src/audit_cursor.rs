@@ -5,12 +5,16 @@ use std::str::FromStr;
 
 use ordo_wire::incarnation::FIRST;
 use serde::{Serialize, Serializer};
+use utoipa::openapi::{ObjectBuilder, OneOfBuilder, RefOr, Schema, Type};
+use utoipa::{PartialSchema, ToSchema};
 
 /// A row's number, written `INCARNATION:NUMBER` from the first restore on: a restored cluster gives the numbers of lost
 /// rows to new ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AuditCursor {
+    /// The cluster's incarnation; 1 until the first restore.
     pub incarnation: u32,
+    /// Position in the audit log.
     pub number: u64,
 }
 
@@ -53,6 +57,18 @@ impl Serialize for AuditCursor {
         }
     }
 }
+
+impl PartialSchema for AuditCursor {
+    fn schema() -> RefOr<Schema> {
+        let of = |kind: Type| ObjectBuilder::new().schema_type(kind);
+        let either = OneOfBuilder::new()
+            .item(of(Type::Integer))
+            .item(of(Type::String));
+        RefOr::T(Schema::OneOf(either.build()))
+    }
+}
+
+impl ToSchema for AuditCursor {}
 
 #[cfg(test)]
 mod tests {

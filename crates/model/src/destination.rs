@@ -1,49 +1,77 @@
 //! Destinations of an interface, and what a person may decide there.
 
+use ordo_cli_support::output::{Row, table};
+use ordo_cli_support::values::on_failure_text;
 use ordo_client::proto;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::held::decide_message;
 use super::restored::{Ahead, RECEIVED_CAVEAT};
 use super::{span, time, word};
-use crate::output::{Row, table};
-use crate::values::on_failure_text;
 
 /// A destination: its configuration and its state.
-#[derive(Debug, Serialize)]
-pub(super) struct Destination {
-    pub(super) name: String,
-    max_attempts: u32,
-    max_in_flight: u32,
-    on_failure: String,
-    max_losses: u32,
-    halt_after_failures: u32,
-    pub(super) checkpoint: u64,
-    delivered: u64,
-    skipped: u64,
-    in_flight: u64,
-    epoch: u64,
-    pub(super) holder: String,
-    pub(super) suspended_ms: u64,
-    pub(super) held: bool,
-    pub(super) ahead: Option<Ahead>,
-    received_through: u64,
-    attempts: u32,
-    repeats: u32,
-    losses: u32,
-    failures_in_a_row: u32,
-    pub(super) held_keys: u64,
-    turn: u32,
-    reason: String,
-    tries: Vec<Try>,
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Destination {
+    /// Name of the destination.
+    pub name: String,
+    /// Most attempts for one message.
+    pub max_attempts: u32,
+    /// Most unacknowledged deliveries at once.
+    pub max_in_flight: u32,
+    /// What a failed message does to those behind it.
+    pub on_failure: String,
+    /// Most consumers that may vanish with one message in flight; 0 for no limit.
+    pub max_losses: u32,
+    /// Number of consecutive failures after which it is held; 0 for never.
+    pub halt_after_failures: u32,
+    /// All sequences through this one are acknowledged.
+    pub checkpoint: u64,
+    /// Number of delivered messages.
+    pub delivered: u64,
+    /// Number of skipped messages.
+    pub skipped: u64,
+    /// Number of messages that are sent and not yet acknowledged.
+    pub in_flight: u64,
+    /// Fencing number of the current grant.
+    pub epoch: u64,
+    /// The consumer that holds the grant; empty for none.
+    pub holder: String,
+    /// Time until it is tried again; 0 if it is not suspended, and while it is held.
+    pub suspended_ms: u64,
+    /// True if nothing is sent until an operator decides.
+    pub held: bool,
+    /// Set while the destination is held because its receiver is ahead.
+    pub ahead: Option<Ahead>,
+    /// Sequences through this one count as acknowledged once they are released; 0 for none.
+    pub received_through: u64,
+    /// Number of failed attempts to deliver the next message.
+    pub attempts: u32,
+    /// How often the next message may have reached the receiver and was sent again.
+    pub repeats: u32,
+    /// Number of consumers that vanished while the next message may have been in flight.
+    pub losses: u32,
+    /// Number of consecutive failed messages.
+    pub failures_in_a_row: u32,
+    /// Number of held keys.
+    pub held_keys: u64,
+    /// The turn that a decision names, so that it is refused if the state has changed since.
+    pub turn: u32,
+    /// The reason that was reported.
+    pub reason: String,
+    /// The last failed attempts to deliver the next message, oldest first.
+    pub tries: Vec<Try>,
 }
 
 /// Result of one try to deliver the head.
-#[derive(Debug, Serialize)]
-struct Try {
-    kind: String,
-    at_ms: u64,
-    reason: String,
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Try {
+    /// What happened.
+    pub kind: String,
+    /// When it happened, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// The reason that was reported.
+    pub reason: String,
 }
 
 impl From<proto::DeliveryTry> for Try {
@@ -113,7 +141,7 @@ impl Destination {
     }
 
     /// Describes it for people.
-    pub(super) fn sentence(&self) -> String {
+    pub fn sentence(&self) -> String {
         let holder = match self.holder.as_str() {
             "" => "no consumer".to_owned(),
             holder => format!("assigned to {holder} (epoch {})", self.epoch),
@@ -177,7 +205,7 @@ impl Destination {
     }
 
     /// Describes the state of its head for people: the name, the suspension, the failed tries and the turn.
-    pub(super) fn at_head(&self) -> String {
+    pub fn at_head(&self) -> String {
         let mut text = self.name.clone();
         text.push_str(&self.pause());
         text.push_str(&self.failures());

@@ -2,22 +2,33 @@
 
 use ordo_client::proto;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::{time, uuid, word};
 
 /// What became of a message.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct WatchEvent {
-    at_ms: u64,
-    interface: String,
-    sequence: u64,
-    destination: String,
-    kind: String,
-    reason: String,
-    origin: u64,
-    message_id: String,
-    may_come: bool,
-    cursor: String,
+    /// When it happened, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// Name of the interface.
+    pub interface: String,
+    /// The message's position in its interface.
+    pub sequence: u64,
+    /// Name of the destination; empty for all of them.
+    pub destination: String,
+    /// What happened.
+    pub kind: String,
+    /// The reason that was reported.
+    pub reason: String,
+    /// The first sequence of the message and of everything made from it.
+    pub origin: u64,
+    /// The message's id, as a UUID.
+    pub message_id: String,
+    /// True if a dead letter, or a message made from it, may still be delivered in its place.
+    pub may_come: bool,
+    /// Where a watch continues after this event.
+    pub cursor: String,
 }
 
 impl From<proto::WatchEvent> for WatchEvent {

@@ -2,56 +2,88 @@
 
 use std::collections::BTreeMap;
 
+use ordo_cli_support::escape::one_line;
+use ordo_cli_support::output::{Card, Row, table};
+use ordo_cli_support::values::key_text;
 use ordo_client::proto;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::destination::{Destination, with_tries};
 use super::{bytes, contents, headers, span, time, unless_zero, uuid, word};
-use crate::escape::one_line;
-use crate::output::{Card, Row, table};
-use crate::values::key_text;
 
 /// A message's whole history.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct Message {
-    interface: String,
+    /// Name of the interface.
+    pub interface: String,
+    /// The message's position in its interface.
     pub sequence: u64,
-    message_id: String,
-    key: String,
-    status: String,
-    stage: String,
-    turn: u32,
-    attempts: u32,
-    losses: u32,
-    timeouts: u32,
-    deferrals: u32,
-    deadline_in_ms: u64,
-    outages: u32,
-    released: bool,
-    payload_bytes: u64,
-    origin: u64,
-    edits: u32,
-    redrive_of: u64,
-    corrects: u64,
-    resend_of: u64,
-    retry_in_ms: u64,
-    worker: String,
-    worked_on_ms: u64,
-    lease_extensions: u32,
-    waiting: Vec<Destination>,
-    headers: BTreeMap<String, String>,
-    events: Vec<Event>,
+    /// The message's id, as a UUID.
+    pub message_id: String,
+    /// The message's key; empty if it has none, or if it is withheld.
+    pub key: String,
+    /// Where it stands.
+    pub status: String,
+    /// The stage that it is in, or failed in.
+    pub stage: String,
+    /// The turn that a decision names, so that it is refused if the state has changed since.
+    pub turn: u32,
+    /// Number of failed attempts.
+    pub attempts: u32,
+    /// Number of assignments that ended without an answer.
+    pub losses: u32,
+    /// Number of losses whose lease had expired.
+    pub timeouts: u32,
+    /// How often its stage deferred it.
+    pub deferrals: u32,
+    /// How long its stage may still defer it; 0 if it was not deferred.
+    pub deadline_in_ms: u64,
+    /// Number of outages of its stage that it waited through.
+    pub outages: u32,
+    /// True once it is released to the destinations.
+    pub released: bool,
+    /// Size of the payload.
+    pub payload_bytes: u64,
+    /// The first sequence of the message and of everything made from it.
+    pub origin: u64,
+    /// How often its contents were edited.
+    pub edits: u32,
+    /// The sequence that it redrives; 0 for none.
+    pub redrive_of: u64,
+    /// The sequence of the discarded dead letter whose id it reuses; 0 for none.
+    pub corrects: u64,
+    /// The delivered sequence that it sends again; 0 for none.
+    pub resend_of: u64,
+    /// Time until the next attempt; 0 if none is scheduled.
+    pub retry_in_ms: u64,
+    /// The worker that has it now; empty for none.
+    pub worker: String,
+    /// How long that worker has had it.
+    pub worked_on_ms: u64,
+    /// How often that worker has extended its lease.
+    pub lease_extensions: u32,
+    /// The destinations whose next message it is.
+    pub waiting: Vec<Destination>,
+    /// Headers by name.
+    pub headers: BTreeMap<String, String>,
+    /// Its history, oldest first.
+    pub events: Vec<Event>,
     /// True if the key and the headers are empty because the caller may not see them.
-    withheld: bool,
+    pub withheld: bool,
 }
 
 /// An event of a message.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct Event {
-    kind: String,
-    at_ms: u64,
-    place: String,
-    reason: String,
+    /// What happened.
+    pub kind: String,
+    /// When it happened, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// The stage or destination; empty for none.
+    pub place: String,
+    /// The reason that was reported.
+    pub reason: String,
 }
 
 impl From<proto::MessageEvent> for Event {
@@ -173,7 +205,7 @@ impl Message {
 }
 
 /// A message that was found, in a list.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 #[serde(transparent)]
 pub struct MessageRow(pub Message);
 
@@ -194,11 +226,13 @@ impl Row for MessageRow {
 }
 
 /// An event in the history of a message and of everything made from it.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct HistoryRow {
-    sequence: u64,
+    /// The message's position in its interface.
+    pub sequence: u64,
+    /// The event.
     #[serde(flatten)]
-    event: Event,
+    pub event: Event,
 }
 
 impl HistoryRow {

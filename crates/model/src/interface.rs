@@ -1,83 +1,138 @@
 //! Interfaces.
 
+use ordo_cli_support::escape::one_line;
+use ordo_cli_support::output::{Card, Row};
+use ordo_cli_support::values::{on_failure_text, span_text};
 use ordo_client::proto;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::destination::{Destination, decisions};
 use super::restored::{Branch, Selection, release_command};
 use super::{bytes, span, time, unless_zero, uuid};
-use crate::escape::one_line;
-use crate::output::{Card, Row};
-use crate::values::{on_failure_text, span_text};
 
 /// An interface: its configuration and its state.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct Interface {
-    pub(super) name: String,
-    interface_id: String,
-    incarnation: u32,
-    config_version: u64,
-    paused: bool,
-    draining: bool,
-    ingest_held: bool,
-    delivery_held: bool,
-    branches: Vec<Branch>,
-    quarantine: Option<Quarantine>,
-    stages: Vec<Stage>,
-    pub(super) suspensions: Vec<Suspension>,
-    on_failure: String,
-    halt_after_failures: u32,
-    failures_in_a_row: u32,
-    hold_key: bool,
-    pub(super) held_keys: u64,
-    window: u32,
-    backlog: u64,
-    dedup_messages: u32,
-    payload_bytes_max: u32,
-    dead_letters_max: u32,
-    dead_letter_bytes_max: u64,
-    keep_payload_hours: u32,
-    keep_record_hours: u32,
-    indexed_headers: Vec<String>,
-    index_message_ids: bool,
-    last_sequence: u64,
-    pub(super) watermark: u64,
-    failed: u64,
-    filtered: u64,
-    dead_letters: u64,
-    pub(super) destinations: Vec<Destination>,
+    /// Name of the interface.
+    pub name: String,
+    /// Its id, which differs from that of an earlier interface with the same name.
+    pub interface_id: String,
+    /// Raised by each restore.
+    pub incarnation: u32,
+    /// Raised by each change of its settings.
+    pub config_version: u64,
+    /// True while ingest is refused and no work is assigned.
+    pub paused: bool,
+    /// True while ingest is refused and accepted messages are finished.
+    pub draining: bool,
+    /// True if ingest is held since a restore.
+    pub ingest_held: bool,
+    /// True if work and delivery are held since a restore.
+    pub delivery_held: bool,
+    /// One for each earlier incarnation, oldest first.
+    pub branches: Vec<Branch>,
+    /// Set if the interface is quarantined.
+    pub quarantine: Option<Quarantine>,
+    /// Its stages, in order.
+    pub stages: Vec<Stage>,
+    /// The stages that are suspended.
+    pub suspensions: Vec<Suspension>,
+    /// What a failed message does to those behind it.
+    pub on_failure: String,
+    /// Number of consecutive failures after which it is held; 0 for never.
+    pub halt_after_failures: u32,
+    /// Number of consecutive failed messages.
+    pub failures_in_a_row: u32,
+    /// True if a failed message holds back the later ones with its key.
+    pub hold_key: bool,
+    /// Number of held keys.
+    pub held_keys: u64,
+    /// Most unreleased messages.
+    pub window: u32,
+    /// Most released messages that the slowest destination has not acknowledged.
+    pub backlog: u64,
+    /// Number of finished messages that are remembered for deduplication.
+    pub dedup_messages: u32,
+    /// Largest payload.
+    pub payload_bytes_max: u32,
+    /// Most dead letters.
+    pub dead_letters_max: u32,
+    /// Largest total size of the dead letters.
+    pub dead_letter_bytes_max: u64,
+    /// How long the payloads of finished messages are kept.
+    pub keep_payload_hours: u32,
+    /// How long the records of finished messages are kept.
+    pub keep_record_hours: u32,
+    /// Headers by whose values messages can be found.
+    pub indexed_headers: Vec<String>,
+    /// True if messages can be found by id for as long as their records are kept.
+    pub index_message_ids: bool,
+    /// The last sequence that was assigned.
+    pub last_sequence: u64,
+    /// All sequences through this one are released.
+    pub watermark: u64,
+    /// Number of messages that failed in a stage.
+    pub failed: u64,
+    /// Number of messages that a stage filtered out.
+    pub filtered: u64,
+    /// Number of dead letters.
+    pub dead_letters: u64,
+    /// Its destinations.
+    pub destinations: Vec<Destination>,
 }
 
-#[derive(Debug, Serialize)]
-struct Quarantine {
-    invariant: String,
-    sentence: String,
-    log_index: u64,
-    at_ms: u64,
+/// Why an interface is quarantined.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Quarantine {
+    /// The invariant that does not hold.
+    pub invariant: String,
+    /// What the invariant says.
+    pub sentence: String,
+    /// The log entry that broke or reported it; 0 if only one node has found it so far.
+    pub log_index: u64,
+    /// When it happened, in milliseconds since 1970.
+    pub at_ms: u64,
 }
 
-#[derive(Debug, Serialize)]
-struct Stage {
-    name: String,
-    max_attempts: u32,
-    max_losses: u32,
-    lease_ms: u32,
-    backoff_ms: u32,
-    backoff_ms_max: u32,
-    work_ms_max: u32,
-    deadline_ms: u64,
-    pause_ms_max: u32,
+/// The settings of a stage.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Stage {
+    /// Name of the stage.
+    pub name: String,
+    /// Most attempts for one message.
+    pub max_attempts: u32,
+    /// Most lost assignments of one message.
+    pub max_losses: u32,
+    /// Time that a worker has to answer or to extend its lease.
+    pub lease_ms: u32,
+    /// The first pause before a retry; it doubles each time.
+    pub backoff_ms: u32,
+    /// The longest pause before a retry.
+    pub backoff_ms_max: u32,
+    /// How long one worker may have a message; 0 for no limit.
+    pub work_ms_max: u32,
+    /// How long a message may be deferred.
+    pub deadline_ms: u64,
+    /// The longest pause between two probes of a suspended stage.
+    pub pause_ms_max: u32,
 }
 
 /// A stage that waits for something which its workers found unavailable.
-#[derive(Debug, Serialize)]
-pub(super) struct Suspension {
-    stage: String,
-    since_ms: u64,
-    retry_in_ms: u64,
-    probes: u32,
-    probe: u64,
-    reason: String,
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Suspension {
+    /// Name of the stage.
+    pub stage: String,
+    /// When it began, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// Time until the next attempt; 0 if none is scheduled.
+    pub retry_in_ms: u64,
+    /// Number of failed probes.
+    pub probes: u32,
+    /// The sequence with which the stage is probed now; 0 for none.
+    pub probe: u64,
+    /// The reason that was reported.
+    pub reason: String,
 }
 
 impl From<proto::Interface> for Interface {
@@ -159,7 +214,7 @@ impl From<proto::StageSuspension> for Suspension {
 
 impl Suspension {
     /// Describes it for people.
-    pub(super) fn sentence(&self) -> String {
+    pub fn sentence(&self) -> String {
         let next = match (self.probe, self.retry_in_ms) {
             (0, 0) => "will retry with the next ready message".to_owned(),
             (0, ms) => format!("next retry in {}", span(ms)),
@@ -305,7 +360,7 @@ impl Card for Interface {
 }
 
 /// An interface in a list. Programs get all of it.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 #[serde(transparent)]
 pub struct InterfaceRow(pub Interface);
 
@@ -346,7 +401,7 @@ impl Row for InterfaceRow {
 
 impl Interface {
     /// What is held since a restore; empty for nothing.
-    pub(super) const fn held(&self) -> &'static str {
+    pub const fn held(&self) -> &'static str {
         match (self.ingest_held, self.delivery_held) {
             (true, true) => "ingest and delivery",
             (true, false) => "ingest",
@@ -356,7 +411,7 @@ impl Interface {
     }
 
     /// The command that releases it, while it is held.
-    pub(super) fn release(&self) -> Option<String> {
+    pub fn release(&self) -> Option<String> {
         let command = release_command(
             Selection::Name(&self.name),
             self.ingest_held,
@@ -378,7 +433,7 @@ impl Interface {
     }
 
     /// The sequences that it has, for people.
-    pub(super) fn sequences(&self) -> String {
+    pub fn sequences(&self) -> String {
         match self.last_sequence {
             0 => "none yet".to_owned(),
             last => format!("1 to {last}"),
@@ -524,7 +579,8 @@ pub(super) mod tests {
     fn what_failures_and_outages_do_is_told() {
         let mut wire = wire();
         let config = wire.config.as_mut().unwrap();
-        config.on_failure = Some(crate::values::on_failure("hold 2h then halt").unwrap());
+        config.on_failure =
+            Some(ordo_cli_support::values::on_failure("hold 2h then halt").unwrap());
         (config.halt_after_failures, config.hold_key) = (5, true);
         (config.keep_record_hours, config.keep_payload_hours) = (720, 36);
         (wire.failures_in_a_row, wire.held_keys) = (1, 3);

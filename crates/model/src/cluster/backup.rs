@@ -1,38 +1,55 @@
 //! Scheduled backups and the log archive, in the cluster's status.
 
+use ordo_cli_support::escape::one_line;
 use ordo_client::proto;
 use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::escape::one_line;
-use crate::views::{span, time};
+use crate::{span, time};
 
 /// The status of backups. Its errors and its gap are also among the cluster's problems.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct Backups {
-    location: String,
-    archived_index: Option<u64>,
-    archive_lag_entries: u64,
-    archive_lag_ms: u64,
-    archive_error: String,
-    last_backup: Option<LastBackup>,
+    /// The repository: a directory or an S3 URL.
+    pub location: String,
+    /// The last index in the log archive, if that is known.
+    pub archived_index: Option<u64>,
+    /// Number of committed entries that are not archived.
+    pub archive_lag_entries: u64,
+    /// How long the oldest of them has waited.
+    pub archive_lag_ms: u64,
+    /// Why the last attempt to archive failed; empty if it succeeded.
+    pub archive_error: String,
+    /// The newest full backup.
+    pub last_backup: Option<LastBackup>,
     /// 0 for none.
-    running_on_node_id: u64,
-    backup_error: String,
-    gap: Option<Gap>,
+    pub running_on_node_id: u64,
+    /// Why the last backup failed; empty if it succeeded.
+    pub backup_error: String,
+    /// Entries that were purged before they were archived.
+    pub gap: Option<Gap>,
 }
 
-#[derive(Debug, Serialize)]
-struct LastBackup {
-    index: u64,
-    taken_at_ms: u64,
-    age_ms: u64,
-    node_id: u64,
+/// A full backup.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct LastBackup {
+    /// The log index.
+    pub index: u64,
+    /// When it was taken, in milliseconds since 1970.
+    pub taken_at_ms: u64,
+    /// How long ago that was.
+    pub age_ms: u64,
+    /// The node's id.
+    pub node_id: u64,
 }
 
-#[derive(Debug, Serialize)]
-struct Gap {
-    first_index: u64,
-    last_index: u64,
+/// A range of log entries that is missing in the archive.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Gap {
+    /// The first missing index.
+    pub first_index: u64,
+    /// The last missing index.
+    pub last_index: u64,
 }
 
 impl From<proto::BackupStatus> for Backups {
@@ -60,6 +77,7 @@ impl From<proto::BackupStatus> for Backups {
 }
 
 impl Backups {
+    /// Names and values for people.
     pub fn properties(&self) -> [(&'static str, String); 3] {
         [
             ("backups to", one_line(&self.location).into_owned()),

@@ -1,11 +1,12 @@
 //! What a restore leaves for an operator: held interfaces, their branch points, and receivers that are ahead.
 
+use ordo_cli_support::values::shell_word;
 use ordo_client::proto;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::counted;
 use super::held::destination_option;
-use crate::values::shell_word;
 
 /// Most receivers that are ahead in the table of `ordo held`.
 const AHEAD_SHOWN_MAX: usize = 10;
@@ -16,13 +17,15 @@ pub(super) const RECEIVED_CAVEAT: &str = "After `received`, a message that the r
 /// The interfaces that a command names.
 #[derive(Clone, Copy)]
 pub enum Selection<'a> {
+    /// One interface.
     Name(&'a str),
     /// All of them if it is empty.
     Prefix(&'a str),
 }
 
 impl Selection<'_> {
-    fn arguments(self) -> String {
+    /// Formats it as arguments of a command.
+    pub fn arguments(self) -> String {
         match self {
             Self::Name(name) => name.to_owned(),
             Self::Prefix("") => "--all".to_owned(),
@@ -79,11 +82,14 @@ pub fn shorten_receivers_ahead(held: &mut Vec<proto::Held>, prefix: &str) -> Opt
 }
 
 /// Where a restore ended an incarnation of an interface.
-#[derive(Debug, Serialize)]
-pub(super) struct Branch {
-    incarnation: u32,
-    branch_point: u64,
-    last_sequence: u64,
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Branch {
+    /// The incarnation that ended.
+    pub incarnation: u32,
+    /// The restored release watermark.
+    pub branch_point: u64,
+    /// The last sequence that both histories share.
+    pub last_sequence: u64,
 }
 
 impl From<proto::Branch> for Branch {
@@ -97,7 +103,8 @@ impl From<proto::Branch> for Branch {
 }
 
 impl Branch {
-    pub(super) fn sentence(&self) -> String {
+    /// Describes it for people.
+    pub fn sentence(&self) -> String {
         format!(
             "from incarnation {}: branch point {}, last sequence {}",
             self.incarnation, self.branch_point, self.last_sequence
@@ -106,14 +113,20 @@ impl Branch {
 }
 
 /// A receiver whose position is beyond the branch point.
-#[derive(Debug, Serialize)]
-pub(super) struct Ahead {
-    incarnation: u32,
-    sequence: u64,
-    kept: u64,
-    lost: u64,
-    through_sequence: u64,
-    unrelated: bool,
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Ahead {
+    /// The incarnation of the receiver's position.
+    pub incarnation: u32,
+    /// The sequence of the receiver's position.
+    pub sequence: u64,
+    /// Number of sequences beyond the branch point that it has seen and the cluster still has.
+    pub kept: u64,
+    /// Number of sequences that it has seen and the cluster has lost.
+    pub lost: u64,
+    /// The receiver has the cluster's messages through this sequence.
+    pub through_sequence: u64,
+    /// True if the position belongs to another restore, so that the counts are unknown.
+    pub unrelated: bool,
 }
 
 impl From<proto::ReceiverAhead> for Ahead {
@@ -131,7 +144,7 @@ impl From<proto::ReceiverAhead> for Ahead {
 
 impl Ahead {
     /// Says where the receiver is, and how much of what it saw is lost.
-    pub(super) fn sentence(&self) -> String {
+    pub fn sentence(&self) -> String {
         let at = format!(
             "the receiver is at #{} of incarnation {}",
             self.sequence, self.incarnation
@@ -150,7 +163,7 @@ impl Ahead {
     }
 
     /// The command that leaves out what the receiver has, and the one that sends everything after the checkpoint.
-    pub(super) fn commands(&self, interface: &str, destination: &str) -> [String; 2] {
+    pub fn commands(&self, interface: &str, destination: &str) -> [String; 2] {
         let destination = destination_option(destination);
         let through = match self.unrelated {
             true => "SEQUENCE".to_owned(),

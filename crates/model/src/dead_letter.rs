@@ -4,40 +4,63 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ordo_cli_support::escape::one_line;
+use ordo_cli_support::output::{Card, Row};
+use ordo_cli_support::values::key_text;
 use ordo_client::proto;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::message::{header_lines, history, origin, times};
 use super::{Event, bytes, contents, headers, time, unless_zero, uuid, word};
-use crate::escape::one_line;
-use crate::output::{Card, Row};
-use crate::values::key_text;
 
 /// A dead letter in a list.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct DeadLetterRow {
-    interface: String,
-    sequence: u64,
-    destination: String,
-    message_id: String,
-    key: String,
-    stage: String,
-    cause: String,
-    attempts: u32,
-    losses: u32,
-    timeouts: u32,
-    deferrals: u32,
-    outages: u32,
-    reason: String,
-    failed_at_ms: u64,
-    payload_bytes: u64,
-    redriven_as: u64,
-    redrive_of: u64,
-    origin: u64,
-    edits: u32,
-    parked: bool,
-    turn: u32,
-    withheld: bool,
+    /// Name of the interface.
+    pub interface: String,
+    /// The message's position in its interface.
+    pub sequence: u64,
+    /// Name of the destination; empty for a failure in a stage.
+    pub destination: String,
+    /// The message's id, as a UUID.
+    pub message_id: String,
+    /// The message's key; empty if it has none, or if it is withheld.
+    pub key: String,
+    /// The stage in which it failed; empty if a receiver refused it.
+    pub stage: String,
+    /// The kind of failure.
+    pub cause: String,
+    /// Number of failed attempts.
+    pub attempts: u32,
+    /// Number of assignments that ended without an answer.
+    pub losses: u32,
+    /// Number of losses whose lease had expired.
+    pub timeouts: u32,
+    /// How often its stage deferred it.
+    pub deferrals: u32,
+    /// Number of outages of its stage that it waited through.
+    pub outages: u32,
+    /// The reason that was reported.
+    pub reason: String,
+    /// When it failed, in milliseconds since 1970.
+    pub failed_at_ms: u64,
+    /// Size of the payload.
+    pub payload_bytes: u64,
+    /// The sequence that redrives it; 0 for none.
+    pub redriven_as: u64,
+    /// The sequence that it redrives; 0 for none.
+    pub redrive_of: u64,
+    /// The first sequence of the message and of everything made from it.
+    pub origin: u64,
+    /// How often its contents were edited.
+    pub edits: u32,
+    /// True if it waits for the decision about its key.
+    pub parked: bool,
+    /// The turn that a decision names, so that it is refused if the state has changed since.
+    pub turn: u32,
+    /// True if contents are empty because the caller lacks the role `reader`.
+    pub withheld: bool,
 }
 
 impl DeadLetterRow {
@@ -119,14 +142,20 @@ impl Row for DeadLetterRow {
 }
 
 /// What a redrive did, or would do, to a dead letter and to the order of messages.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct RedriveRow {
-    sequence: u64,
-    destination: String,
-    in_place: bool,
-    redriven_as: u64,
-    overtaken_by: u64,
-    overtaken_by_key: u64,
+    /// The message's position in its interface.
+    pub sequence: u64,
+    /// Name of the destination; empty for a failure in a stage.
+    pub destination: String,
+    /// True if it keeps its sequence; otherwise it goes to the tail.
+    pub in_place: bool,
+    /// The sequence that redrives it; 0 for none.
+    pub redriven_as: u64,
+    /// Number of later messages that were released before it.
+    pub overtaken_by: u64,
+    /// Number of later messages with the same key that are delivered before it.
+    pub overtaken_by_key: u64,
 }
 
 impl From<proto::Redrive> for RedriveRow {
@@ -169,18 +198,22 @@ impl Row for RedriveRow {
 }
 
 /// A dead letter with its history, and its payload if requested.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct DeadLetter {
+    /// The fields that a list shows.
     #[serde(flatten)]
-    row: DeadLetterRow,
-    headers: BTreeMap<String, String>,
-    events: Vec<Event>,
+    pub row: DeadLetterRow,
+    /// Headers by name.
+    pub headers: BTreeMap<String, String>,
+    /// Its history, oldest first.
+    pub events: Vec<Event>,
+    /// The payload, if it was asked for and may be shown.
     #[serde(flatten)]
-    payload: Option<Payload>,
+    pub payload: Option<Payload>,
 }
 
 /// A payload for programs: as text if it is UTF-8, else in base64.
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
 pub enum Payload {
     /// UTF-8.
     #[serde(rename = "payload")]

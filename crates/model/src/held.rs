@@ -1,39 +1,54 @@
 //! What waits for a person, and the commands by which a person decides.
 
+use ordo_cli_support::output::Row;
+use ordo_cli_support::values::{key_argument, key_text, shell_word};
 use ordo_client::proto;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::restored::{Ahead, Selection, release_command};
 use super::{contents, span, time};
-use crate::output::Row;
-use crate::values::{key_argument, key_text, shell_word};
 
 /// Something that waits for a person, in a list.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, ToSchema)]
 pub struct HeldRow {
-    interface: String,
-    sequence: u64,
-    destination: String,
-    key: String,
-    since_ms: u64,
-    ends_in_ms: u64,
-    reason: String,
-    behind: u64,
-    turn: u32,
-    generation: u64,
-    expired_orders: u64,
-    dead_letters: u64,
+    /// Name of the interface.
+    pub interface: String,
+    /// The message's position in its interface.
+    pub sequence: u64,
+    /// Name of the destination; empty for a failure in a stage.
+    pub destination: String,
+    /// The held key; empty if all later messages wait, or if it is withheld.
+    pub key: String,
+    /// When it began, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// Time until the hold ends by itself; 0 if only an operator ends it.
+    pub ends_in_ms: u64,
+    /// The reason that was reported.
+    pub reason: String,
+    /// Number of messages that wait behind it.
+    pub behind: u64,
+    /// The turn that a decision names, so that it is refused if the state has changed since.
+    pub turn: u32,
+    /// The number of a key's hold, which a decision names; 0 for other holds.
+    pub generation: u64,
+    /// Number of orders that were left open for too long.
+    pub expired_orders: u64,
+    /// Number of dead letters.
+    pub dead_letters: u64,
     /// Numbers of interfaces that are held since a restore. One row stands for all of them.
-    ingest_held: u64,
-    delivery_held: u64,
-    ahead: Option<Ahead>,
+    pub ingest_held: u64,
+    /// Number of interfaces whose delivery is held since a restore.
+    pub delivery_held: u64,
+    /// Set while the destination is held because its receiver is ahead.
+    pub ahead: Option<Ahead>,
     /// The command that tries it again, lists the orders or dead letters, releases the interfaces, or leaves out what a
     /// receiver that is ahead has.
-    command: String,
+    pub command: String,
     /// For such a receiver, the command that sends everything instead.
-    resume_command: String,
+    pub resume_command: String,
     /// True if a key is held which the caller may not see.
-    withheld: bool,
+    pub withheld: bool,
 }
 
 /// Returns true if a key is held, rather than all later messages. Generations begin at 1.

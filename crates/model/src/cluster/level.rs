@@ -1,22 +1,24 @@
 //! The cluster's feature level, and whether it can be raised.
 
+use ordo_cli_support::output::{Card, Row, table};
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::{Member, Status};
-use crate::output::{Card, Row, table};
 
 /// The highest level that a node of version 0.1 can support; it does not report one.
 pub(super) const LEVEL_OF_0_1: u32 = 2;
 
 /// The cluster's feature level.
-#[derive(Debug, Default, Serialize)]
-pub(super) struct Level {
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub struct Level {
     /// `None` if only nodes of version 0.1 answer.
-    feature_level: Option<u32>,
+    pub feature_level: Option<u32>,
     /// True if all members answer and support a higher level.
-    feature_level_raise_due: bool,
+    pub feature_level_raise_due: bool,
+    /// What to do about it, as the end of a sentence.
     #[serde(skip)]
-    advice: String,
+    pub advice: String,
 }
 
 impl Level {
@@ -50,7 +52,8 @@ impl Level {
         }
     }
 
-    pub(super) fn sentence(&self) -> String {
+    /// Describes it for people, with what to do.
+    pub fn sentence(&self) -> String {
         match self.feature_level {
             Some(level) => format!("{level}{}", self.advice),
             None => format!("{LEVEL_OF_0_1} at most: the reachable nodes run version 0.1"),
@@ -59,19 +62,24 @@ impl Level {
 }
 
 /// The level with each member's support, for `ordo cluster level`.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct Levels {
+    /// The feature level.
     #[serde(flatten)]
-    level: Level,
-    nodes: Vec<Support>,
+    pub level: Level,
+    /// What each member supports.
+    pub nodes: Vec<Support>,
 }
 
-#[derive(Debug, Serialize)]
-struct Support {
-    node_id: u64,
+/// The feature levels that a node supports.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Support {
+    /// The node's id.
+    pub node_id: u64,
     /// `None` if it does not answer.
-    version: Option<String>,
-    feature_level_max: Option<u32>,
+    pub version: Option<String>,
+    /// The highest level that it supports, if that is known.
+    pub feature_level_max: Option<u32>,
 }
 
 impl Status {

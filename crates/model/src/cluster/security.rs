@@ -2,20 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use ordo_cli_support::output::{Row, table};
 use ordo_client::proto;
 use serde::Serialize;
+use utoipa::ToSchema;
 
 use super::Member;
-use crate::output::{Row, table};
 
 const DAY_MS: i64 = 86_400_000;
 const PORTS: [&str; 3] = ["public", "peer", "http"];
 
 /// What one node reports.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct NodeSecurity {
-    access_mode: String,
-    listeners: Vec<ListenerSecurity>,
+    /// Its `access.mode`.
+    pub access_mode: String,
+    /// Its ports.
+    pub listeners: Vec<ListenerSecurity>,
     #[serde(skip)]
     node_id: u64,
     #[serde(skip)]
@@ -24,38 +27,55 @@ pub struct NodeSecurity {
     clients_omitted: u32,
 }
 
-#[derive(Debug, Serialize)]
-struct ListenerSecurity {
-    name: String,
-    tls_mode: String,
-    certificate_serial: String,
-    certificate_expires_at_ms: u64,
-    certificate_expires_in_days: Option<i64>,
-    ca_expires_at_ms: u64,
-    ca_expires_in_days: Option<i64>,
-    reload_error: String,
+/// The TLS settings of one port.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ListenerSecurity {
+    /// `public`, `peer` or `http`.
+    pub name: String,
+    /// The port's TLS mode.
+    pub tls_mode: String,
+    /// Serial number of its certificate; empty without one.
+    pub certificate_serial: String,
+    /// When the certificate expires, in milliseconds since 1970; 0 without one.
+    pub certificate_expires_at_ms: u64,
+    /// The same in whole days from now; negative once it has expired.
+    pub certificate_expires_in_days: Option<i64>,
+    /// When the CA certificate expires, in milliseconds since 1970; 0 without one.
+    pub ca_expires_at_ms: u64,
+    /// The same in whole days from now; negative once it has expired.
+    pub ca_expires_in_days: Option<i64>,
+    /// Why the files could not be reloaded; empty if they could.
+    pub reload_error: String,
 }
 
 /// What follows from the reports of all nodes.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, ToSchema)]
 pub struct ClusterSecurity {
     /// Modes that differ between nodes, as they do during a rolling change.
-    warnings: Vec<String>,
-    insecure_clients: Vec<InsecureClient>,
-    insecure_clients_omitted: u64,
+    pub warnings: Vec<String>,
+    /// Recent clients without TLS or without an identity.
+    pub insecure_clients: Vec<InsecureClient>,
+    /// Number of such clients that are not listed.
+    pub insecure_clients_omitted: u64,
 }
 
-#[derive(Debug, Serialize)]
-struct InsecureClient {
-    address: String,
-    plaintext: bool,
-    identity: String,
-    connections: u64,
-    nodes: Vec<u64>,
+/// A client without TLS or without an identity.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct InsecureClient {
+    /// The client's address.
+    pub address: String,
+    /// True if it does not use TLS.
+    pub plaintext: bool,
+    /// The identity, such as `token:NAME` or `cert:NAME`.
+    pub identity: String,
+    /// Number of open connections.
+    pub connections: u64,
+    /// The nodes that have seen it.
+    pub nodes: Vec<u64>,
 }
 
 impl NodeSecurity {
-    pub fn new(node_id: u64, wire: proto::NodeSecurity, now_ms: u64) -> Self {
+    pub(super) fn new(node_id: u64, wire: proto::NodeSecurity, now_ms: u64) -> Self {
         let days = |at_ms: u64| {
             let left_ms = at_ms.cast_signed().saturating_sub(now_ms.cast_signed());
             (at_ms > 0).then(|| left_ms.div_euclid(DAY_MS))
@@ -116,7 +136,7 @@ impl Row for &NodeSecurity {
 }
 
 impl ClusterSecurity {
-    pub fn new(members: &[Member]) -> Self {
+    pub(super) fn new(members: &[Member]) -> Self {
         let nodes = reports(members);
         let access = difference("access.mode", &nodes, |node| &node.access_mode);
         let tls = PORTS.map(|port| {

@@ -1,20 +1,25 @@
 //! The result of `ordo cluster reclaim` on one node.
 
+use ordo_cli_support::output::Row;
 use ordo_client::proto::ReclaimDiskResponse;
 use serde::Serialize;
+use utoipa::ToSchema;
 
-use crate::output::Row;
-use crate::views::bytes;
+use crate::bytes;
 
 /// The size of a node's log, state and snapshots, before and after.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, ToSchema)]
 pub struct Reclaimed {
-    node_id: u64,
-    bytes_before: u64,
-    bytes_after: u64,
+    /// The node's id.
+    pub node_id: u64,
+    /// Size before.
+    pub bytes_before: u64,
+    /// Size after.
+    pub bytes_after: u64,
 }
 
 impl Reclaimed {
+    /// Converts a node's answer.
     pub const fn new(node_id: u64, wire: &ReclaimDiskResponse) -> Self {
         Self {
             node_id,
