@@ -12,6 +12,7 @@ mod interfaces;
 mod levels;
 mod messages;
 mod producers;
+mod status;
 
 pub use access::CreatedToken;
 pub use audit::AuditCheck;
