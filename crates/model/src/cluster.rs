@@ -3,12 +3,14 @@
 mod ask;
 mod backup;
 mod level;
+mod overview;
 mod reclaimed;
 mod security;
 
 pub use ask::status;
 pub use backup::{Backups, Gap, LastBackup};
 pub use level::{Level, Levels, Support};
+pub use overview::overview;
 pub use reclaimed::Reclaimed;
 pub use security::{ClusterSecurity, InsecureClient, ListenerSecurity, NodeSecurity};
 
@@ -99,6 +101,7 @@ pub struct Member {
     pub room: Option<Room>,
     /// The node's own information; `None` if it did not answer, or is not the node that the membership means.
     #[serde(flatten)]
+    #[schema(value_type = Own)]
     pub own: Option<Own>,
     /// Reason why it did not answer.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,12 +114,16 @@ pub struct Member {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct Own {
     /// The last index that it has applied.
+    #[schema(required = false)]
     pub applied_index: u64,
     /// The last index in its snapshot.
+    #[schema(required = false)]
     pub snapshot_index: u64,
     /// The hash of its state, if that was asked for.
+    #[schema(required = false)]
     pub state_hash: String,
     /// Its version.
+    #[schema(required = false)]
     pub version: String,
     /// The cluster's level as this node has applied it; 0 from version 0.1.
     #[serde(skip)]

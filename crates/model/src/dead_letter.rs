@@ -209,7 +209,17 @@ pub struct DeadLetter {
     pub events: Vec<Event>,
     /// The payload, if it was asked for and may be shown.
     #[serde(flatten)]
+    #[schema(value_type = OptionalPayload)]
     pub payload: Option<Payload>,
+}
+
+/// At most one of the two fields is present.
+#[derive(Debug, ToSchema)]
+pub struct OptionalPayload {
+    /// The payload, if it is UTF-8.
+    pub payload: Option<String>,
+    /// Any other payload, in base64.
+    pub payload_base64: Option<String>,
 }
 
 /// A payload for programs: as text if it is UTF-8, else in base64.

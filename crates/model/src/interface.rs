@@ -465,7 +465,8 @@ impl Interface {
         }
     }
 
-    fn state(&self) -> String {
+    /// Lists what is unusual about it, for people.
+    pub fn state(&self) -> String {
         let mut states = Vec::new();
         if self.quarantine.is_some() {
             states.push("quarantined".to_owned());

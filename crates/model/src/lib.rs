@@ -2,8 +2,11 @@
 //! see them. The names of the fields are an interface: scripts read them.
 
 pub mod access;
+pub mod activity;
+pub mod attention;
 pub mod audit;
 pub mod audit_cursor;
+pub mod clients;
 pub mod cluster;
 pub mod dead_letter;
 pub mod destination;
@@ -12,7 +15,10 @@ pub mod held;
 pub mod interface;
 pub mod message;
 pub mod order;
+pub mod pipeline;
+pub mod query;
 pub mod restored;
+pub mod resume;
 mod text;
 pub mod watch;
 

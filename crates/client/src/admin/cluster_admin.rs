@@ -43,6 +43,17 @@ impl Admin {
         .await
     }
 
+    /// The nodes' addresses that this client knows: the given ones, then those that it has learned.
+    #[must_use]
+    pub fn addresses(&self) -> Vec<String> {
+        self.cluster.addresses()
+    }
+
+    /// Makes the next call go to the node at `address` first, for a caller that has just seen it lead.
+    pub fn try_first(&self, address: &str) {
+        self.cluster.set_leader(address);
+    }
+
     /// Returns the cluster as the node at `address` sees it. One try, of 2 s at most.
     ///
     /// # Errors

@@ -61,6 +61,25 @@ impl Admin {
         self.resume(request).await
     }
 
+    /// Like [`Admin::resume_delivery`] with a turn, but it never ends the hold of a receiver that is ahead.
+    ///
+    /// # Errors
+    /// See [`CallError`]. [`Reason::Held`](ordo_wire::v1::Reason::Held) if the receiver is ahead.
+    pub async fn resume_delivery_unless_ahead(
+        &self,
+        interface: &str,
+        destination: &str,
+        turn: u32,
+    ) -> Result<u32, CallError> {
+        let request = ResumeDeliveryRequest {
+            interface: interface.to_owned(),
+            destination: destination.to_owned(),
+            turn,
+            even_if_ahead: false,
+        };
+        self.resume(request).await
+    }
+
     pub(crate) async fn resume(&self, request: ResumeDeliveryRequest) -> Result<u32, CallError> {
         let response = self
             .call(Kind::Change, request, async |mut c, r| {

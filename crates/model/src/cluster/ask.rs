@@ -6,7 +6,7 @@ use ordo_client::{Admin, CallError};
 use super::{Answers, Status};
 
 /// Most nodes asked for their status.
-const NODES_MAX: usize = 64;
+pub(super) const NODES_MAX: usize = 64;
 
 /// Asks every known node: the given ones, and those that their answers name.
 pub async fn status(admin: &Admin, named: &[String], hash: bool) -> Result<Status, CallError> {
@@ -31,16 +31,22 @@ async fn ask(admin: &Admin, named: &[String], hash: bool) -> Answers {
             (address, answer.map_err(|error| error.to_string()))
         });
         answers.extend(join_all(calls).await);
-        let told = answers.values().flatten().flat_map(|answer| {
-            let members = answer.nodes.iter().map(|node| &node.public_address);
-            members.chain(&answer.configured_addresses)
-        });
-        wanted = told
-            .filter(|address| !answers.contains_key(*address))
-            .cloned()
-            .collect();
-        wanted.sort();
-        wanted.dedup();
+        wanted = told(&answers);
     }
     answers
+}
+
+/// The addresses that the answers name, and that have not answered.
+pub(super) fn told(answers: &Answers) -> Vec<String> {
+    let told = answers.values().flatten().flat_map(|answer| {
+        let members = answer.nodes.iter().map(|node| &node.public_address);
+        members.chain(&answer.configured_addresses)
+    });
+    let mut wanted: Vec<String> = told
+        .filter(|address| !answers.contains_key(*address))
+        .cloned()
+        .collect();
+    wanted.sort();
+    wanted.dedup();
+    wanted
 }

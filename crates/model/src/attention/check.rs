@@ -1,0 +1,88 @@
+//! The result of a monitoring plugin, as Nagios, Icinga and others read it.
+
+use ordo_cli_support::escape::one_line;
+
+use super::{Attention, Severity};
+use crate::counted;
+
+/// A plugin's state. The value is its exit status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum CheckState {
+    /// No problem, or only notices.
+    Ok = 0,
+    /// The worst problem is a warning.
+    Warning = 1,
+    /// A problem is critical, or no node answers.
+    Critical = 2,
+    /// The check could not be made.
+    Unknown = 3,
+}
+
+/// A state, and the one line that explains it.
+#[derive(Debug)]
+pub struct Check {
+    /// The state.
+    pub state: CheckState,
+    /// The line, with performance data after `|` if there is any.
+    pub line: String,
+}
+
+impl Check {
+    /// Creates a result without performance data.
+    pub fn new(state: CheckState, text: &str) -> Self {
+        let word = match state {
+            CheckState::Ok => "OK",
+            CheckState::Warning => "WARNING",
+            CheckState::Critical => "CRITICAL",
+            CheckState::Unknown => "UNKNOWN",
+        };
+        // HL7 errors are full of the character that begins the performance data.
+        let line = format!("ORDO {word} - {}", one_line(text).replace('|', "¦"));
+        Self { state, line }
+    }
+}
+
+impl From<&Attention> for Check {
+    fn from(attention: &Attention) -> Self {
+        let state = match attention.severity {
+            None | Some(Severity::Notice) => CheckState::Ok,
+            Some(Severity::Warning) => CheckState::Warning,
+            Some(Severity::Critical) => CheckState::Critical,
+        };
+        let others = attention.problems.len().saturating_sub(1) as u64 + attention.problems_omitted;
+        let text = match attention
+            .problems
+            .first()
+            .filter(|_| state != CheckState::Ok)
+        {
+            None => attention.summary(),
+            Some(worst) if others == 0 => worst.sentence.clone(),
+            Some(worst) => format!(
+                "{} (and {})",
+                worst.sentence,
+                counted(others, "more problem")
+            ),
+        };
+        let mut data = vec![
+            ("critical", attention.count(Severity::Critical)),
+            ("warning", attention.count(Severity::Warning)),
+            ("nodes_up", attention.nodes_up() as u64),
+        ];
+        if let Some(totals) = attention.totals {
+            data.extend([
+                ("interfaces", totals.interfaces),
+                ("troubled", totals.troubled),
+                ("unreleased", totals.unreleased),
+                ("backlog", totals.backlog),
+                ("dead_letters", totals.dead_letters),
+            ]);
+        }
+        let mut check = Self::new(state, &text);
+        check.line += " |";
+        for (label, value) in data {
+            check.line += &format!(" {label}={value};;;0");
+        }
+        check
+    }
+}

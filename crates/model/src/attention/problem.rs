@@ -1,0 +1,136 @@
+//! One cause of trouble.
+
+use ordo_client::proto::{self, ProblemKind};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::remedies::{self, Remedy};
+use super::sentences::sentence;
+use crate::word;
+
+/// How bad a problem is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// A state that an operator chose, and may have forgotten.
+    Notice,
+    /// Something needs attention, but messages still flow or the delay may end by itself.
+    #[default]
+    Warning,
+    /// Messages are blocked or refused, or data is at risk.
+    Critical,
+}
+
+impl Severity {
+    /// Its name in JSON.
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::Notice => "notice",
+            Self::Warning => "warning",
+            Self::Critical => "critical",
+        }
+    }
+}
+
+/// One cause, what it affects, and how to fix it.
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[schema(as = StatusProblem)]
+pub struct Problem {
+    /// Stays the same while the cause does: 12 hexadecimal digits for a problem of interfaces, and the kind for one of
+    /// the cluster.
+    pub id: String,
+    /// How bad it is.
+    pub severity: Severity,
+    /// The kind of cause, such as `destination_unreachable` or `node_down`.
+    pub kind: String,
+    /// What is wrong, for people. It includes the beginning of `reason`.
+    pub sentence: String,
+    /// What the nodes report about a problem of the cluster.
+    pub details: Vec<String>,
+    /// The stage that it is in; empty for none.
+    pub stage: String,
+    /// The destination that it is at; empty for none.
+    pub destination: String,
+    /// The reason that a worker or consumer gave for one of the interfaces.
+    pub reason: String,
+    /// Number of affected interfaces; 0 for a problem of the cluster.
+    pub interfaces: u64,
+    /// Number of messages that wait because of it.
+    pub waiting: u64,
+    /// Number of dead letters, held keys or expired orders; 0 for other kinds.
+    pub count: u64,
+    /// When it began, in milliseconds since 1970; 0 if that is unknown.
+    pub since_ms: u64,
+    /// The first five affected interfaces.
+    pub examples: Vec<Example>,
+    /// For dead letters, the id of their group; empty for those that are in no listed group.
+    pub dead_letter_group: String,
+    /// For dead letters, the kind of failure.
+    pub cause: String,
+    /// What to do that no command does; may be empty.
+    pub advice: String,
+    /// Commands that examine or fix it, in the order in which to run them.
+    pub commands: Vec<Remedy>,
+    /// The anchor of its section in the manual's troubleshooting page.
+    pub troubleshooting: &'static str,
+}
+
+/// An interface that a problem affects.
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[schema(as = ProblemExample)]
+pub struct Example {
+    /// Name of the interface.
+    pub interface: String,
+    /// The message that the others wait for; 0 if the kind has none.
+    pub sequence: u64,
+    /// The turn of that message or of the destination, for a decision.
+    pub turn: u32,
+}
+
+impl Problem {
+    /// Converts a problem that was found at `now_ms` among the interfaces with `prefix`.
+    pub fn new(wire: proto::Problem, prefix: &str, now_ms: u64) -> Self {
+        let kind = wire.kind();
+        let examples = wire.examples.iter().map(|example| Example {
+            interface: example.interface.clone(),
+            sequence: example.sequence,
+            turn: example.turn,
+        });
+        Self {
+            severity: match wire.severity() {
+                proto::Severity::Notice => Severity::Notice,
+                proto::Severity::Warning | proto::Severity::Unspecified => Severity::Warning,
+                proto::Severity::Critical => Severity::Critical,
+            },
+            kind: word(kind.as_str_name(), "PROBLEM_KIND_"),
+            sentence: sentence(&wire, now_ms),
+            details: Vec::new(),
+            cause: match kind {
+                ProblemKind::DeadLetters => word(wire.cause().as_str_name(), "DEAD_LETTER_CAUSE_"),
+                _ => String::new(),
+            },
+            advice: remedies::advice(kind).to_owned(),
+            commands: remedies::of(&wire, prefix),
+            troubleshooting: troubleshooting(kind),
+            examples: examples.collect(),
+            id: wire.id,
+            stage: wire.stage,
+            destination: wire.destination,
+            reason: wire.reason,
+            interfaces: wire.interfaces,
+            waiting: wire.waiting,
+            count: wire.count,
+            since_ms: wire.since_ms,
+            dead_letter_group: wire.dead_letter_group,
+        }
+    }
+}
+
+const fn troubleshooting(kind: ProblemKind) -> &'static str {
+    match kind {
+        ProblemKind::Quarantined => "quarantine",
+        ProblemKind::ReceiverAhead | ProblemKind::RestoreHold => "after-a-restore",
+        ProblemKind::WindowFull | ProblemKind::BacklogFull => "ingest-is-refused",
+        _ => "a-message-does-not-arrive",
+    }
+}

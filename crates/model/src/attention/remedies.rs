@@ -1,0 +1,240 @@
+//! The commands that examine or fix a problem of interfaces. Each selects only what the problem affects.
+
+use ordo_cli_support::values::shell_word;
+use ordo_client::proto::{self, ProblemKind};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::Problem;
+
+/// A command that can be run as it is.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct Remedy {
+    /// What it does.
+    pub purpose: String,
+    /// The command line, quoted for a POSIX shell.
+    pub command: String,
+}
+
+impl Remedy {
+    pub(super) fn new(purpose: &str, command: impl Into<String>) -> Self {
+        Self {
+            purpose: purpose.to_owned(),
+            command: command.into(),
+        }
+    }
+}
+
+/// What to do that no command does.
+pub(super) const fn advice(kind: ProblemKind) -> &'static str {
+    match kind {
+        ProblemKind::Quarantined => "This is a bug in Ordo. Keep the nodes' logs for a report.",
+        ProblemKind::DestinationUnreachable => {
+            "Check the receiver and the network. Delivery is retried automatically."
+        }
+        ProblemKind::DestinationRetrying => {
+            "Check the receiver. Delivery is retried automatically."
+        }
+        ProblemKind::NoConsumer => "Start the consumer or the gateway of this destination.",
+        ProblemKind::DeliveryStuck => "Check the consumer, and restart it if it hangs.",
+        ProblemKind::StageSuspended => {
+            "Repair what the workers depend on. The stage is retried automatically."
+        }
+        ProblemKind::NoWorkers => "Start a worker for this stage.",
+        ProblemKind::DeadLetterCap => {
+            "Redrive or discard dead letters, or raise the limit with `ordo interface update`."
+        }
+        ProblemKind::WindowFull => {
+            "Resolve what blocks the oldest message, add workers, or raise --window."
+        }
+        ProblemKind::BacklogFull => "Restore the slowest destination, or raise --backlog.",
+        ProblemKind::Silent => "Check the sender, and the gateway or producer that it uses.",
+        ProblemKind::RestoreHold => {
+            "Release it in the order that the manual gives under \"Return to service\"."
+        }
+        _ => "",
+    }
+}
+
+/// The commands for a problem that was found among the interfaces with `prefix`.
+pub(super) fn of(problem: &proto::Problem, prefix: &str) -> Vec<Remedy> {
+    let first = problem.examples.first().cloned().unwrap_or_default();
+    let commands = Commands {
+        problem,
+        prefix,
+        is_single: problem.interfaces == 1,
+        first,
+    };
+    let mut remedies = commands.of_kind();
+    if !commands.is_single {
+        let list = format!("ordo interface list{}", commands.group());
+        remedies.push(Remedy::new("List the interfaces", list));
+    }
+    remedies
+}
+
+/// Adds the command that ends the hold of a restore, if one problem has all held interfaces. With several, a prefix
+/// would also select those of the others.
+pub(super) fn add_release(problems: &mut [Problem], prefix: &str) {
+    let mut held = problems.iter_mut().filter(|it| it.kind == "restore_hold");
+    if let (Some(only), None) = (held.next(), held.next())
+        && only.interfaces > 1
+    {
+        let (purpose, hold) = next_release(&only.reason);
+        let command = format!("ordo interface release{}{hold}", scope(prefix));
+        only.commands.insert(0, Remedy::new(purpose, command));
+    }
+}
+
+/// Ingest comes first, so that senders resend before anything is delivered.
+fn next_release(held: &str) -> (&'static str, &'static str) {
+    match held.starts_with("ingest") {
+        true => (
+            "Once the senders are ready to resend, release ingest",
+            " --ingest",
+        ),
+        false => (
+            "Once Ordo knows what each receiver has, release delivery",
+            " --delivery",
+        ),
+    }
+}
+
+struct Commands<'a> {
+    problem: &'a proto::Problem,
+    prefix: &'a str,
+    /// The commands then name the interface: the problem may be its part of a larger group.
+    is_single: bool,
+    first: proto::ProblemExample,
+}
+
+impl Commands<'_> {
+    fn of_kind(&self) -> Vec<Remedy> {
+        let why = || self.for_first("See what it waits for", "why", "");
+        let workers = || Remedy::new("List the connected workers", "ordo clients --workers");
+        let consumers = || Remedy::new("List the connected consumers", "ordo clients --consumers");
+        match self.problem.kind() {
+            ProblemKind::Quarantined => {
+                vec![why(), self.for_first("Repair it", "interface repair", "")]
+            }
+            ProblemKind::DestinationUnreachable | ProblemKind::DestinationRetrying => {
+                // Each automatic retry raises the turn, so a printed one would soon be stale.
+                vec![self.resume("Retry now", "")]
+            }
+            ProblemKind::DestinationHeld => {
+                let turn = format!(" --turn {}", self.first.turn);
+                vec![
+                    self.resume("Send the refused message again", &turn),
+                    self.held(),
+                ]
+            }
+            ProblemKind::HeadHeld => self.retry().into_iter().chain([self.held()]).collect(),
+            ProblemKind::ReceiverAhead | ProblemKind::KeysHeld | ProblemKind::OrdersExpired => {
+                vec![self.held()]
+            }
+            ProblemKind::NoConsumer | ProblemKind::DeliveryStuck => vec![consumers()],
+            ProblemKind::NoWorkers => vec![workers()],
+            ProblemKind::HeadStuck => vec![why(), workers()],
+            ProblemKind::DeadLetters => self.dead_letters(),
+            ProblemKind::DeadLetterCap => {
+                vec![self.for_first("List its dead letters", "dlq list", " --limit 20")]
+            }
+            ProblemKind::Silent => {
+                vec![self.for_first("See its last activity", "interface show", "")]
+            }
+            ProblemKind::Paused => vec![self.for_first("Resume it", "interface resume", "")],
+            ProblemKind::RestoreHold if self.is_single => {
+                let (purpose, hold) = next_release(&self.problem.reason);
+                vec![self.for_first(purpose, "interface release", hold)]
+            }
+            ProblemKind::RestoreHold => Vec::new(),
+            ProblemKind::StageSuspended
+            | ProblemKind::WindowFull
+            | ProblemKind::BacklogFull
+            | ProblemKind::Unspecified => vec![why()],
+        }
+    }
+
+    /// The options that select the problem's interfaces.
+    fn group(&self) -> String {
+        option("problem", &self.problem.id) + &option("prefix", self.prefix)
+    }
+
+    /// A command about the first interface.
+    fn for_first(&self, purpose: &str, command: &str, options: &str) -> Remedy {
+        let name = &self.first.interface;
+        let command = match name.starts_with('-') {
+            true => format!("ordo {command}{options} -- {}", shell_word(name)),
+            false => format!("ordo {command} {}{options}", shell_word(name)),
+        };
+        match self.is_single {
+            true => Remedy::new(purpose, command),
+            false => Remedy::new(&format!("{purpose} (first interface)"), command),
+        }
+    }
+
+    fn resume(&self, purpose: &str, turn: &str) -> Remedy {
+        if !self.is_single {
+            return Remedy::new(purpose, format!("ordo delivery resume{}", self.group()));
+        }
+        let options = option("destination", &self.problem.destination) + turn;
+        self.for_first(purpose, "delivery resume", &options)
+    }
+
+    /// `ordo resolve` cannot take a name that looks like an option.
+    fn retry(&self) -> Option<Remedy> {
+        let (sequence, turn) = (self.first.sequence, self.first.turn);
+        let rest = format!(" {sequence} retry --turn {turn}");
+        (self.is_single && !self.first.interface.starts_with('-'))
+            .then(|| self.for_first("Retry the message", "resolve", &rest))
+    }
+
+    fn held(&self) -> Remedy {
+        let command = format!("ordo held{}", self.group());
+        Remedy::new("List each hold with the command that resolves it", command)
+    }
+
+    fn dead_letters(&self) -> Vec<Remedy> {
+        let group = option("group", &self.problem.dead_letter_group);
+        if group.is_empty() {
+            return vec![self.for_first("List its dead letters", "dlq list", " --limit 20")];
+        }
+        let dlq = |purpose, command, more: &str| match self.is_single {
+            true => self.for_first(purpose, command, &format!("{group}{more}")),
+            false => Remedy::new(
+                purpose,
+                format!("ordo {command}{}{group}{more}", scope(self.prefix)),
+            ),
+        };
+        let list = dlq("List them", "dlq list", " --limit 20");
+        match self.problem.cause() {
+            // They follow the decision about their key.
+            proto::DeadLetterCause::HeldKey => vec![list],
+            _ => vec![
+                list,
+                dlq(
+                    "Once the cause is fixed, redrive them (--dry-run shows the effect on order)",
+                    "dlq redrive",
+                    "",
+                ),
+            ],
+        }
+    }
+}
+
+/// The option that selects the interfaces with a prefix.
+fn scope(prefix: &str) -> String {
+    match prefix {
+        "" => " --all".to_owned(),
+        prefix => option("prefix", prefix),
+    }
+}
+
+/// Formats an option after a space; empty for an empty value.
+fn option(name: &str, value: &str) -> String {
+    match value.chars().next() {
+        None => String::new(),
+        Some('-') => format!(" --{name}={}", shell_word(value)),
+        Some(_) => format!(" --{name} {}", shell_word(value)),
+    }
+}

@@ -1,0 +1,89 @@
+//! What a problem of interfaces means, in one sentence.
+
+use ordo_client::proto::{self, DeadLetterCause, ProblemKind};
+
+use crate::{counted, span};
+
+/// Most characters of a reason in a sentence.
+const REASON_CHARS_MAX: usize = 200;
+
+/// Formats as `500 interfaces wait for destination lab, unreachable for 12 min 3 s (1200 messages waiting): REASON`.
+pub(super) fn sentence(problem: &proto::Problem, now_ms: u64) -> String {
+    let mut text = statement(problem, now_ms);
+    if problem.waiting > 0 {
+        text += &format!(" ({} waiting)", counted(problem.waiting, "message"));
+    }
+    let reason = &problem.reason;
+    if reason.is_empty() || problem.kind() == ProblemKind::RestoreHold {
+        return text;
+    }
+    match reason.char_indices().nth(REASON_CHARS_MAX) {
+        Some((end, _)) => format!("{text}: {}…", &reason[..end]),
+        None => format!("{text}: {reason}"),
+    }
+}
+
+fn statement(problem: &proto::Problem, now_ms: u64) -> String {
+    let who = match (problem.interfaces, problem.examples.first()) {
+        (1, Some(only)) => only.interface.clone(),
+        (count, _) => counted(count, "interface"),
+    };
+    let [wait, are, have, refuse] = match problem.interfaces {
+        1 => ["waits", "is", "has", "refuses"],
+        _ => ["wait", "are", "have", "refuse"],
+    };
+    let lasting = match problem.since_ms {
+        0 => String::new(),
+        since_ms => format!(" for {}", span(now_ms.saturating_sub(since_ms))),
+    };
+    let (stage, destination) = (&problem.stage, &problem.destination);
+    let at_destination =
+        |state: &str| format!("{who} {wait} for destination {destination}, {state}{lasting}");
+    let in_stage = |state: &str| format!("{who} {wait} in stage {stage}, {state}{lasting}");
+    let place = match (stage.as_str(), destination.as_str()) {
+        ("", "") => String::new(),
+        (stage, "") => format!(" in stage {stage}"),
+        (_, destination) => format!(" at destination {destination}"),
+    };
+    let has = |noun: &str| format!("{who} {have} {}{place}", counted(problem.count, noun));
+    match problem.kind() {
+        ProblemKind::Quarantined => format!("{who} {are} quarantined"),
+        ProblemKind::DestinationUnreachable => at_destination("unreachable"),
+        ProblemKind::DestinationRetrying => at_destination("retrying a message"),
+        ProblemKind::DestinationHeld => at_destination("held after a refused message"),
+        ProblemKind::DeliveryStuck => at_destination("whose consumer has not answered"),
+        ProblemKind::NoConsumer => at_destination("without a consumer"),
+        ProblemKind::ReceiverAhead => format!(
+            "{who} {wait} for destination {destination}, whose receiver has messages that a restore lost"
+        ),
+        ProblemKind::StageSuspended => in_stage("suspended"),
+        ProblemKind::NoWorkers => in_stage("without a worker"),
+        ProblemKind::HeadHeld => in_stage("where a failed message has been held"),
+        ProblemKind::HeadStuck => in_stage("where the oldest message has been"),
+        ProblemKind::KeysHeld => has("held key"),
+        ProblemKind::OrdersExpired => has("expired order"),
+        ProblemKind::DeadLetters => has("dead letter") + cause(problem),
+        ProblemKind::DeadLetterCap => format!("{who} {have} reached the dead letter limit"),
+        ProblemKind::WindowFull => format!("{who} {refuse} ingest because the window is full"),
+        ProblemKind::BacklogFull => format!("{who} {refuse} ingest because the backlog is full"),
+        ProblemKind::Silent => format!("{who} {have} been silent{lasting}, longer than expected"),
+        ProblemKind::RestoreHold => format!("{who} {have} {} held since a restore", problem.reason),
+        ProblemKind::Paused => format!("{who} {are} paused"),
+        ProblemKind::Unspecified => {
+            format!("{who} {have} a problem{place} that only a later version of ordo can describe")
+        }
+    }
+}
+
+fn cause(problem: &proto::Problem) -> &'static str {
+    match problem.cause() {
+        _ if problem.dead_letter_group.is_empty() => " with other reasons",
+        DeadLetterCause::Unspecified => "",
+        DeadLetterCause::Rejected | DeadLetterCause::DeliveryRejected => ", rejected",
+        DeadLetterCause::Attempts | DeadLetterCause::DeliveryAttempts => ", out of attempts",
+        DeadLetterCause::Losses => ", after workers crashed or timed out",
+        DeadLetterCause::DeliveryLosses => ", after consumers were lost",
+        DeadLetterCause::Deadline => ", deferred past the deadline",
+        DeadLetterCause::HeldKey => ", parked behind a held key",
+    }
+}

@@ -1,0 +1,247 @@
+use ordo_client::proto::{NodeRole, ProblemKind};
+
+use super::*;
+use crate::cluster::Answers;
+
+const NOW_MS: u64 = 1_000_000;
+
+/// Three nodes, of which the first `up` answer. The first leads if they are a majority.
+fn status(up: u64, change: impl Fn(&mut proto::GetClusterStatusResponse)) -> Status {
+    let node = |node_id| proto::Node {
+        node_id,
+        public_address: format!("n{node_id}"),
+        role: NodeRole::Follower.into(),
+        ..Default::default()
+    };
+    let answer = |node_id| {
+        let mut answer = proto::GetClusterStatusResponse {
+            cluster_id: vec![1; 16].into(),
+            node_id,
+            leader_confirmed: node_id == 1 && up > 1,
+            nodes: (1..=3).map(node).collect(),
+            feature_level: 3,
+            feature_level_max: 3,
+            ..Default::default()
+        };
+        change(&mut answer);
+        let answer = (node_id <= up).then_some(answer);
+        (
+            format!("n{node_id}"),
+            answer.ok_or_else(|| "refused".to_owned()),
+        )
+    };
+    Status::new(&[], (1..=3).map(answer).collect::<Answers>())
+}
+
+fn found(kind: ProblemKind, interfaces: u64, reason: &str) -> proto::Problem {
+    proto::Problem {
+        id: "0123456789ab".to_owned(),
+        kind: kind.into(),
+        severity: proto::Severity::Critical.into(),
+        destination: "lab".to_owned(),
+        reason: reason.to_owned(),
+        interfaces,
+        examples: vec![proto::ProblemExample {
+            interface: "in/a".to_owned(),
+            ..Default::default()
+        }],
+        ..Default::default()
+    }
+}
+
+fn attention(status: Status, problems: Vec<proto::Problem>) -> Attention {
+    let listed = status.confirmed.then(|| proto::ListProblemsResponse {
+        total: problems.len() as u64,
+        problems,
+        totals: None,
+        surveyed_at_ms: NOW_MS,
+    });
+    Attention::new(status, listed, "in/")
+}
+
+fn kinds(attention: &Attention) -> Vec<&str> {
+    attention
+        .problems
+        .iter()
+        .map(|it| it.kind.as_str())
+        .collect()
+}
+
+fn commands(problem: &Problem) -> Vec<&str> {
+    problem
+        .commands
+        .iter()
+        .map(|it| it.command.as_str())
+        .collect()
+}
+
+#[test]
+fn a_healthy_cluster_needs_no_attention() {
+    let attention = attention(status(3, |_| {}), Vec::new());
+    assert!(
+        attention
+            .text()
+            .starts_with("Nothing needs attention.\n\n3 of 3 nodes up, leader 1;")
+    );
+    let check = Check::from(&attention);
+    assert_eq!(check.state, CheckState::Ok);
+    assert!(
+        check
+            .line
+            .contains(" | critical=0;;;0 warning=0;;;0 nodes_up=3;;;0 "),
+        "{check:?}"
+    );
+}
+
+#[test]
+fn the_worst_problem_comes_first_with_commands_for_its_group() {
+    let lab = proto::Problem {
+        since_ms: NOW_MS - 723_000,
+        waiting: 1_200,
+        ..found(
+            ProblemKind::DestinationUnreachable,
+            500,
+            "10.0.0.5:2575 refused",
+        )
+    };
+    let attention = attention(status(2, |_| {}), vec![lab]);
+    assert_eq!(kinds(&attention), ["destination_unreachable", "node_down"]);
+    let [lab, node] = [&attention.problems[0], &attention.problems[1]];
+    assert_eq!(
+        lab.sentence,
+        "500 interfaces wait for destination lab, unreachable for 12 min 3 s (1200 messages waiting): \
+         10.0.0.5:2575 refused"
+    );
+    assert_eq!(
+        commands(lab),
+        [
+            "ordo delivery resume --problem 0123456789ab --prefix in/",
+            "ordo interface list --problem 0123456789ab --prefix in/"
+        ]
+    );
+    assert_eq!(
+        node.sentence,
+        "node 3 is unreachable; one more failure would stop the cluster"
+    );
+    assert_eq!(Check::from(&attention).state, CheckState::Critical);
+}
+
+#[test]
+fn what_follows_from_a_lost_quorum_is_not_listed_separately() {
+    let reports = [
+        "node 1 knows no leader",
+        "node 1 cannot connect to node 2 at p2: refused",
+    ];
+    let status = status(1, |answer| {
+        answer.problems = reports.map(str::to_owned).into()
+    });
+    let attention = attention(status, Vec::new());
+    assert_eq!(kinds(&attention), ["no_quorum"]);
+    assert_eq!(
+        attention.problems[0].details,
+        ["node 2 at n2: refused", "node 3 at n3: refused", reports[0]]
+    );
+    assert!(attention.totals.is_none());
+}
+
+#[test]
+fn the_reports_of_nodes_are_classified() {
+    use Severity::{Critical, Warning};
+    for (text, kind, severity) in [
+        (
+            "node 1 cannot archive the log: the certificate has expired",
+            "backup",
+            Warning,
+        ),
+        (
+            "a full backup has been due for more than an hour",
+            "backup",
+            Warning,
+        ),
+        (
+            "node 1, TLS (public): the certificate has expired; replace its file",
+            "certificate_expired",
+            Critical,
+        ),
+        (
+            "node 1, TLS (peer): a trusted CA has expired; rotate it",
+            "certificate",
+            Warning,
+        ),
+        (
+            "ingest is refused: no quorum has capacity: its limits.memory_bytes is 1",
+            "ingest_refused",
+            Critical,
+        ),
+        (
+            "node 2 lacks capacity: it uses 2 bytes of memory, and its limits.memory_bytes is 1",
+            "memory",
+            Warning,
+        ),
+        (
+            "the states of nodes 1 and 2 differ at log index 9",
+            "diverged",
+            Critical,
+        ),
+        ("something that a later version reports", "cluster", Warning),
+    ] {
+        let status = status(3, |answer| answer.problems = vec![text.to_owned()]);
+        let attention = attention(status, Vec::new());
+        assert_eq!(
+            (kinds(&attention), attention.severity),
+            (vec![kind], Some(severity)),
+            "{text}"
+        );
+        assert_eq!(attention.problems[0].details, [text]);
+    }
+}
+
+#[test]
+fn a_lagging_node_is_a_warning_and_an_unraised_level_only_a_notice() {
+    let lagging = status(3, |answer| {
+        answer.committed_index = 5_000;
+        answer.applied_index = if answer.node_id == 3 { 10 } else { 4_990 };
+    });
+    let lagging = attention(lagging, Vec::new());
+    assert_eq!(
+        lagging.problems[0].details,
+        ["node 3 lacks 4990 committed log entries"]
+    );
+    assert_eq!(Check::from(&lagging).state, CheckState::Warning);
+
+    let upgraded = attention(status(3, |answer| answer.feature_level = 2), Vec::new());
+    assert_eq!(
+        commands(&upgraded.problems[0]),
+        ["ordo cluster level raise"]
+    );
+    assert_eq!(Check::from(&upgraded).state, CheckState::Ok);
+}
+
+#[test]
+fn a_release_is_suggested_only_if_it_selects_no_other_group() {
+    let held = |what| found(ProblemKind::RestoreHold, 2, what);
+    let one = attention(status(3, |_| {}), vec![held("ingest and delivery")]);
+    assert_eq!(
+        commands(&one.problems[0])[0],
+        "ordo interface release --prefix in/ --ingest"
+    );
+    let two = attention(
+        status(3, |_| {}),
+        vec![held("ingest and delivery"), held("delivery")],
+    );
+    assert!(!two.text().contains("interface release"));
+}
+
+#[test]
+fn a_reason_cannot_add_lines_or_performance_data() {
+    let reason = format!("MSA|AE|1\nCRITICAL\x1b[2J{}", "é".repeat(500));
+    let problem = found(ProblemKind::DestinationHeld, 1, &reason);
+    let attention = attention(status(3, |_| {}), vec![problem]);
+    let (text, line) = (attention.text(), Check::from(&attention).line);
+    assert!(
+        !text.contains("\nCRITICAL") && !text.contains('\x1b'),
+        "{text}"
+    );
+    assert_eq!((line.lines().count(), line.matches('|').count()), (1, 1));
+    assert!(line.contains("é… |"), "{line}");
+}

@@ -1,0 +1,155 @@
+//! The cluster's status for pages and checks that are repeated often: it does not wait for nodes that are down.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use ordo_client::proto::GetClusterStatusResponse;
+use ordo_client::{Admin, CallError};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::ask::{NODES_MAX, told};
+use super::{Answers, Member, Status};
+
+/// Time for a node that the leader has not heard from for some seconds.
+const GRACE: Duration = Duration::from_millis(50);
+/// Time for which a majority without a leader counts as holding an election.
+const ELECTION: Duration = Duration::from_secs(2);
+const ASK_AGAIN: Duration = Duration::from_millis(100);
+
+/// Asks all nodes that `admin` knows or discovers, and points its next call at the leader. It waits for an election,
+/// and hardly at all for a node that the leader does not reach either.
+pub async fn overview(admin: &Admin) -> Result<Status, CallError> {
+    let until = Instant::now() + ELECTION;
+    let mut has_waited = false;
+    loop {
+        let named = admin.addresses();
+        let answers = ask(&named, |address| ask_one(admin, address)).await;
+        if !has_waited && answers.values().all(Result::is_err) {
+            // Waits for a node as long as other calls do, and fails like them.
+            admin.cluster_status().await?;
+            has_waited = true;
+            continue;
+        }
+        if let Some((address, _)) = leader(&answers) {
+            admin.try_first(address);
+        }
+        let status = Status::new(&named, answers);
+        let voters = || status.nodes.iter().filter(|node| node.is_voter());
+        let may_elect = 2 * voters().filter(|node| status.is_up(node)).count() > voters().count();
+        if status.confirmed || !may_elect || Instant::now() >= until {
+            return Ok(status);
+        }
+        sleep(ASK_AGAIN).await;
+    }
+}
+
+type Answer = (String, Result<GetClusterStatusResponse, String>);
+
+async fn ask_one(admin: &Admin, address: String) -> Answer {
+    let answer = admin.cluster_status_of(&address).await;
+    (address, answer.map_err(|error| error.refusal().to_string()))
+}
+
+async fn ask<F: Future<Output = Answer>>(
+    named: &[String],
+    ask_one: impl Fn(String) -> F,
+) -> Answers {
+    let (mut answers, mut pending) = (Answers::new(), BTreeSet::new());
+    let mut calls = FuturesUnordered::new();
+    let mut wanted = named.to_vec();
+    loop {
+        for address in wanted {
+            if answers.len() + pending.len() < NODES_MAX && pending.insert(address.clone()) {
+                calls.push(ask_one(address));
+            }
+        }
+        let next = match are_down(&pending, &answers) {
+            true => timeout(GRACE, calls.next()).await.unwrap_or(None),
+            false => calls.next().await,
+        };
+        let Some((address, answer)) = next else {
+            break;
+        };
+        pending.remove(&address);
+        answers.insert(address, answer);
+        wanted = told(&answers);
+    }
+    for address in pending {
+        let text = "it does not answer, and the leader has not heard from it recently";
+        answers.insert(address, Err(text.to_owned()));
+    }
+    answers
+}
+
+fn leader(answers: &Answers) -> Option<(&str, &GetClusterStatusResponse)> {
+    let answered =
+        (answers.iter()).filter_map(|(address, it)| Some((address.as_str(), it.as_ref().ok()?)));
+    answered
+        .filter(|(_, answer)| answer.leader_confirmed)
+        .max_by_key(|(_, answer)| (answer.incarnation, answer.term))
+}
+
+/// Returns true if a confirmed leader has no recent report from any of these addresses.
+fn are_down(addresses: &BTreeSet<String>, answers: &Answers) -> bool {
+    leader(answers).is_some_and(|(_, leader)| {
+        let mut heard = leader.nodes.iter().filter(|node| node.room.is_some());
+        !heard.any(|node| addresses.contains(&node.public_address))
+    })
+}
+
+impl Status {
+    /// Returns true if a member has answered: at its address or, as the confirmed leader, at another one.
+    pub fn is_up(&self, node: &Member) -> bool {
+        node.own.is_some() || node.node_id == self.leader_id
+    }
+}
+
+impl Member {
+    /// Returns true unless it is a learner.
+    pub fn is_voter(&self) -> bool {
+        self.role != "learner"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ordo_client::proto::{Node, NodeRoom};
+
+    use super::*;
+
+    /// Asks a leader at `a`, which names a node at `b` that takes a second to answer.
+    async fn answers_if_heard(is_heard: bool) -> (Answers, Duration) {
+        let node = |address: &str, is_heard: bool| Node {
+            public_address: address.to_owned(),
+            room: is_heard.then(NodeRoom::default),
+            ..Node::default()
+        };
+        let nodes = vec![node("a", true), node("b", is_heard)];
+        let ask_one = |address: String| {
+            let answer = GetClusterStatusResponse {
+                leader_confirmed: address == "a",
+                nodes: nodes.clone(),
+                ..Default::default()
+            };
+            async move {
+                if address == "b" {
+                    sleep(Duration::from_secs(1)).await;
+                }
+                (address, Ok(answer))
+            }
+        };
+        let began = Instant::now();
+        (ask(&["a".to_owned()], ask_one).await, began.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_node_that_the_leader_hears_is_waited_for() {
+        let (answers, _) = answers_if_heard(true).await;
+        assert!(answers["a"].is_ok() && answers["b"].is_ok());
+        let (answers, took) = answers_if_heard(false).await;
+        assert!(answers["a"].is_ok() && answers["b"].is_err());
+        assert!(took < 2 * GRACE, "{took:?}");
+    }
+}

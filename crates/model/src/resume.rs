@@ -1,0 +1,388 @@
+//! Resuming many deliveries at once: first a plan that records their turns, then its execution.
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use ordo_cli_support::output::Row;
+use ordo_client::proto::{self, ProblemKind};
+use ordo_client::{Admin, CallError, Reason};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::{counted, query, word};
+
+/// Calls in flight. The leader commits concurrent changes together.
+const CALLS_MAX: usize = 256;
+/// Most failures that an outcome names.
+const FAILURES_MAX: usize = 100;
+
+/// Which deliveries to resume. Every field that is not empty has to match.
+#[derive(Clone, Debug, Default)]
+pub struct ResumeSelection {
+    /// The prefix of the interfaces' names.
+    pub prefix: String,
+    /// The id of a problem at a destination.
+    pub problem_id: String,
+    /// The name of the destination.
+    pub destination: String,
+}
+
+/// Why no plan could be made.
+#[derive(Debug, thiserror::Error)]
+pub enum PlanError {
+    /// The cluster refused a call or did not answer.
+    #[error(transparent)]
+    Call(#[from] CallError),
+    /// No interface, destination or problem matches.
+    #[error("{0}")]
+    NotFound(String),
+    /// Resuming does not fix a problem of this kind.
+    #[error("{0}")]
+    WrongKind(String),
+}
+
+/// The deliveries that would be resumed.
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+pub struct ResumePlan {
+    /// The suspended and held destinations, by interface.
+    pub deliveries: Vec<BlockedDelivery>,
+    /// Number of destinations that are left out because their receiver is ahead after a restore.
+    pub ahead: u64,
+}
+
+/// A destination that is suspended or held.
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+pub struct BlockedDelivery {
+    /// Name of the interface.
+    pub interface: String,
+    /// Name of the destination.
+    pub destination: String,
+    /// The message that is sent next.
+    pub sequence: u64,
+    /// The destination's turn. It is resumed only while it is still at this turn.
+    pub turn: u32,
+    /// True if it is held for an operator; otherwise it is retried automatically.
+    pub held: bool,
+    /// The reason that its consumer gave.
+    pub reason: String,
+}
+
+/// What became of a plan. `selected` is the sum of `resumed`, `retried`, `failed` and `unfinished`.
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+pub struct ResumeOutcome {
+    /// Number of deliveries in the plan.
+    pub selected: u64,
+    /// Number of those that were resumed.
+    pub resumed: u64,
+    /// Number of suspended ones that were left alone, because they were tried again after the plan was made.
+    pub retried: u64,
+    /// Number of those whose call failed, including held ones about which someone else has decided since.
+    pub failed: u64,
+    /// Number of those that were not attempted, because the cluster stopped answering.
+    pub unfinished: u64,
+    /// Number of destinations that were left out because their receiver is ahead.
+    pub ahead: u64,
+    /// The first 100 failures.
+    pub failures: Vec<ResumeFailure>,
+    /// The error that stopped the work, or else that of the first failure.
+    #[serde(skip)]
+    pub error: Option<CallError>,
+}
+
+/// A delivery that could not be resumed.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct ResumeFailure {
+    /// Name of the interface.
+    pub interface: String,
+    /// Name of the destination.
+    pub destination: String,
+    /// The error.
+    pub error: String,
+}
+
+/// Reads the selected destinations that are suspended or held. It changes nothing.
+pub async fn plan(admin: &Admin, selection: &ResumeSelection) -> Result<ResumePlan, PlanError> {
+    let (prefix, id) = (&selection.prefix, &selection.problem_id);
+    if id.is_empty() {
+        let interfaces = admin.all_interfaces(prefix).await?;
+        if interfaces.is_empty() && !prefix.is_empty() {
+            let text = format!("no interface name starts with {prefix:?}");
+            return Err(PlanError::NotFound(text));
+        }
+        return ResumePlan::of(interfaces, &selection.destination);
+    }
+    let Some((problem, interfaces)) = query::of_problem(admin, id, prefix).await? else {
+        return Err(PlanError::NotFound(query::no_such_problem(id)));
+    };
+    check(&problem, &selection.destination)?;
+    let mut plan = ResumePlan::of(interfaces, &problem.destination)?;
+    // A destination that has gone from retrying to held since the survey needs another decision.
+    let is_about_holds = problem.kind() == ProblemKind::DestinationHeld;
+    plan.deliveries.retain(|it| it.held == is_about_holds);
+    Ok(plan)
+}
+
+fn check(problem: &proto::Problem, destination: &str) -> Result<(), PlanError> {
+    use ProblemKind::{DestinationHeld, DestinationRetrying, DestinationUnreachable};
+    let (id, kind) = (&problem.id, problem.kind());
+    if ![DestinationHeld, DestinationRetrying, DestinationUnreachable].contains(&kind) {
+        return Err(PlanError::WrongKind(format!(
+            "problem {id} is of the kind {}, which resuming deliveries does not fix; see `ordo status`",
+            word(kind.as_str_name(), "PROBLEM_KIND_")
+        )));
+    }
+    if !destination.is_empty() && destination != problem.destination {
+        return Err(PlanError::NotFound(format!(
+            "problem {id} is at destination {:?}, not at {destination:?}",
+            problem.destination
+        )));
+    }
+    Ok(())
+}
+
+impl ResumePlan {
+    /// The plan for one destination of the interfaces, or for all of them if the name is empty.
+    fn of(interfaces: Vec<proto::Interface>, destination: &str) -> Result<Self, PlanError> {
+        let (mut plan, mut is_known) = (
+            Self::default(),
+            destination.is_empty() || interfaces.is_empty(),
+        );
+        for interface in interfaces {
+            let states = interface.destinations.into_iter();
+            for state in states.filter(|it| destination.is_empty() || it.name == destination) {
+                is_known = true;
+                if state.ahead.is_some() {
+                    plan.ahead += 1;
+                } else if state.held || state.suspended_ms > 0 {
+                    plan.deliveries.push(BlockedDelivery {
+                        interface: interface.name.clone(),
+                        destination: state.name,
+                        sequence: state.checkpoint + 1,
+                        turn: state.turn,
+                        held: state.held,
+                        reason: state.reason,
+                    });
+                }
+            }
+        }
+        is_known.then_some(plan).ok_or_else(|| {
+            PlanError::NotFound(format!(
+                "no selected interface has a destination {destination:?}"
+            ))
+        })
+    }
+
+    /// Resumes each delivery that is still at its turn. It goes on after a refusal, and stops if the cluster does not
+    /// answer. The hold of a receiver that is ahead never ends.
+    pub async fn run(&self, admin: &Admin) -> ResumeOutcome {
+        self.run_with(|place| resume(admin, &self.deliveries[place]))
+            .await
+    }
+
+    async fn run_with<F: Future<Output = Result<u32, CallError>>>(
+        &self,
+        resume: impl Fn(usize) -> F,
+    ) -> ResumeOutcome {
+        let mut outcome = ResumeOutcome {
+            selected: self.deliveries.len() as u64,
+            ahead: self.ahead,
+            ..ResumeOutcome::default()
+        };
+        let (mut places, mut calls) = (0..self.deliveries.len(), FuturesUnordered::new());
+        let mut is_stopped = false;
+        loop {
+            while !is_stopped
+                && calls.len() < CALLS_MAX
+                && let Some(place) = places.next()
+            {
+                let call = resume(place);
+                calls.push(async move { (place, call.await) });
+            }
+            let Some((place, result)) = calls.next().await else {
+                outcome.unfinished = places.len() as u64;
+                return outcome;
+            };
+            is_stopped |= outcome.record(&self.deliveries[place], result);
+        }
+    }
+}
+
+async fn resume(admin: &Admin, delivery: &BlockedDelivery) -> Result<u32, CallError> {
+    let (interface, destination) = (&delivery.interface, &delivery.destination);
+    admin
+        .resume_delivery_unless_ahead(interface, destination, delivery.turn)
+        .await
+}
+
+impl ResumeOutcome {
+    /// Counts a result. Returns true if further calls would be futile.
+    fn record(&mut self, delivery: &BlockedDelivery, result: Result<u32, CallError>) -> bool {
+        let Err(error) = result else {
+            self.resumed += 1;
+            return false;
+        };
+        if !delivery.held && error.refusal().reason == Reason::Stale {
+            self.retried += 1;
+            return false;
+        }
+        self.failed += 1;
+        if self.failures.len() < FAILURES_MAX {
+            self.failures.push(ResumeFailure {
+                interface: delivery.interface.clone(),
+                destination: delivery.destination.clone(),
+                error: error.to_string(),
+            });
+        }
+        // A quarantined interface is refused temporarily too, but says nothing about the others.
+        let is_futile = !matches!(error, CallError::Refused(_))
+            && error.refusal().reason != Reason::Quarantined;
+        if is_futile || self.error.is_none() {
+            self.error = Some(error);
+        }
+        is_futile
+    }
+
+    /// Describes it for people.
+    pub fn sentence(&self) -> String {
+        if self.selected == 0 {
+            return "no selected destination is suspended or held".to_owned();
+        }
+        let mut text = format!(
+            "resumed {} of {}",
+            self.resumed,
+            counted(self.selected, "destination")
+        );
+        for (count, what) in [
+            (self.retried, "retried automatically in the meantime"),
+            (self.failed, "failed"),
+            (self.unfinished, "not attempted"),
+        ] {
+            if count > 0 {
+                text += &format!("; {count} {what}");
+            }
+        }
+        text
+    }
+}
+
+impl Row for BlockedDelivery {
+    const HEADINGS: &'static [&'static str] = &[
+        "interface",
+        "destination",
+        ">next",
+        ">turn",
+        "state",
+        "reason",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.interface.clone(),
+            self.destination.clone(),
+            self.sequence.to_string(),
+            self.turn.to_string(),
+            if self.held { "held" } else { "suspended" }.to_owned(),
+            self.reason.clone(),
+        ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use std::cell::Cell;
+
+    use ordo_client::Refusal;
+    use ordo_wire::status::Failure;
+
+    use super::*;
+
+    fn refusal(reason: Reason) -> Box<Refusal> {
+        Box::new(Refusal::from(Failure::new(reason, "no").to_status()))
+    }
+
+    fn plan_of(count: usize) -> ResumePlan {
+        let delivery = |place: usize| BlockedDelivery {
+            interface: format!("i{place}"),
+            held: place == 1,
+            ..BlockedDelivery::default()
+        };
+        ResumePlan {
+            deliveries: (0..count).map(delivery).collect(),
+            ahead: 0,
+        }
+    }
+
+    #[test]
+    fn a_plan_has_suspended_and_held_destinations_but_no_receiver_that_is_ahead() {
+        let state = |name: &str, suspended_ms, held, ahead: bool| proto::DestinationState {
+            name: name.to_owned(),
+            suspended_ms,
+            held,
+            ahead: ahead.then(proto::ReceiverAhead::default),
+            turn: 7,
+            ..Default::default()
+        };
+        let interface = proto::Interface {
+            destinations: vec![
+                state("fine", 0, false, false),
+                state("down", 500, false, false),
+                state("held", 0, true, false),
+                state("ahead", 0, true, true),
+            ],
+            ..Default::default()
+        };
+        let planned = |destination| {
+            let plan = ResumePlan::of(vec![interface.clone()], destination).ok()?;
+            assert!(plan.deliveries.iter().all(|it| it.turn == 7));
+            let names: Vec<_> = plan
+                .deliveries
+                .into_iter()
+                .map(|it| it.destination)
+                .collect();
+            Some((names.join(" "), plan.ahead))
+        };
+        assert_eq!(planned(""), Some(("down held".to_owned(), 1)));
+        assert_eq!(planned("down"), Some(("down".to_owned(), 0)));
+        assert_eq!(planned("fine"), Some((String::new(), 0)));
+        assert_eq!(planned("typo"), None);
+    }
+
+    #[tokio::test]
+    async fn refusals_are_named_and_the_rest_is_done_with_bounded_concurrency() {
+        let (open, most) = (&Cell::new(0), &Cell::new(0));
+        let resume = |place| {
+            open.set(open.get() + 1);
+            most.set(most.get().max(open.get()));
+            async move {
+                open.set(open.get() - 1);
+                match place {
+                    0 | 1 => Err(CallError::Refused(refusal(Reason::Stale))),
+                    2 => Err(CallError::Refused(refusal(Reason::PermissionDenied))),
+                    _ => Ok(1),
+                }
+            }
+        };
+        let outcome = plan_of(1_000).run_with(resume).await;
+        assert_eq!(most.get(), CALLS_MAX);
+        assert_eq!(
+            outcome.sentence(),
+            "resumed 997 of 1000 destinations; 1 retried automatically in the meantime; 2 failed"
+        );
+        let failed: Vec<_> = outcome.failures.iter().map(|it| &it.interface).collect();
+        assert_eq!(failed, ["i1", "i2"]);
+        assert_eq!(outcome.error.unwrap().refusal().reason, Reason::Stale);
+    }
+
+    #[tokio::test]
+    async fn no_call_starts_once_the_cluster_does_not_answer() {
+        let resume = |_| async { Err(CallError::Unsent(refusal(Reason::NotLeader))) };
+        let outcome = plan_of(1_000).run_with(resume).await;
+        let started = CALLS_MAX as u64;
+        assert_eq!(
+            (outcome.failed, outcome.unfinished),
+            (started, 1_000 - started)
+        );
+        assert_eq!(outcome.failures.len(), FAILURES_MAX);
+    }
+}
