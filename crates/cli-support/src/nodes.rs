@@ -3,8 +3,10 @@
 //! They end with this process however it ends: their standard input is a pipe of ours, and `serve --exit-with-parent`
 //! exits when it closes. Those that are to run on have no such pipe.
 
+mod console;
 mod security;
 
+pub use console::Console;
 pub use security::{CertificateFiles, Security};
 
 use std::fmt::Write as _;
@@ -201,10 +203,7 @@ impl Nodes {
     /// Starts a node.
     pub fn start(&mut self, id: u64) -> Result<()> {
         let keep = self.setup.keep;
-        let program = match &self.setup.program {
-            Some(program) => program.clone(),
-            None => std::env::current_exe().context("finding this program")?,
-        };
+        let program = self.program()?;
         let node = self.node(id);
         let log = File::options().create(true).append(true).open(&node.log)?;
         let mut command = Command::new(&program);
@@ -309,6 +308,13 @@ impl Nodes {
             (!lines.is_empty()).then(|| format!("node {} wrote:\n{}", node.id, lines.join("\n")))
         });
         words.collect::<Vec<_>>().join("\n")
+    }
+
+    fn program(&self) -> Result<PathBuf> {
+        match &self.setup.program {
+            Some(program) => Ok(program.clone()),
+            None => std::env::current_exe().context("finding this program"),
+        }
     }
 
     fn node(&mut self, id: u64) -> &mut Node {

@@ -13,6 +13,7 @@ use crate::commands::{
     dlq, gateway, held, interface, manpages, message, order, produce, resend, resolve, restore,
     serve, token, watch, why, work,
 };
+use crate::commands::{clients, dev, status};
 
 /// What `--version` prints after the name. The number comes last, where scripts look for it; `-V` prints only that.
 const LONG_VERSION: &str = concat!(
@@ -48,6 +49,8 @@ pub struct Cli {
 pub enum Command {
     /// Run a node.
     Serve(serve::Args),
+    /// Run one node and the console for development, with data that is kept between runs.
+    Dev(dev::Args),
     /// Run a demo application on a local three-node cluster, including a leader failure.
     Demo(demo::Args),
     /// Measure throughput, latency and resource use of a local three-node cluster, and verify every delivery.
@@ -72,6 +75,10 @@ pub enum Command {
     /// List and export the audit trail, and verify that every message is accounted for.
     #[command(subcommand)]
     Audit(audit::Command),
+    /// Show what needs attention across the cluster, grouped by cause, with the commands that fix it.
+    Status(status::Args),
+    /// List the connected workers and consumers.
+    Clients(clients::Args),
     /// Explain what an interface is waiting for.
     Why(why::Args),
     /// List everything that is waiting for an operator, with the command that resolves it.
@@ -127,6 +134,8 @@ impl Cli {
             Command::Demo(args) => return demo::run(global, args).await,
             Command::Bench(args) => return bench::run(global, args).await,
             Command::Access(command) => return access::run(global, command).await,
+            Command::Status(args) => return status::run(global, args).await,
+            Command::Dev(args) => dev::run(global, args).await?,
             Command::Serve(args) => serve::run(args).await?,
             Command::Interface(command) => interface::run(global, command).await?,
             Command::Produce(args) => produce::run(global, args).await?,
@@ -137,6 +146,7 @@ impl Cli {
             Command::Watch(args) => watch::run(global, args).await?,
             Command::Audit(command) => audit::run(global, command).await?,
             Command::Why(args) => why::run(global, args).await?,
+            Command::Clients(args) => clients::run(global, args).await?,
             Command::Held(args) => held::run(global, args).await?,
             Command::Resolve(args) => resolve::run(global, args).await?,
             Command::Cancel(args) => cancel::run(global, args).await?,

@@ -24,11 +24,19 @@ use cli::{Cli, Command};
 use exit::Exit;
 
 fn main() -> ExitCode {
-    let cli = Cli::parse();
+    let cli = match Cli::try_parse() {
+        Ok(cli) => cli,
+        Err(error) => {
+            let checked = commands::status::check_misused(&error, std::env::args_os());
+            return checked.unwrap_or_else(|| error.exit());
+        }
+    };
+    let is_check = matches!(&cli.command, Command::Status(args) if args.check);
     let output = cli.global.output;
     let global = cli.global.clone();
     match run(cli) {
         Ok(code) => code,
+        Err(error) if is_check => commands::status::check_failed(&error),
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             let status = exit_status(&error);
@@ -46,11 +54,12 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: Cli) -> Result<ExitCode> {
-    let serves = matches!(cli.command, Command::Serve(_));
+    let serves = matches!(cli.command, Command::Serve(_) | Command::Dev(_));
     let default = match cli.command {
         // The details of consensus are for its developers; an unreachable node is logged by Ordo itself, once. h2 warns
         // of every connection that it closes for a flood of resets.
         Command::Serve(_) | Command::Gateway(_) => "info,openraft=error,h2=error",
+        Command::Dev(_) => "warn,openraft=error,h2=error",
         _ => "error",
     };
     logs::init(&cli.global, default)?;

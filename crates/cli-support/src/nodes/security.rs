@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use ordo_client::proto::RoleGrant;
-use ordo_client::{Admin, CallError, Credentials, Reason};
+use ordo_client::{Admin, CallError, Credentials, Reason, Secret};
 use ordo_tls::issue::{Authority, Issued, Subject, valid_for};
 
 /// Common name of the first admin's certificate.
@@ -83,6 +83,15 @@ impl Security {
         admin: &Admin,
         grant: RoleGrant,
     ) -> Result<Credentials, CallError> {
+        let secret = self.secret_with(admin, grant).await?;
+        Ok(Credentials::new().ca(self.ca()).token(secret))
+    }
+
+    pub(super) async fn secret_with(
+        &self,
+        admin: &Admin,
+        grant: RoleGrant,
+    ) -> Result<Secret, CallError> {
         let name = grant.identity.trim_start_matches("token:");
         let mut attempt = 1;
         let secret = loop {
@@ -98,7 +107,7 @@ impl Security {
             }
         };
         admin.grant_role(grant, false).await?;
-        Ok(Credentials::new().ca(self.ca()).token(secret))
+        Ok(secret)
     }
 
     /// Issues a node's certificate, and returns the tables for its configuration.

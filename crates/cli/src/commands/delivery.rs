@@ -2,6 +2,7 @@
 
 mod ahead;
 mod received;
+mod resume;
 
 use anyhow::Result;
 use serde_json::json;
@@ -13,11 +14,11 @@ use crate::output::Output;
 pub enum Command {
     /// Skip the message that is blocking a destination. It becomes a dead letter, and delivery continues.
     Skip(Skip),
-    /// Resume a suspended or held destination: its next message is sent immediately.
+    /// Resume a suspended or held destination, or many of them: the next message is sent immediately.
     ///
-    /// After a restore, this also ends the hold of a receiver that is ahead. It then gets everything after the
+    /// After a restore, naming one interface also ends the hold of a receiver that is ahead. It then gets everything after the
     /// checkpoint, including messages that it already has.
-    Resume(Resume),
+    Resume(resume::Args),
     /// Record that a receiver already has every message through a sequence or control id, so that they are not sent.
     ///
     /// Use this after a restore, before delivery is released, for a receiver that has no position (MLLP) or is ahead.
@@ -42,18 +43,6 @@ pub struct Skip {
     turn: u32,
 }
 
-#[derive(Debug, clap::Args)]
-pub struct Resume {
-    /// The interface's name.
-    interface: String,
-    /// The destination's name.
-    #[arg(long, value_name = "NAME", default_value = "default", value_parser = args::not_blank)]
-    destination: String,
-    /// Resume only if the destination is still at this turn.
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
-    turn: Option<u32>,
-}
-
 pub async fn run(global: &Global, command: Command) -> Result<()> {
     let admin = global.admin()?;
     let output = Output::new(global.output);
@@ -74,19 +63,6 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             )
         }
         Command::Received(args) => received::run(&admin, output, args).await,
-        Command::Resume(resume) => {
-            let Resume {
-                interface,
-                destination,
-                turn,
-            } = resume;
-            let turn = admin
-                .resume_delivery(&interface, &destination, turn)
-                .await?;
-            output.done(
-                &format!("{interface}: delivery to {destination} resumed"),
-                &json!({ "interface": interface, "destination": destination, "turn": turn }),
-            )
-        }
+        Command::Resume(args) => resume::run(&admin, output, args).await,
     }
 }

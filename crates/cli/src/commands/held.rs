@@ -1,11 +1,14 @@
 //! `ordo held`.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
-use anyhow::Result;
-use ordo_client::proto::{Held, Interface};
+use anyhow::{Result, bail};
+use ordo_client::Admin;
+use ordo_client::proto::{Held, Interface, ProblemKind};
+use ordo_model::query;
 
-use crate::args::Global;
+use crate::args::{self, Global};
+use crate::exit::{NotFound, UsageError};
 use crate::output::{self, Output};
 use crate::views::{HeldRow, is_of_key, shorten_receivers_ahead};
 
@@ -14,24 +17,39 @@ pub struct Args {
     /// List only interfaces whose names start with this prefix.
     #[arg(default_value = "")]
     prefix: String,
+    /// The same as the argument.
+    #[arg(long = "prefix", value_name = "PREFIX", value_parser = args::not_blank, conflicts_with = "prefix")]
+    prefix_option: Option<String>,
+    /// List the holds of all interfaces. This is the default.
+    #[arg(long, conflicts_with_all = ["prefix", "prefix_option", "problem"])]
+    all: bool,
+    /// List only the holds of this problem, as shown by `ordo status`.
+    #[arg(long, value_name = "ID", value_parser = args::not_blank)]
+    problem: Option<String>,
 }
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
     let admin = global.admin()?;
-    let mut held = admin.all_held(&args.prefix).await?;
-    let interfaces = admin.all_interfaces(&args.prefix).await?;
-    if interfaces.is_empty() && !args.prefix.is_empty() {
-        output::note(&format!("no interface name starts with {:?}", args.prefix));
+    let prefix = args.prefix_option.unwrap_or(args.prefix);
+    let (mut held, interfaces) = match &args.problem {
+        Some(id) => (of_problem(&admin, id, &prefix).await?, Vec::new()),
+        None => (
+            admin.all_held(&prefix).await?,
+            admin.all_interfaces(&prefix).await?,
+        ),
+    };
+    if interfaces.is_empty() && !prefix.is_empty() && args.problem.is_none() {
+        output::note(&format!("no interface name starts with {prefix:?}"));
     }
     let has_holds = held
         .iter()
         .any(|held| held.expired_orders == 0 && held.ahead.is_none());
-    let restore = HeldRow::of_restore(&args.prefix, &interfaces);
+    let restore = HeldRow::of_restore(&prefix, &interfaces);
     let dead_letters = dead_letter_rows(&held, interfaces);
     let output = Output::new(global.output);
     let about_receivers = match output.is_json() {
         true => None,
-        false => shorten_receivers_ahead(&mut held, &args.prefix),
+        false => shorten_receivers_ahead(&mut held, &prefix),
     };
     let rows = held.into_iter().map(HeldRow::from).chain(dead_letters);
     let rows = restore.into_iter().chain(rows);
@@ -48,6 +66,29 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     output::line(
         "\nReplace `retry` with `skip` to skip the message, or with `edit` to retry it with new contents.",
     )
+}
+
+/// The holds that a problem consists of.
+async fn of_problem(admin: &Admin, id: &str, prefix: &str) -> Result<Vec<Held>> {
+    let Some((problem, interfaces)) = query::of_problem(admin, id, prefix).await? else {
+        bail!(NotFound(query::no_such_problem(id)));
+    };
+    let is_of_kind: fn(&Held) -> bool = match problem.kind() {
+        ProblemKind::KeysHeld => is_of_key,
+        ProblemKind::OrdersExpired => |held| held.expired_orders > 0,
+        ProblemKind::HeadHeld | ProblemKind::DestinationHeld => {
+            |held| !is_of_key(held) && held.expired_orders == 0 && held.ahead.is_none()
+        }
+        _ => bail!(UsageError(format!(
+            "problem {id} is not about held messages, held keys or expired orders; see `ordo status` for its commands"
+        ))),
+    };
+    let names: HashSet<String> = interfaces.into_iter().map(|it| it.name).collect();
+    let mut held = admin.all_held(&problem.common_prefix).await?;
+    held.retain(|it| {
+        is_of_kind(it) && it.destination == problem.destination && names.contains(&it.interface)
+    });
+    Ok(held)
 }
 
 /// One row for each interface with dead letters other than those that its holds stand for.

@@ -1,5 +1,6 @@
 //! `ordo interface`.
 
+mod list;
 mod parts;
 mod release;
 mod settings;
@@ -10,6 +11,7 @@ use ordo_client::proto::{FailureAction, FailurePolicy, InterfaceConfig};
 use ordo_client::{Admin, Reason};
 use serde_json::json;
 
+use self::list::List;
 use self::parts::Part;
 use self::release::Release;
 use self::settings::Settings;
@@ -17,14 +19,14 @@ use self::update::Update;
 use crate::args::Global;
 use crate::exit::Conflict;
 use crate::output::{self, Output};
-use crate::views::{Account, Interface, InterfaceRow};
+use crate::views::{Account, Interface};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// Create an interface.
     Create(Box<Create>),
-    /// List interfaces.
-    List(List),
+    /// List interfaces, optionally filtered and sorted.
+    List(Box<List>),
     /// Show an interface's configuration and state.
     Show(Name),
     /// Change an interface's settings. Settings that are not given keep their values.
@@ -60,13 +62,6 @@ pub struct Create {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct List {
-    /// List only interfaces whose names start with this prefix.
-    #[arg(default_value = "")]
-    prefix: String,
-}
-
-#[derive(Debug, clap::Args)]
 pub struct Name {
     /// The interface's name.
     name: String,
@@ -86,14 +81,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
     let output = Output::new(global.output);
     match command {
         Command::Create(args) => output.card(&create(&admin, *args).await?),
-        Command::List(list) => {
-            let interfaces = admin.all_interfaces(&list.prefix).await?;
-            let rows: Vec<_> = interfaces
-                .into_iter()
-                .map(|wire| InterfaceRow(wire.into()))
-                .collect();
-            output.rows(&rows, "no interfaces")
-        }
+        Command::List(list) => list.run(&admin, output).await,
         Command::Show(show) => {
             let interface = admin.get_interface(&show.name).await?;
             output.card(&Interface::from(interface))

@@ -25,7 +25,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use ordo_cli_support::args::Global;
-use ordo_cli_support::nodes::{Interrupted, Left, Nodes, Setup};
+use ordo_cli_support::nodes::{Console, Interrupted, Left, Nodes, Setup};
 use ordo_cli_support::output::{self, Output};
 use ordo_cli_support::shutdown::Signals;
 use ordo_cli_support::values::shell_word;
@@ -70,7 +70,7 @@ pub struct Args {
     /// Require TLS and roles, also use TLS for MLLP, and show a refused call, a revoked token and the audit trail.
     #[arg(long)]
     secure: bool,
-    /// Leave the cluster running and print commands to try.
+    /// Leave the cluster running with a console, and print its address and commands to try.
     #[arg(long)]
     keep: bool,
     /// Seed for the generated orders and the workers' pace.
@@ -108,7 +108,9 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
         Ok(report) => {
             show(&report, output, &args)?;
             if args.keep {
-                leave(nodes, output)?;
+                let console = nodes.start_console().await;
+                leave(nodes, console.as_ref().ok(), output)?;
+                console?;
             } else {
                 nodes.end().await;
             }
@@ -141,12 +143,16 @@ fn show(report: &Report, output: Output, args: &Args) -> Result<()> {
 }
 
 /// Leaves the nodes running, and prints what to do with them.
-fn leave(nodes: Nodes, output: Output) -> Result<()> {
+fn leave(nodes: Nodes, console: Option<&Console>, output: Output) -> Result<()> {
     let addresses = nodes.addresses().join(",");
     let admin = nodes.security().map(|security| security.admin().clone());
-    let Left { pids, folder } = nodes.leave();
+    let Left { mut pids, folder } = nodes.leave();
+    pids.extend(console.map(|console| console.pid));
     if output.is_json() {
         let mut left = json!({ "cluster": addresses, "pids": pids, "folder": folder });
+        if let Some(console) = console {
+            left["console"] = json!({ "url": console.url, "token_file": console.token_file });
+        }
         if let Some(files) = admin {
             left["admin"] =
                 json!({ "ca": files.ca, "certificate": files.certificate, "key": files.key });
@@ -166,9 +172,19 @@ fn leave(nodes: Nodes, output: Output) -> Result<()> {
         .join(" ");
     let (one, two) = (INTERFACES[0].0, INTERFACES[1].0);
     let folder = folder.display();
+    let console = console.map_or_else(String::new, |console| {
+        let login = console.token_file.as_ref();
+        let login = login.map(|file| format!(" (log in with the token in {})", file.display()));
+        format!(
+            " Its console:\n\n  {}{}\n",
+            console.url,
+            login.unwrap_or_default()
+        )
+    });
     output::line(&format!(
-        "\nThe cluster is still running. Commands to try:\n\n  \
+        "\nThe cluster is still running.{console}\nCommands to try:\n\n  \
          export ORDO_CLUSTER={addresses}{credentials}\n  \
+         {ordo} status\n  \
          {ordo} cluster status\n  \
          {ordo} interface list\n  \
          {ordo} dlq list {one}\n  \

@@ -129,8 +129,13 @@ impl Commands<'_> {
                 ]
             }
             ProblemKind::HeadHeld => self.retry().into_iter().chain([self.held()]).collect(),
-            ProblemKind::ReceiverAhead | ProblemKind::KeysHeld | ProblemKind::OrdersExpired => {
-                vec![self.held()]
+            ProblemKind::KeysHeld | ProblemKind::OrdersExpired => vec![self.held()],
+            ProblemKind::ReceiverAhead => {
+                let command = format!("ordo held{}", option("prefix", self.prefix));
+                vec![Remedy::new(
+                    "See what each receiver has, and the commands that decide",
+                    command,
+                )]
             }
             ProblemKind::NoConsumer | ProblemKind::DeliveryStuck => vec![consumers()],
             ProblemKind::NoWorkers => vec![workers()],

@@ -50,7 +50,7 @@ fn found(kind: ProblemKind, interfaces: u64, reason: &str) -> proto::Problem {
 }
 
 fn attention(status: Status, problems: Vec<proto::Problem>) -> Attention {
-    let listed = status.confirmed.then(|| proto::ListProblemsResponse {
+    let listed = status.confirmed.then_some(proto::ListProblemsResponse {
         total: problems.len() as u64,
         problems,
         totals: None,

@@ -1,0 +1,101 @@
+//! An `ordo web` process for local nodes that are left running.
+
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use ordo_client::proto::{Role, RoleGrant};
+use serde::Deserialize;
+use tokio::process::Command;
+use tokio::time::{Instant, sleep};
+
+use super::{Nodes, START_MAX, Security};
+
+/// A console that runs on after this process.
+pub struct Console {
+    /// Its process id.
+    pub pid: u32,
+    /// Its address for a browser.
+    pub url: String,
+    /// The file with an admin's token to log in with, if the nodes are secure.
+    pub token_file: Option<PathBuf>,
+}
+
+/// What `ordo web` prints when it listens.
+#[derive(Deserialize)]
+struct Listening {
+    url: String,
+}
+
+impl Nodes {
+    /// Starts a console for these nodes on a free port of loopback, and waits until it listens.
+    pub async fn start_console(&self) -> Result<Console> {
+        let [printed, log] =
+            ["console.json", "console.log"].map(|name| self.folder.path().join(name));
+        let mut command = Command::new(self.program()?);
+        command.args([
+            "web",
+            "--output",
+            "json",
+            "--listen",
+            "127.0.0.1:0",
+            "--cluster",
+        ]);
+        command.arg(self.addresses().join(","));
+        // The caller's credentials are meant for another cluster.
+        for (name, _) in std::env::vars_os() {
+            if name.as_encoded_bytes().starts_with(b"ORDO_") {
+                command.env_remove(name);
+            }
+        }
+        let mut token_file = None;
+        if let Some(security) = &self.security {
+            command.arg("--ca").arg(security.ca());
+            token_file = Some(self.write_token(security).await?);
+        }
+        command.process_group(0).stdin(Stdio::null());
+        command
+            .stdout(File::create(&printed)?)
+            .stderr(File::create(&log)?);
+        let mut process = command.spawn().context("starting the console")?;
+        let deadline = Instant::now() + START_MAX;
+        while process.try_wait()?.is_none() {
+            if let Ok(Listening { url }) = serde_json::from_slice(&fs::read(&printed)?) {
+                let pid = process.id().unwrap_or(0);
+                return Ok(Console {
+                    pid,
+                    url,
+                    token_file,
+                });
+            }
+            if Instant::now() > deadline {
+                process.kill().await.context("stopping the console")?;
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+        bail!("the console did not start; see {}", log.display())
+    }
+
+    async fn write_token(&self, security: &Security) -> Result<PathBuf> {
+        let grant = RoleGrant {
+            identity: "token:console".to_owned(),
+            role: Role::Admin.into(),
+            ..RoleGrant::default()
+        };
+        let secret = security
+            .secret_with(&self.connect()?.admin(), grant)
+            .await?;
+        let path = self.folder.path().join("console.token");
+        let mut file = File::options()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&path)?;
+        writeln!(file, "{}", secret.expose())?;
+        Ok(path)
+    }
+}

@@ -1,0 +1,102 @@
+//! `ordo interface list`.
+
+use anyhow::{Result, bail};
+use ordo_client::Admin;
+use ordo_client::proto::{
+    InterfaceSort, InterfaceState, ListProblemsRequest, QueryInterfacesRequest,
+};
+use ordo_model::query::{self, InterfaceStatus};
+
+use crate::args;
+use crate::exit::NotFound;
+use crate::output::{self, Output};
+use crate::views::InterfaceRow;
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "With any option other than the prefix, the leader filters and sorts, and the list also shows what \
+                  waits and each interface's worst problem. That needs nodes of version 0.2."
+)]
+pub struct List {
+    /// List only interfaces whose names start with this prefix.
+    #[arg(default_value = "")]
+    prefix: String,
+    /// The same as the argument.
+    #[arg(long = "prefix", value_name = "PREFIX", value_parser = args::not_blank, conflicts_with = "prefix")]
+    prefix_option: Option<String>,
+    /// List only interfaces whose names contain this text, ignoring case.
+    #[arg(long, value_name = "TEXT", value_parser = args::not_blank)]
+    contains: Option<String>,
+    /// List only interfaces in this state: troubled, healthy, paused, draining, silent, held, quarantined, backlog or
+    /// dead-letters.
+    #[arg(long, value_parser = |text: &str| query::named(&query::STATES, text))]
+    state: Option<InterfaceState>,
+    /// List only interfaces that this problem affects, as shown by `ordo status`.
+    #[arg(long, value_name = "ID", value_parser = args::not_blank)]
+    problem: Option<String>,
+    /// List only interfaces that have this stage.
+    #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
+    stage: Option<String>,
+    /// List only interfaces that have this destination.
+    #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
+    destination: Option<String>,
+    /// Sort by name, severity, backlog, unreleased, dead-letters, last-accepted, last-delivered or oldest-waiting,
+    /// lowest first.
+    #[arg(long, value_name = "KEY", value_parser = |text: &str| query::named(&query::SORTS, text))]
+    sort: Option<InterfaceSort>,
+    /// Reverse the order: the highest value, the worst problem, the latest time or the longest wait comes first.
+    #[arg(long)]
+    descending: bool,
+    /// Maximum number of interfaces to list. Default: all.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
+    limit: Option<u32>,
+}
+
+impl List {
+    pub async fn run(self, admin: &Admin, output: Output) -> Result<()> {
+        let prefix = self.prefix_option.unwrap_or(self.prefix);
+        let mut request = QueryInterfacesRequest {
+            contains: self.contains.unwrap_or_default(),
+            state: self.state.unwrap_or_default().into(),
+            problem_id: self.problem.unwrap_or_default(),
+            stage: self.stage.unwrap_or_default(),
+            destination: self.destination.unwrap_or_default(),
+            sort: self.sort.unwrap_or_default().into(),
+            descending: self.descending,
+            ..QueryInterfacesRequest::default()
+        };
+        if request == QueryInterfacesRequest::default() && self.limit.is_none() {
+            let interfaces = admin.all_interfaces(&prefix).await?.into_iter();
+            let rows: Vec<_> = interfaces.map(|wire| InterfaceRow(wire.into())).collect();
+            return output.rows(&rows, "no interfaces");
+        }
+        request.prefix = prefix;
+        let limit = self.limit.map_or(usize::MAX, |limit| limit as usize);
+        let (found, total) = query::all(admin, request.clone(), limit).await?;
+        if found.is_empty() && !request.problem_id.is_empty() {
+            check_problem(admin, request).await?;
+        }
+        let rows: Vec<InterfaceStatus> = found.into_iter().map(Into::into).collect();
+        output.rows(&rows, "no interface matches")?;
+        if total > limit as u64 {
+            output::note(&format!(
+                "{total} interfaces match; the list was cut off at --limit {limit}"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Fails if the query's problem does not exist.
+async fn check_problem(admin: &Admin, query: QueryInterfacesRequest) -> Result<()> {
+    let text = query::no_such_problem(&query.problem_id);
+    let request = ListProblemsRequest {
+        prefix: query.prefix,
+        limit: 1,
+        problem_id: query.problem_id,
+    };
+    if admin.list_problems(request).await?.problems.is_empty() {
+        bail!(NotFound(text));
+    }
+    Ok(())
+}

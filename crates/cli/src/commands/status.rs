@@ -1,0 +1,126 @@
+//! `ordo status`.
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use anyhow::{Error, Result, bail};
+use ordo_model::attention::{self, Check, CheckState};
+
+use crate::args::{self, Global};
+use crate::exit::{Exit, NotFound, Unavailable};
+use crate::output::{self, Output};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "The exit status is 0 whatever problems are found, and 5 if the cluster has no quorum.\n\n\
+                  Exit status with --check:\n  \
+                  0  OK: no problem, or only notices\n  \
+                  1  WARNING\n  \
+                  2  CRITICAL, also if there is no quorum or no node answers\n  \
+                  3  UNKNOWN: invalid usage, refused credentials, or another error"
+)]
+pub struct Args {
+    /// Examine only interfaces whose names start with this prefix. Problems of the cluster are always shown.
+    #[arg(long, value_parser = args::not_blank)]
+    prefix: Option<String>,
+    /// Act as a Nagios or Icinga plugin: print one line with performance data, and exit with the plugin's status.
+    #[arg(long)]
+    pub check: bool,
+}
+
+pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
+    let prefix = args.prefix.unwrap_or_default();
+    let attention = attention::fetch(&global.admin()?, &prefix).await?;
+    // A mistyped prefix would otherwise look healthy.
+    if !prefix.is_empty() && attention.totals.is_some_and(|it| it.interfaces == 0) {
+        bail!(NotFound(format!(
+            "no interface name starts with {prefix:?}"
+        )));
+    }
+    if args.check {
+        return Ok(report(&Check::from(&attention)));
+    }
+    Output::new(global.output).done(&attention.text(), &attention)?;
+    if !attention.cluster.confirmed {
+        bail!(Unavailable(
+            "without a quorum, the interfaces cannot be examined".to_owned()
+        ));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Reports an error of `--check`.
+pub fn check_failed(error: &Error) -> ExitCode {
+    let state = match Exit::of(error) {
+        Exit::Unavailable => CheckState::Critical,
+        _ => CheckState::Unknown,
+    };
+    report(&Check::new(state, &format!("{error:#}")))
+}
+
+/// Reports a command line that cannot be parsed, if it asks for `--check`: the usual status 2 would mean CRITICAL.
+pub fn check_misused(
+    error: &clap::Error,
+    words: impl Iterator<Item = OsString>,
+) -> Option<ExitCode> {
+    let mut words = words.skip_while(|word| word != "status");
+    let is_check = words.any(|word| word.to_string_lossy().split('=').next() == Some("--check"));
+    (is_check && error.use_stderr()).then(|| {
+        let text = error.to_string();
+        let line = text.lines().next().unwrap_or_default();
+        report(&Check::new(
+            CheckState::Unknown,
+            line.trim_start_matches("error: "),
+        ))
+    })
+}
+
+fn report(check: &Check) -> ExitCode {
+    // The exit status is the result, also if nobody reads the line.
+    let _ = output::line(&check.line);
+    ExitCode::from(check.state as u8)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+    use ordo_client::proto::{self, ProblemKind};
+    use ordo_model::attention::Problem;
+
+    use crate::cli::Cli;
+
+    #[test]
+    fn every_suggested_command_can_be_parsed() {
+        let kinds = (0..100).filter_map(|number| ProblemKind::try_from(number).ok());
+        let cases = [
+            (1, "in/a", ""),
+            (1, "-a", "-"),
+            (9, "in/a", ""),
+            (9, "in/a", "in/"),
+            (9, "-a", "-a"),
+        ];
+        for (kind, (interfaces, name, prefix)) in
+            kinds.flat_map(|kind| cases.map(|case| (kind, case)))
+        {
+            let wire = proto::Problem {
+                id: "0123456789ab".to_owned(),
+                kind: kind.into(),
+                destination: "-lab".to_owned(),
+                dead_letter_group: "ba9876543210".to_owned(),
+                interfaces,
+                examples: vec![proto::ProblemExample {
+                    interface: name.to_owned(),
+                    sequence: 7,
+                    turn: 2,
+                }],
+                ..Default::default()
+            };
+            let commands = Problem::new(wire, prefix, 0).commands;
+            assert!(!commands.is_empty(), "{kind:?}");
+            for remedy in commands {
+                let parsed = Cli::try_parse_from(remedy.command.split(' '));
+                assert!(parsed.is_ok(), "{}: {parsed:?}", remedy.command);
+            }
+        }
+    }
+}
