@@ -14,6 +14,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "ordo/v1/orders.proto",
         "ordo/v1/backup.proto",
         "ordo/v1/admin.proto",
+        "ordo/v1/search.proto",
         "ordo/v1/watch.proto",
         "ordo/v1/access.proto",
         "ordo/internal/v1/entry.proto",

@@ -12,6 +12,7 @@ mod interfaces;
 mod levels;
 mod messages;
 mod producers;
+mod search;
 
 pub use access::CreatedToken;
 pub use audit::AuditCheck;
@@ -45,7 +46,17 @@ impl Admin {
     /// caller has an identity, that is recorded instead of `actor`.
     #[must_use]
     pub fn on_behalf_of(mut self, actor: &str, why: &str) -> Self {
+        let withholds = self.operator.withholds;
         self.operator = Operator::new(actor, why);
+        self.operator.withholds = withholds;
+        self
+    }
+
+    /// Asks for responses without payloads, keys and headers, whatever the caller's roles. Queries then leave no audit row,
+    /// except searches by contents and [`Admin::search_messages`]. Nodes of version 0.1 ignore this.
+    #[must_use]
+    pub fn without_contents(mut self) -> Self {
+        self.operator.withholds = true;
         self
     }
 

@@ -2,7 +2,7 @@
 
 use crate::bounded_reason;
 use std::sync::Arc;
-use tonic::metadata::BinaryMetadataValue;
+use tonic::metadata::{AsciiMetadataValue, BinaryMetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
@@ -11,6 +11,8 @@ use tonic::{Request, Status};
 pub(crate) struct Operator {
     actor: Arc<str>,
     why: Arc<str>,
+    /// Asks for responses without contents.
+    pub(crate) withholds: bool,
 }
 
 impl Operator {
@@ -18,6 +20,7 @@ impl Operator {
         Self {
             actor: actor.into(),
             why: bounded_reason(why).into(),
+            withholds: false,
         }
     }
 }
@@ -28,6 +31,10 @@ impl Interceptor for Operator {
         for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
             let value = BinaryMetadataValue::from_bytes(text.as_bytes());
             request.metadata_mut().insert_bin(name, value);
+        }
+        if self.withholds {
+            let value = AsciiMetadataValue::from_static("withhold");
+            request.metadata_mut().insert("ordo-contents", value);
         }
         Ok(request)
     }

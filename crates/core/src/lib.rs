@@ -69,6 +69,7 @@ pub use interface::{
     ReceiverAhead, Refused, Renumbered, Restored, Setbacks, Slot, StageState, Status, Stopwatch,
     Try, TryKind, Wait,
 };
+pub use interface::{LetterGroup, LetterGroupId, LetterGroupKey, LetterPlace};
 pub use letter_store::{DeadLetterStore, NoStore};
 pub use level::FeatureLevel;
 pub use load::LoadError;

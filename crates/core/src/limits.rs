@@ -167,6 +167,8 @@ pub const IN_FLIGHT_DEFAULT: u32 = 1_000;
 pub const IN_FLIGHT_MAX: u32 = 100_000;
 /// Dead letters of one interface, by default.
 pub const DEAD_LETTERS_DEFAULT: u32 = 100_000;
+/// Largest groups of an interface's dead letters that a summary takes. The rest are counted together.
+pub const LETTER_GROUPS_LISTED: usize = 32;
 /// Bytes of one interface's dead letters, by default.
 pub const DEAD_LETTER_BYTES_DEFAULT: u64 = 1024 * 1024 * 1024;
 

@@ -16,7 +16,7 @@ pub struct AuditCheck {
 }
 
 impl Admin {
-    /// Returns a page of what operators did, oldest first.
+    /// Returns a page of what operators did, oldest first unless the request has `newest_first`.
     ///
     /// # Errors
     /// See [`CallError`].

@@ -2,6 +2,7 @@
 
 use super::Admin;
 use super::call::Kind;
+use super::search::probe_for;
 use crate::error::CallError;
 use ordo_wire::v1::{
     DiscardDeadLetterRequest, DiscardDeadLettersRequest, DiscardDeadLettersResponse,
@@ -38,7 +39,8 @@ impl Admin {
         &self,
         request: ListDeadLettersRequest,
     ) -> Result<ListDeadLettersResponse, CallError> {
-        self.call(Kind::Read, request, async |mut c, r| {
+        let probe = probe_for(&request.interface, request.filter.as_ref());
+        self.call_after(probe, Kind::Read, request, async |mut c, r| {
             c.list_dead_letters(r).await
         })
         .await
@@ -151,7 +153,8 @@ impl Admin {
             true => Kind::Read,
             false => Kind::Change,
         };
-        self.call(kind, request, async |mut c, r| {
+        let probe = probe_for(&request.interface, request.filter.as_ref());
+        self.call_after(probe, kind, request, async |mut c, r| {
             c.redrive_dead_letters(r).await
         })
         .await
@@ -170,7 +173,8 @@ impl Admin {
             true => Kind::Read,
             false => Kind::Change,
         };
-        self.call(kind, request, async |mut c, r| {
+        let probe = probe_for(&request.interface, request.filter.as_ref());
+        self.call_after(probe, kind, request, async |mut c, r| {
             c.discard_dead_letters(r).await
         })
         .await

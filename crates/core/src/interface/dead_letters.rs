@@ -1,5 +1,6 @@
 //! Dead letters: the stored row, and the summary of it that stays in memory.
 
+use super::letter_groups::{LetterGroupKey, LetterGroups};
 use super::letter_ids::LetterIds;
 use super::{Details, FailCause, Interface};
 use crate::ids::{
@@ -88,10 +89,11 @@ pub struct LetterSummary {
     destination: u8,
     /// The number of its highest header row + 1.
     header_rows: u8,
+    group: LetterGroupKey,
 }
 
 const _: () = assert!(
-    size_of::<LetterSummary>() == 56,
+    size_of::<LetterSummary>() == 64,
     "there may be ten million of them"
 );
 
@@ -107,7 +109,14 @@ impl LetterSummary {
             parked: letter.parked,
             destination: at.destination.map_or(0, |number| number.0 + 1),
             header_rows: (u64::BITS - letter.header_rows.leading_zeros()) as u8,
+            group: LetterGroupKey::of(at, letter),
         }
+    }
+
+    /// Its group within the interface.
+    #[must_use]
+    pub const fn group(&self) -> LetterGroupKey {
+        self.group
     }
 
     /// The dead letter that it summarises.
@@ -145,6 +154,7 @@ pub struct DeadLetters {
     redriven: BTreeMap<DeadLetterKey, Sequence>,
     /// Their number for each destination.
     of_destinations: [u32; DESTINATIONS_MAX],
+    pub(super) groups: LetterGroups,
 }
 
 impl DeadLetters {
@@ -154,6 +164,7 @@ impl DeadLetters {
             ids: LetterIds::new(),
             redriven: BTreeMap::new(),
             of_destinations: [0; DESTINATIONS_MAX],
+            groups: LetterGroups::new(),
         }
     }
 
@@ -209,7 +220,9 @@ impl DeadLetters {
         letter: &DeadLetter,
     ) -> Option<LetterSummary> {
         let replaced = self.remove(at);
-        self.summaries.insert(LetterSummary::of(at, letter));
+        let summary = LetterSummary::of(at, letter);
+        self.groups.add(&summary, letter.failed_at);
+        self.summaries.insert(summary);
         self.ids.insert(letter.message_id, at.sequence);
         self.redriven
             .extend(letter.redriven_as.map(|sequence| (at, sequence)));
@@ -221,6 +234,7 @@ impl DeadLetters {
 
     pub(crate) fn remove(&mut self, at: DeadLetterKey) -> Option<LetterSummary> {
         let removed = self.summaries.remove(at)?;
+        self.groups.remove(&removed);
         self.redriven.remove(&at);
         if let Some(number) = at.destination {
             self.of_destinations[usize::from(number.0)] -= 1;

@@ -104,6 +104,7 @@ impl Filter {
             failed_before_ms: values::ago(now, self.older_than),
             key: self.key.clone().unwrap_or_default(),
             reason: self.reason.clone().unwrap_or_default(),
+            ..DeadLetterFilter::default()
         }
     }
 }

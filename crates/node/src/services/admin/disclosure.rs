@@ -338,8 +338,12 @@ fn letter_parameters(filter: &v1::DeadLetterFilter) -> String {
         failed_before_ms,
         key,
         reason,
+        group,
+        through_sequence,
     } = filter;
     let parameters = [
+        text("group", group.as_bytes()),
+        number("through_sequence", *through_sequence),
         (*cause != 0).then(|| format!("cause {}", filter.cause().as_str_name())),
         number("failed_from_ms", *failed_from_ms),
         number("failed_before_ms", *failed_before_ms),

@@ -1,0 +1,322 @@
+//! Counts dead letters by group: the same stage or destination, the same cause, and the same reason apart from numbers
+//! and ids. Groups are derived from the dead letters. They are in no row, and apply never reads them.
+
+use super::{DeadLetter, FailCause, Interface, LetterSummary};
+use crate::config::InterfaceConfig;
+use crate::ids::{DeadLetterKey, DestinationNumber, Sequence, StageNumber, WallTime};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+/// Summaries that are examined for an example of a group whose newest dead letter is resolved.
+const EXAMINED_FOR_EXAMPLE: usize = 100_000;
+
+/// Identifies a group on every interface and node. It is shown as twelve hexadecimal digits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct LetterGroupId(u64);
+
+/// Where dead letters failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LetterPlace {
+    /// In a stage.
+    Stage(StageNumber),
+    /// At a destination.
+    Destination(DestinationNumber),
+}
+
+/// Identifies a group within one interface.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LetterGroupKey {
+    /// Hash of the cause and the normalized reason.
+    failure: [u8; 6],
+    place: LetterPlace,
+}
+
+/// The dead letters of one group in one interface. Sequences and times are bounds: they may be those of dead letters that
+/// are resolved, and so differ between replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LetterGroup {
+    /// Its identity across interfaces.
+    pub id: LetterGroupId,
+    /// Where they failed.
+    pub place: LetterPlace,
+    /// Why they failed.
+    pub cause: FailCause,
+    /// Their exact number, including those that are being redriven.
+    pub count: u64,
+    /// None has a higher sequence.
+    pub last_sequence: Sequence,
+    /// None failed earlier.
+    pub first_failed_at: WallTime,
+    /// None failed later.
+    pub last_failed_at: WallTime,
+}
+
+#[derive(Clone, Copy)]
+struct Tally {
+    count: u32,
+    cause: FailCause,
+    sequences: (Sequence, Sequence),
+    failed_at: (WallTime, WallTime),
+}
+
+/// The groups of one interface.
+#[derive(Clone)]
+pub(super) struct LetterGroups {
+    tallies: BTreeMap<LetterGroupKey, Tally>,
+    /// Finds the largest groups without reading the others.
+    by_size: BTreeSet<(Reverse<u32>, LetterGroupKey)>,
+}
+
+impl LetterGroupId {
+    /// Reads what `Display` writes.
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
+        let is_valid = text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let id = u64::from_str_radix(text, 16).ok().filter(|_| is_valid)?;
+        Some(Self(id))
+    }
+
+    /// The keys that its dead letters can have under a configuration: one for each stage and destination.
+    pub fn keys(self, config: &InterfaceConfig) -> impl Iterator<Item = LetterGroupKey> {
+        let stages = (0..).map(|number| LetterPlace::Stage(StageNumber(number)));
+        let destinations = (0..).map(|number| LetterPlace::Destination(DestinationNumber(number)));
+        let stages = stages.take(config.stages.len());
+        let places = stages.chain(destinations.take(config.destinations.len()));
+        places.map(move |place| LetterGroupKey {
+            failure: to_bytes(self.0 ^ place.hash(config)),
+            place,
+        })
+    }
+}
+
+impl fmt::Display for LetterGroupId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:012x}", self.0)
+    }
+}
+
+impl LetterPlace {
+    /// The name of the stage or destination.
+    #[must_use]
+    pub fn name(self, config: &InterfaceConfig) -> &str {
+        let name = match self {
+            Self::Stage(number) => config.stages.get(usize::from(number.0)).map(|it| &it.name),
+            Self::Destination(number) => {
+                let destination = config.destinations.get(usize::from(number.0));
+                destination.map(|it| &it.name)
+            }
+        };
+        name.map_or("", String::as_str)
+    }
+
+    fn hash(self, config: &InterfaceConfig) -> u64 {
+        let mut hash = Hash48::new(u8::from(matches!(self, Self::Stage(_))));
+        hash.add(self.name(config).as_bytes());
+        hash.finish()
+    }
+}
+
+impl LetterGroupKey {
+    /// The key of a dead letter's group.
+    #[must_use]
+    pub fn of(at: DeadLetterKey, letter: &DeadLetter) -> Self {
+        let mut hash = Hash48::new(letter.cause as u8);
+        normalize(&letter.reason, |part| hash.add(part));
+        let stage = LetterPlace::Stage(letter.stage);
+        Self {
+            failure: to_bytes(hash.finish()),
+            place: at.destination.map_or(stage, LetterPlace::Destination),
+        }
+    }
+
+    /// The group's id. It combines two hashes reversibly, so that [`LetterGroupId::keys`] needs no search.
+    #[must_use]
+    pub fn id(self, config: &InterfaceConfig) -> LetterGroupId {
+        let mut failure = [0; 8];
+        failure[..6].copy_from_slice(&self.failure);
+        LetterGroupId(u64::from_le_bytes(failure) ^ self.place.hash(config))
+    }
+}
+
+impl LetterGroups {
+    pub(super) const fn new() -> Self {
+        Self {
+            tallies: BTreeMap::new(),
+            by_size: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn add(&mut self, letter: &LetterSummary, failed_at: WallTime) {
+        let (key, sequence) = (letter.group(), letter.sequence);
+        let tally = self.tallies.entry(key).or_insert(Tally {
+            count: 0,
+            cause: letter.cause,
+            sequences: (sequence, sequence),
+            failed_at: (failed_at, failed_at),
+        });
+        self.by_size.remove(&(Reverse(tally.count), key));
+        tally.count += 1;
+        tally.sequences = widened(tally.sequences, sequence);
+        tally.failed_at = widened(tally.failed_at, failed_at);
+        self.by_size.insert((Reverse(tally.count), key));
+    }
+
+    pub(super) fn remove(&mut self, letter: &LetterSummary) {
+        let key = letter.group();
+        let Some(tally) = self.tallies.get_mut(&key) else {
+            return;
+        };
+        self.by_size.remove(&(Reverse(tally.count), key));
+        tally.count -= 1;
+        match tally.count {
+            0 => _ = self.tallies.remove(&key),
+            count => _ = self.by_size.insert((Reverse(count), key)),
+        }
+    }
+}
+
+impl fmt::Debug for LetterGroups {
+    // The counts follow from the summaries, and equal replicas may have different bounds.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LetterGroups").finish_non_exhaustive()
+    }
+}
+
+impl Interface {
+    /// The groups of its dead letters, largest first. Each costs one lookup, and there may be as many as dead letters: take
+    /// at most [`LETTER_GROUPS_LISTED`](crate::limits::LETTER_GROUPS_LISTED).
+    pub fn dead_letter_groups(&self) -> impl ExactSizeIterator<Item = LetterGroup> {
+        let groups = &self.dead_letters.groups;
+        let keys = groups.by_size.iter();
+        keys.map(move |(_, key)| self.group_of(*key, &groups.tallies[key]))
+    }
+
+    /// One group, if this interface has dead letters of it.
+    #[must_use]
+    pub fn dead_letter_group(&self, id: LetterGroupId) -> Option<LetterGroup> {
+        self.tally_of(id)
+            .map(|(key, tally)| self.group_of(key, tally))
+    }
+
+    /// One dead letter of a group, whose row has an example of the reason. It may take a millisecond, and may find none, if
+    /// the group's newest dead letter is resolved and many of other groups precede the rest.
+    #[must_use]
+    pub fn dead_letter_example(&self, id: LetterGroupId) -> Option<DeadLetterKey> {
+        let (key, tally) = self.tally_of(id)?;
+        let (first, last) = tally.sequences;
+        let oldest = self.dead_letters.iter_from(first);
+        self.dead_letters_of(last)
+            .chain(oldest.take(EXAMINED_FOR_EXAMPLE))
+            .find(|letter| letter.group() == key)
+            .map(LetterSummary::at)
+    }
+
+    fn tally_of(&self, id: LetterGroupId) -> Option<(LetterGroupKey, &Tally)> {
+        let tallies = &self.dead_letters.groups.tallies;
+        id.keys(&self.config)
+            .find_map(|key| Some((key, tallies.get(&key)?)))
+    }
+
+    fn group_of(&self, key: LetterGroupKey, tally: &Tally) -> LetterGroup {
+        LetterGroup {
+            id: key.id(&self.config),
+            place: key.place,
+            cause: tally.cause,
+            count: tally.count.into(),
+            last_sequence: tally.sequences.1,
+            first_failed_at: tally.failed_at.0,
+            last_failed_at: tally.failed_at.1,
+        }
+    }
+}
+
+fn widened<T: Ord + Copy>((low, high): (T, T), value: T) -> (T, T) {
+    (low.min(value), high.max(value))
+}
+
+/// Passes on a reason in parts, with `#` in place of each number or id: a word with a digit, a long hexadecimal word, or
+/// several of them joined as in a UUID, an address or a time.
+fn normalize(reason: &str, mut emit: impl FnMut(&[u8])) {
+    let is_word = u8::is_ascii_alphanumeric;
+    let parts = reason.as_bytes().chunk_by(|a, b| is_word(a) == is_word(b));
+    let (mut follows_id, mut joint) = (false, &[][..]);
+    for part in parts {
+        if follows_id && matches!(part, b"-" | b"." | b":" | b"/" | b"," | b"_") {
+            joint = part;
+            continue;
+        }
+        let is_hex = part.iter().all(u8::is_ascii_hexdigit);
+        let is_id = part.iter().any(u8::is_ascii_digit)
+            || is_hex && (part.len() >= 8 || part.len() == 4 && joint == b"-");
+        if !is_id {
+            emit(joint);
+            emit(part);
+        } else if !follows_id {
+            emit(b"#");
+        }
+        (follows_id, joint) = (is_id, &[]);
+    }
+    emit(joint);
+}
+
+/// FNV-1a, folded to 48 bits. It runs in apply for every dead letter, where SHA-256 would cost more than the rest.
+struct Hash48(u64);
+
+impl Hash48 {
+    fn new(kind: u8) -> Self {
+        let mut hash = Self(0xcbf2_9ce4_8422_2325);
+        hash.add(&[kind]);
+        hash
+    }
+
+    fn add(&mut self, bytes: &[u8]) {
+        for byte in bytes {
+            self.0 = (self.0 ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+        }
+    }
+
+    const fn finish(&self) -> u64 {
+        (self.0 ^ (self.0 >> 32)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16
+    }
+}
+
+const fn to_bytes(hash: u64) -> [u8; 6] {
+    let [a, b, c, d, e, f, ..] = hash.to_le_bytes();
+    [a, b, c, d, e, f]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_and_ids_are_replaced_and_words_are_kept() {
+        for (reason, expected) in [
+            ("", ""),
+            (
+                "PID-3 is missing in RAD-1017.",
+                "PID-# is missing in RAD-#.",
+            ),
+            ("no patient A17x, line 4", "no patient #, line #"),
+            ("id 67e55044-beef-426f-abcd-bb680e5fe0c8!", "id #!"),
+            ("id deadbeef-10b1-426f-9247-bb680e5fe0c8", "id #"),
+            ("10.0.0.7:2575 at 12:00:01.5", "# at #"),
+            ("a bad face, 3-way", "a bad face, #-way"),
+            ("患者17不明", "患者#不明"),
+        ] {
+            let mut normalized = Vec::new();
+            normalize(reason, |part| normalized.extend_from_slice(part));
+            assert_eq!(String::from_utf8_lossy(&normalized), expected);
+        }
+    }
+
+    #[test]
+    fn an_id_is_twelve_hexadecimal_digits() {
+        let id = LetterGroupId(0xab);
+        assert_eq!(LetterGroupId::parse(&id.to_string()), Some(id));
+        for wrong in ["", "ab", "+000000000ab", "0000000000abc", "00000000000g"] {
+            assert_eq!(LetterGroupId::parse(wrong), None, "{wrong}");
+        }
+    }
+}
