@@ -459,7 +459,8 @@ impl Outbound {
             }
             SendOutcome::Nothing { reason, sent } => {
                 let after = self.unavailable.next();
-                self.contact = Some(Contact::Failed(reason.clone()));
+                let named = with_address(address, &reason);
+                self.contact = Some(Contact::Failed(named.clone()));
                 tracing::warn!(
                     interface,
                     destination,
@@ -475,7 +476,7 @@ impl Outbound {
                     after,
                     sent,
                     hold: often && self.hold_after_repeats,
-                    reason,
+                    reason: named,
                 }
             }
             SendOutcome::Unanswered { reason } => {
@@ -538,9 +539,10 @@ impl Outbound {
                 let after = self.unavailable.next();
                 tracing::warn!(interface, destination, address, sequence, %code, ?after, "the receiver answered that it is unavailable");
                 self.metrics.unavailable(interface);
-                self.contact = Some(Contact::Failed(format!("the receiver answered {code}")));
+                let answered = format!("the receiver answered {code}");
+                self.contact = Some(Contact::Failed(with_address(address, &answered)));
                 // It has said that it did not take the message, so sending it again is no repeat.
-                Answer::unavailable(after, told(code, text))
+                Answer::unavailable(after, with_address(address, &told(code, text)))
             }
         }
     }
@@ -695,6 +697,14 @@ fn told(code: AckCode, text: &str) -> String {
         format!("the receiver answered {code} without a reason")
     } else {
         format!("the receiver answered {code}: {text}")
+    }
+}
+
+/// Makes the reason of an outage name the receiver: `ordo status` groups interfaces by that address.
+fn with_address(address: &str, reason: &str) -> String {
+    match reason.contains(address) {
+        true => reason.to_owned(),
+        false => format!("{address}: {reason}"),
     }
 }
 

@@ -91,7 +91,7 @@ fn what_is_heard_decides_the_answer() {
     );
     assert_eq!(
         outbound.judge(nothing("no connection"), at(1), 0, 0),
-        Answer::unavailable_sent(after, "no connection")
+        Answer::unavailable_sent(after, "127.0.0.1:1: no connection")
     );
     let unanswered = SendOutcome::Unanswered {
         reason: "committed, unanswered".to_owned(),
@@ -220,7 +220,7 @@ fn an_outage_that_the_receiver_reports_lengthens_the_pause_and_is_no_repeat() {
         let after = Duration::from_secs(seconds);
         assert_eq!(
             outbound.judge(replied("AR", 207), at(1), 0, 9),
-            Answer::unavailable(after, "the receiver answered AR: why")
+            Answer::unavailable(after, "127.0.0.1:1: the receiver answered AR: why")
         );
     }
     assert!(counts(&outbound, "unavailable", 4));

@@ -334,10 +334,11 @@ async fn a_receiver_is_verified_by_a_ca_or_a_fingerprint_and_may_close_without_c
             panic!("there was no reply")
         };
         assert!(answer.sent);
-        assert_eq!(
-            answer.reason,
-            "the receiver closed the connection without an acknowledgement"
-        );
+        let address = listener.local_addr().unwrap();
+        let reason = "the receiver closed the connection without an acknowledgement";
+        let (named, said) = answer.reason.split_once(": ").unwrap();
+        assert!(named.ends_with(&format!(":{}", address.port())), "{named}");
+        assert_eq!(said, reason);
     }
 }
 
