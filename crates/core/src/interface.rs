@@ -33,7 +33,9 @@ pub use details::{Details, GivenUp};
 pub use extras::InterfaceExtras;
 pub use held_keys::HeldKey;
 pub use kept_bodies::KeptBody;
-pub use letter_groups::{LetterGroup, LetterGroupId, LetterGroupKey, LetterPlace};
+pub use letter_groups::{
+    LetterGroup, LetterGroupId, LetterGroupKey, LetterPlace, normalize as normalize_reason,
+};
 pub use orders::{Order, OrderItem, OrderRow};
 pub use restored::{Branch, Receiver, ReceiverAhead, Restored};
 pub use slot::{FailCause, Slot, Status};

@@ -35,6 +35,7 @@ mod shared_history;
 mod sorted_blocks;
 mod state;
 mod terms;
+mod timings;
 mod variants;
 mod watch;
 
@@ -69,7 +70,7 @@ pub use interface::{
     ReceiverAhead, Refused, Renumbered, Restored, Setbacks, Slot, StageState, Status, Stopwatch,
     Try, TryKind, Wait,
 };
-pub use interface::{LetterGroup, LetterGroupId, LetterGroupKey, LetterPlace};
+pub use interface::{LetterGroup, LetterGroupId, LetterGroupKey, LetterPlace, normalize_reason};
 pub use letter_store::{DeadLetterStore, NoStore};
 pub use level::FeatureLevel;
 pub use load::LoadError;
@@ -83,5 +84,6 @@ pub use session::Unheard;
 pub use shared_history::{SharedHistory, SharedInterface};
 pub use state::{HeldInterfaces, State};
 pub use terms::IndexKey;
+pub use timings::{BUCKET_BOUNDS_MS, Durations, Timings};
 pub use variants::Variant;
 pub use watch::{WatchEvent, WatchGroup, WatchKind, WatchRow};

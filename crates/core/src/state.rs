@@ -13,6 +13,7 @@ use crate::letter_store::{DeadLetterStore, LetterCache};
 use crate::level::FeatureLevel;
 use crate::limits::DEDUP_MESSAGES_TOTAL_MAX;
 use crate::mutation::{ClockRow, Mutation};
+use crate::timings::Timings;
 use crate::watch::WatchGroup;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,6 +28,7 @@ pub struct State {
     pub(crate) interfaces: Interfaces,
     pub(crate) names: BTreeMap<Arc<str>, InterfaceId>,
     pub(crate) totals: Totals,
+    pub(crate) timings: Timings,
     /// What the current entry decided about messages.
     pub(crate) watched: Vec<WatchGroup>,
     /// The hours of the log entries that decided something.
@@ -127,6 +129,12 @@ impl State {
     #[must_use]
     pub const fn dead_letters(&self) -> u64 {
         self.totals.dead_letters
+    }
+
+    /// Counts and durations of the messages that were applied since this state was loaded.
+    #[must_use]
+    pub const fn timings(&self) -> &Timings {
+        &self.timings
     }
 
     /// The whole of a dead letter, from memory or else from the store.

@@ -45,7 +45,12 @@ impl InterfaceContext<'_> {
                 self.broken(UNFINISHED);
                 return false;
             };
-            outcomes.extend(self.outcome_of(sequence, slot, number));
+            let outcome = self.outcome_of(sequence, slot, number);
+            if outcome.is_some_and(|it| it.kind == WatchKind::Delivered && it.origin == sequence) {
+                let took_ms = self.clock.wall_time.0.saturating_sub(slot.accepted_at.0);
+                self.timings.delivery.record(took_ms);
+            }
+            outcomes.extend(outcome);
             if slot.destinations.contains(number)
                 && let Some(entry) = self.interface.redelivered_as(sequence, slot)
             {
@@ -60,6 +65,7 @@ impl InterfaceContext<'_> {
             self.interface.activity.delivered_at = self.clock.wall_time;
         }
         self.tell(Some(number), &outcomes);
+        self.timings.delivered += delivered;
         let destination = self.destination(number);
         destination.delivered += delivered;
         destination.skipped += outcomes.len() as u64 - delivered;

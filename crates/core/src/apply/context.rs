@@ -10,6 +10,7 @@ use crate::mutation::{ClockRow, EventKind, EventRow, Key, Mutation, Row};
 use crate::reply::Refusal;
 use crate::rules::Rules;
 use crate::state::{State, Totals};
+use crate::timings::Timings;
 use crate::watch::WatchGroup;
 
 /// Context in which a command is applied.
@@ -35,6 +36,7 @@ pub(super) struct InterfaceContext<'a> {
     pub(super) interface: &'a mut Interface,
     pub(super) clock: &'a ClockRow,
     pub(super) totals: &'a mut Totals,
+    pub(super) timings: &'a mut Timings,
     /// Number of interfaces that there are.
     pub(super) interfaces: usize,
     pub(super) mutations: &'a mut Vec<Mutation>,
@@ -83,6 +85,7 @@ impl CommandContext<'_> {
             interface,
             clock: &self.state.clock,
             totals: &mut self.state.totals,
+            timings: &mut self.state.timings,
             interfaces,
             mutations: &mut self.state.mutations,
             watched: &mut self.state.watched,

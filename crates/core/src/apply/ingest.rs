@@ -288,6 +288,7 @@ impl InterfaceContext<'_> {
         }
         interface.slots.push_back(slot);
         interface.last_sequence = sequence;
+        self.timings.accepted += 1;
         interface.index_id(message_id, sequence);
         interface.dirty.appended += 1;
         interface.dirty.touched = sequence;

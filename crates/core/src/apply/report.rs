@@ -151,10 +151,16 @@ impl InterfaceContext<'_> {
         if !destinations.is_empty() {
             slot.destinations = destinations.iter().copied().collect::<DestinationSet>();
         }
+        let entered_ms = slot.last_progress().0;
+        let took_ms = (slot.origin() == sequence).then(|| now.0.saturating_sub(entered_ms));
         slot.advance_stage(stages, now);
         let ready = slot.status == Status::Ready;
         if let Some(outages) = outages {
             slot.past.set_outages_before(outages);
+        }
+        if let Some(took_ms) = took_ms {
+            let stage = self.interface.stage_name(assigned.stage);
+            self.timings.change_stage(stage, |it| it.record(took_ms));
         }
         if let Some(key) = key {
             self.interface

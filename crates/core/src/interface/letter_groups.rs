@@ -77,6 +77,12 @@ impl LetterGroupId {
         Some(Self(id))
     }
 
+    /// The id as a number of 48 bits.
+    #[must_use]
+    pub const fn number(self) -> u64 {
+        self.0
+    }
+
     /// The keys that its dead letters can have under a configuration: one for each stage and destination.
     pub fn keys(self, config: &InterfaceConfig) -> impl Iterator<Item = LetterGroupKey> {
         let stages = (0..).map(|number| LetterPlace::Stage(StageNumber(number)));
@@ -237,7 +243,7 @@ fn widened<T: Ord + Copy>((low, high): (T, T), value: T) -> (T, T) {
 
 /// Passes on a reason in parts, with `#` in place of each number or id: a word with a digit, a long hexadecimal word, or
 /// several of them joined as in a UUID, an address or a time.
-fn normalize(reason: &str, mut emit: impl FnMut(&[u8])) {
+pub fn normalize(reason: &str, mut emit: impl FnMut(&[u8])) {
     let is_word = u8::is_ascii_alphanumeric;
     let parts = reason.as_bytes().chunk_by(|a, b| is_word(a) == is_word(b));
     let (mut follows_id, mut joint) = (false, &[][..]);

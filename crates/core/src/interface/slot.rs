@@ -157,6 +157,13 @@ impl Slot {
         self.past.stage_times()
     }
 
+    /// When it was accepted, or last completed a stage.
+    #[must_use]
+    pub fn last_progress(&self) -> WallTime {
+        let after_ms = self.stage_times().last().copied().map_or(0, u64::from);
+        WallTime(self.accepted_at.0.saturating_add(after_ms))
+    }
+
     /// Outages of its stage that were over when it came there.
     #[must_use]
     pub fn outages_before(&self) -> u32 {
