@@ -1,5 +1,9 @@
 //! State shared by the services of a node.
 
+mod slices;
+
+pub(crate) use slices::Slice;
+
 use crate::access::Gate;
 use crate::backup_status::BackupStatus;
 use crate::config::Config;
@@ -8,6 +12,7 @@ use crate::ids::draw_uuid;
 use crate::leader::{self, LeaderView};
 use crate::membership::Membership;
 use crate::metrics::Metrics;
+use crate::overview::Overview;
 use crate::proposer::{Proposer, WallClock};
 use crate::raft::{Forwarder, Peers, Raft};
 use crate::resources::admission::Admission;
@@ -55,6 +60,8 @@ pub struct Context {
     pub cluster: Arc<Membership>,
     /// Counters and gauges.
     pub metrics: Arc<Metrics>,
+    /// The last survey of the interfaces, the open streams and recent activity.
+    pub(crate) overview: Overview,
     /// Milliseconds since 1970.
     pub wall: WallClock,
     /// Source of randomness; a simulation seeds it.

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules, lowest first. Outside its tests, a module may only use those before it.
-const LAYERS: [&str; 25] = [
+const LAYERS: [&str; 26] = [
     "limits",
     "fixed_map",
     "log_throttle",
@@ -21,6 +21,7 @@ const LAYERS: [&str; 25] = [
     "proposer",
     "access",
     "leader",
+    "overview",
     "raft",
     "membership",
     "components",

@@ -5,6 +5,7 @@
 //! here awaits, reads a database or decides what goes into the log. A new leader derives everything from the state at
 //! the index of its term's first entry.
 
+mod client_view;
 mod continuations;
 mod deadlines;
 mod delivery_queue;
@@ -30,6 +31,7 @@ mod worker_sessions;
 mod workers;
 
 pub use crate::ids::{DestinationKey, MessageRef, SessionId, SubscriptionKey};
+pub(crate) use client_view::WorkerState;
 pub use events::{
     Assignment, Content, DeliverPush, Delivery, Event, Freed, HeldAssignment, LastSeen, Question,
     SubscribeEvent, WorkPush, WorkerHello, WorkerId,

@@ -26,6 +26,7 @@ mod limits;
 mod log_throttle;
 pub mod membership;
 pub mod metrics;
+mod overview;
 pub mod proposer;
 pub mod raft;
 pub mod recovery;

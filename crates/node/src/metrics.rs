@@ -6,6 +6,8 @@ mod backup;
 mod connections;
 mod divergence;
 mod interfaces;
+mod problems;
+mod timings;
 
 pub(crate) use access::AccessMetrics;
 pub(crate) use backup::BackupMetrics;
@@ -13,6 +15,8 @@ pub(crate) use connections::ConnectionMetrics;
 pub(crate) use divergence::DivergenceMetrics;
 pub use interfaces::InterfaceMetrics;
 pub(crate) use interfaces::Survey;
+pub(crate) use problems::{ProblemCount, ProblemMetrics};
+pub(crate) use timings::TimingMetrics;
 
 use ordo_storage::{Step, StepWatch};
 use ordo_wire::v1::Reason;
@@ -63,6 +67,8 @@ pub struct Metrics {
     pub held_interfaces: Gauge,
     /// Interfaces with the oldest messages, and those that are blocked; updated when the metrics are read.
     pub interfaces: InterfaceMetrics,
+    pub(crate) problems: ProblemMetrics,
+    pub(crate) timings: TimingMetrics,
     /// Streams open now, by `service`.
     pub streams: Family<Label, Gauge>,
     /// Entries proposed.
@@ -165,6 +171,8 @@ impl Default for Metrics {
             incarnation: Gauge::default(),
             held_interfaces: Gauge::default(),
             interfaces: InterfaceMetrics::default(),
+            problems: ProblemMetrics::default(),
+            timings: TimingMetrics::default(),
             streams: Family::default(),
             proposals: Counter::default(),
             commands: Counter::default(),
@@ -193,6 +201,8 @@ impl Metrics {
         let mut registry = Registry::with_prefix("ordo");
         self.register_messages(&mut registry);
         self.interfaces.register(&mut registry);
+        self.problems.register(&mut registry);
+        self.timings.register(&mut registry);
         self.register_proposals(&mut registry);
         self.raft.register(&mut registry);
         self.divergence.register(&mut registry);

@@ -1,6 +1,7 @@
 //! Runs a whole node: opens, serves, watches and stops it.
 
 mod access;
+mod activity;
 mod compact;
 mod compare;
 mod consensus;
@@ -252,6 +253,7 @@ impl Basis {
             admission: intake.admission,
             resources: intake.resources,
             cluster: Arc::new(cluster),
+            overview: crate::overview::Overview::default(),
             metrics: self.metrics,
             wall: self.wall,
             rng: self.rng,

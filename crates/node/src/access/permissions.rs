@@ -84,6 +84,12 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AdminService/ResumeDelivery", Permission::Interfaces(&[Operator, Consumer])),
     ("/ordo.v1.AdminService/NoteDelivery", Permission::Interfaces(&[Consumer])),
 
+    ("/ordo.v1.StatusService/ListProblems", VIEWER),
+    ("/ordo.v1.StatusService/QueryInterfaces", VIEWER),
+    ("/ordo.v1.StatusService/ListClients", VIEWER),
+    ("/ordo.v1.StatusService/GetPipeline", VIEWER),
+    ("/ordo.v1.StatusService/GetActivity", Permission::Cluster(Viewer)),
+
     (STATUS, ANY_ROLE),
     ("/ordo.v1.AdminService/TransferLeadership", Permission::Cluster(Operator)),
     ("/ordo.v1.AdminService/ReclaimDisk", Permission::Cluster(Operator)),

@@ -76,7 +76,7 @@ pub(crate) struct Dispatcher {
     pub(super) stage_timers: StageTimers,
     /// Next deadline of each worker: its first lease to end, or the end of its grace.
     pub(super) deadlines: Deadlines<ClusterTime, SessionId>,
-    opens_at: Instant,
+    pub(super) opens_at: Instant,
     /// Workers with assignments that are not sent yet.
     dirty: Vec<SessionId>,
     /// Workers that get nothing until they hold nothing, and the end of each reservation.

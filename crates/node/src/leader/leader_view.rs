@@ -93,18 +93,7 @@ impl LeaderView<'_> {
     /// have sent nothing since.
     #[must_use]
     pub fn workers_for(&self, stage: &str, interface: &str) -> usize {
-        let Some((dispatcher, _)) = self.loops else {
-            return 0;
-        };
-        let Some(queue) = dispatcher.stages.get(stage) else {
-            return 0;
-        };
-        let pools = dispatcher.queues[*queue].pools.serving(interface);
-        let workers = pools.flat_map(|(_, pool)| &pool.workers);
-        workers
-            .filter_map(|session| dispatcher.workers.get(session))
-            .filter(|worker| worker.is_there())
-            .count()
+        self.available_workers(stage, interface).count()
     }
 
     /// The interface of each message that a worker holds. Counting them takes longer, and is for another thread.

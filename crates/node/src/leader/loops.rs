@@ -13,6 +13,7 @@ use crate::proposer::{LoopsLink, Proposed, Proposer, Tag};
 use crate::resources::admission::Admission;
 use ordo_core::{
     ClusterTime, Command, DestinationNumber, Effect, InterfaceId, Loss, QuarantineInterface, State,
+    Timings,
 };
 use ordo_storage::{ApplyBatch, MachineHandle, Observer, StateStore, View};
 use std::sync::Arc;
@@ -47,6 +48,8 @@ struct Leading {
     releaser: Releaser,
     /// Apply batches since frames were last sent.
     batches: u32,
+    /// The state's timings, as far as they are in the metrics or were applied before this node led.
+    timings: Timings,
 }
 
 /// Wakes the loops when a deadline has passed. Runs as a task beside them.
@@ -221,6 +224,7 @@ impl Loops {
             dispatcher,
             releaser,
             batches: 0,
+            timings: state.timings().clone(),
         });
         for (interface, invariant) in state.suspects() {
             let command = Command::QuarantineInterface(QuarantineInterface {
@@ -342,6 +346,8 @@ impl Observer for Loops {
         let now = self.now(view.state);
         self.follow_effects(view.state, &batch.effects, now);
         if let Some(leading) = &mut self.leading {
+            let timings = view.state.timings();
+            self.metrics.timings.follow(&mut leading.timings, timings);
             leading.batches += 1;
             if leading.batches >= BATCHES_HELD_BACK {
                 self.round(view.state);

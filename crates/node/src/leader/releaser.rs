@@ -164,6 +164,7 @@ impl Releaser {
         let Some(queue) = self.queues.get_mut(&key) else {
             return;
         };
+        queue.awaited_since = now.instant;
         match find(state, key) {
             // An acknowledgement, as nearly always: there is nothing to settle, and the holder's timer runs.
             Some((interface, destination)) if queue.goes_on(interface, destination) => {
@@ -538,6 +539,9 @@ impl Releaser {
                     && interface.sends_to(destination, now.cluster)
                     && interface.quarantined().is_none()
                 {
+                    if queue.in_flight() == 0 {
+                        queue.awaited_since = now.instant;
+                    }
                     queue.pump(interface, destination);
                 }
             }
@@ -592,6 +596,11 @@ impl Releaser {
         let queue = self.queues.get(&key).map(|queue| queue.sent_before);
         let sent_before = queue.or_else(|| self.sent.get(&key).copied());
         sent_before.is_some_and(|sent_before| sequence <= sent_before)
+    }
+
+    /// The delivery queue of a destination that has a holder or subscribers.
+    pub(super) fn queue_of(&self, key: DestinationKey) -> Option<&DeliveryQueue> {
+        self.queues.get(&key)
     }
 
     /// Number of deliveries to an (interface, destination) that are not acknowledged.

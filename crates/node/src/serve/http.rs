@@ -56,14 +56,18 @@ impl Pages {
         {
             return text.clone();
         }
-        let mut survey = None;
+        let (mut survey, mut problems) = (None, None);
         if cached
             .surveyed
             .is_none_or(|at| at.elapsed() >= SURVEY_EVERY)
         {
             // One that a busy leader did not finish in time leaves the numbers as they were.
-            let made = timeout(SURVEYED_WITHIN, Survey::make(&self.context)).await;
-            survey = made.ok();
+            let made = tokio::join!(
+                biased;
+                timeout(SURVEYED_WITHIN, Survey::make(&self.context)),
+                timeout(SURVEYED_WITHIN, self.context.survey()),
+            );
+            (survey, problems) = (made.0.ok(), made.1.ok());
             cached.surveyed = Some(Instant::now());
         }
         self.look_at_consensus();
@@ -76,6 +80,10 @@ impl Pages {
             if let Some(survey) = survey {
                 let wall_ms = context.proposer.wall_ms();
                 context.metrics.interfaces.show(survey.as_ref(), wall_ms);
+            }
+            if let Some(survey) = problems {
+                let counts = survey.map(|it| it.counts()).unwrap_or_default();
+                context.metrics.problems.show(&counts);
             }
             look_at_storage(&context.metrics.storage, store, &log);
             Bytes::from(context.metrics.text())

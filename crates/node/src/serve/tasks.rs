@@ -2,7 +2,7 @@
 
 use super::servers::Servers;
 use super::watch_raft::watch_raft;
-use super::{Measure, access, compact, compare, reclaim, resource_exchange};
+use super::{Measure, access, activity, compact, compare, reclaim, resource_exchange};
 use crate::context::Context;
 use crate::error::ServeError;
 use crate::leader::{Timers, forget_old_records};
@@ -46,6 +46,7 @@ pub(super) fn spawn(
     if context.store.driver() == Driver::Threads {
         let (store, admission) = (context.store.clone(), Arc::clone(&context.admission));
         tasks.spawn(write_backpressure::watch(store, admission, closing.clone()).map(Ok));
+        tasks.spawn(activity::run(Arc::clone(context), closing.clone()).map(Ok));
     }
     watch_resources(context, log, measure, closing, tasks);
     tasks.spawn(compact::watch(Arc::clone(context), log.clone(), closing.clone()).map(Ok));

@@ -30,6 +30,7 @@ mod renumber;
 mod repairs;
 mod restored;
 mod scope;
+mod status;
 mod update;
 
 pub(super) use backup::Backups;
@@ -39,6 +40,7 @@ pub(super) use operator::Operator;
 pub(super) use producer::Producer;
 pub(super) use reader::Reader;
 pub(super) use scope::Scope;
+pub(super) use status::Statuses;
 
 use crate::access::Caller;
 use crate::context::Context;

@@ -22,6 +22,7 @@ mod scope;
 mod secure;
 mod secure_streams;
 mod slow_reader;
+mod status;
 mod watch;
 mod work;
 

@@ -112,6 +112,8 @@ impl Pump {
         let context = Arc::clone(&self.stream.context);
         let _open = context.metrics.stream("work");
         let caller = self.stream.caller.clone();
+        let sessions = &context.overview.sessions;
+        let _listed = sessions.open(self.stream.session, &caller, context.proposer.wall_ms());
         let ended = while_permitted(&caller, self.serve(&mut incoming, &responses)).await;
         let ended = ended.unwrap_or_else(|failure| Err(self.stream.excuse(failure)));
         context.machine.send(Event::WorkerLeft {

@@ -105,6 +105,27 @@ classify! {
     TransferLeadershipResponse { leader_id }
     RaiseFeatureLevelResponse { previous_level level }
     ReclaimDiskResponse { bytes_before bytes_after }
+    ListProblemsResponse { problems total totals surveyed_at_ms }
+    QueryInterfacesResponse { interfaces total more next_offset }
+    ListClientsResponse { clients workers consumers more }
+    GetPipelineResponse { interface stages ready unreleased counted destinations head_stage problems }
+    GetActivityResponse { samples interval_ms }
+    Problem {
+        id kind severity stage destination reason interfaces waiting count since_ms examples dead_letter_group cause
+        common_prefix
+    }
+    ProblemExample { interface sequence turn }
+    InterfaceTotals { interfaces troubled paused draining unreleased backlog dead_letters }
+    InterfaceStatus { interface problem problems oldest_waiting_at_ms }
+    ConnectedClient {
+        kind name identity address since_ms in_flight stages prefix credits unresponsive draining subscriptions grants
+    }
+    StagePipeline { name waiting in_work failed workers suspended }
+    DestinationPipeline { name waiting in_flight delivered skipped consumer }
+    ActivitySample {
+        at_ms accepted_per_second delivered_per_second unreleased backlog dead_letters latency_p50_ms latency_p90_ms
+        latency_p99_ms
+    }
     BeginOrderResponse { state }
     AddItemsResponse { state }
     FinishOrderResponse { sequence }

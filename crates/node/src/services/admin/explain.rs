@@ -95,8 +95,7 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>, wall_ms: u64) -> Seen {
             interface.watermark
         )),
         Some(slot) => {
-            let since =
-                slot.accepted_at.0 + slot.stage_times().last().copied().map_or(0, u64::from);
+            let since = slot.last_progress().0;
             // One that was made from another has the times of that one.
             if slot.origin() == head {
                 response.head_waiting_ms = wall_ms.saturating_sub(since);

@@ -39,6 +39,11 @@ impl Scope {
         self.0.iter().any(|prefix| name.starts_with(prefix))
     }
 
+    /// Returns true if an interface with this prefix may belong to it.
+    pub(super) fn overlaps(&self, prefix: &str) -> bool {
+        self.contains(prefix) || self.0.iter().any(|own| own.starts_with(prefix))
+    }
+
     /// Its interfaces in order of their names, from the name `from` on.
     pub(in crate::services) fn interfaces_from<'a>(
         &'a self,

@@ -28,6 +28,10 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
         &[Producer, Viewer, Reader, Operator],
         "Watch ListOrders GetProducerSequence",
     ),
+    (
+        &[Viewer, Reader, Operator],
+        "ListProblems QueryInterfaces ListClients GetPipeline GetActivity",
+    ),
     (&ROLES, "GetInterface ListInterfaces GetClusterStatus"),
     (
         &[Viewer, Reader, Operator],
@@ -246,6 +250,17 @@ async fn no_role_reaches_or_learns_of_an_interface_outside_its_scope() {
                         .unwrap()
                         .rows
                         .len(),
+                    "ListProblems" => {
+                        let response = v1::ListProblemsResponse::decode(response).unwrap();
+                        (response.total + response.totals.unwrap().interfaces) as usize
+                    }
+                    "QueryInterfaces" => {
+                        v1::QueryInterfacesResponse::decode(response).unwrap().total as usize
+                    }
+                    // Consumers are counted by their subscriptions within the scope.
+                    "ListClients" => {
+                        v1::ListClientsResponse::decode(response).unwrap().consumers as usize
+                    }
                     // Any role needs it to find the leader.
                     "GetClusterStatus" => 0,
                     _ => panic!("{call} was served"),

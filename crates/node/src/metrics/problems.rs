@@ -1,0 +1,58 @@
+//! Gauges of the problems that `ordo status` lists, for alert rules.
+
+use super::gauge_of;
+use ordo_wire::v1::{ProblemKind, Severity};
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+
+type KindAndSeverity = [(&'static str, String); 2];
+
+/// Only the leader has them; updated when the metrics are read.
+#[derive(Debug, Default)]
+pub(crate) struct ProblemMetrics {
+    problems: Family<KindAndSeverity, Gauge>,
+    interfaces: Family<KindAndSeverity, Gauge>,
+}
+
+/// The problems of one kind.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ProblemCount {
+    pub(crate) kind: ProblemKind,
+    pub(crate) severity: Severity,
+    pub(crate) problems: u64,
+    pub(crate) interfaces: u64,
+}
+
+impl ProblemMetrics {
+    pub(super) fn register(&self, r: &mut Registry) {
+        r.register(
+            "problems",
+            "Number of problems that `ordo status` lists for interfaces, by kind and severity (critical, warning or \
+             notice). Only the leader reports it, with a series for every kind",
+            self.problems.clone(),
+        );
+        r.register(
+            "problem_interfaces",
+            "Number of interfaces that have a problem of a kind, with the labels of ordo_problems. Only the leader \
+             reports it",
+            self.interfaces.clone(),
+        );
+    }
+
+    /// Replaces all series.
+    pub(crate) fn show(&self, counts: &[ProblemCount]) {
+        self.problems.clear();
+        self.interfaces.clear();
+        let value = |name: &str, prefix| name.trim_start_matches(prefix).to_ascii_lowercase();
+        for count in counts {
+            let labels = [
+                ("kind", value(count.kind.as_str_name(), "PROBLEM_KIND_")),
+                ("severity", value(count.severity.as_str_name(), "SEVERITY_")),
+            ];
+            let (problems, interfaces) = (gauge_of(count.problems), gauge_of(count.interfaces));
+            self.problems.get_or_create(&labels).set(problems);
+            self.interfaces.get_or_create(&labels).set(interfaces);
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Histograms of the time that messages take. Apply counts them without a lock, and the leader adds its counts here once
+//! for each apply batch; the library's histogram would take a lock for each message.
+
+use ordo_core::{BUCKET_BOUNDS_MS, Durations, Timings};
+use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Registry;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// What this node has applied while it was the leader.
+#[derive(Debug, Default)]
+pub(crate) struct TimingMetrics {
+    delivery: DeliveryHistogram,
+    stages: StageHistograms,
+}
+
+#[derive(Clone, Debug, Default)]
+struct DeliveryHistogram(Arc<Mutex<Durations>>);
+
+/// Only the stages of the timings are used.
+#[derive(Clone, Debug, Default)]
+struct StageHistograms(Arc<Mutex<Timings>>);
+
+impl TimingMetrics {
+    pub(super) fn register(&self, r: &mut Registry) {
+        r.register(
+            "delivery_latency_seconds",
+            "Time from the ingest of a message to its acknowledgment, in seconds, once for each destination. Only the \
+             leader counts, and not redrives at the tail or resends",
+            self.delivery.clone(),
+        );
+        r.register(
+            "stage_seconds",
+            "Time from a message entering a stage to completing it, including waits and retries, in seconds, by stage. \
+             Only the leader counts. After 64 stage names the rest have the name (other)",
+            self.stages.clone(),
+        );
+    }
+
+    /// Adds what the state has counted beyond `counted`, and brings that up to date.
+    pub(crate) fn follow(&self, counted: &mut Timings, state: &Timings) {
+        if counted.delivery != state.delivery {
+            lock(&self.delivery.0).add_between(&counted.delivery, &state.delivery);
+            counted.delivery = state.delivery;
+        }
+        for (name, later) in &state.stages {
+            let earlier = counted.stages.get(name);
+            if earlier == Some(later) {
+                continue;
+            }
+            let earlier = earlier.copied().unwrap_or_default();
+            lock(&self.stages.0).change_stage(name, |it| it.add_between(&earlier, later));
+            match counted.stages.get_mut(name) {
+                Some(durations) => *durations = *later,
+                None => _ = counted.stages.insert(name.clone(), *later),
+            }
+        }
+    }
+}
+
+impl EncodeMetric for DeliveryHistogram {
+    fn encode(&self, encoder: MetricEncoder<'_>) -> fmt::Result {
+        let durations = *lock(&self.0);
+        encode(&durations, encoder)
+    }
+
+    fn metric_type(&self) -> MetricType {
+        MetricType::Histogram
+    }
+}
+
+impl EncodeMetric for StageHistograms {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+        // A copy, so that the machine thread does not wait for the encoding.
+        let stages = lock(&self.0).stages.clone();
+        for (name, durations) in stages {
+            let label = [("stage", name)];
+            encode(&durations, encoder.encode_family(&label)?)?;
+        }
+        Ok(())
+    }
+
+    fn metric_type(&self) -> MetricType {
+        MetricType::Histogram
+    }
+}
+
+fn encode(durations: &Durations, mut encoder: MetricEncoder<'_>) -> fmt::Result {
+    let seconds = |ms: u64| ms as f64 / 1_000.0;
+    let bounds = BUCKET_BOUNDS_MS.into_iter().map(seconds);
+    let bounds = bounds.chain([f64::INFINITY]);
+    let buckets: Vec<_> = bounds.zip(durations.buckets).collect();
+    let (sum, count) = (seconds(durations.sum_ms), durations.count());
+    encoder.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::metrics::Metrics;
+    use ordo_core::Timings;
+
+    #[test]
+    fn only_what_is_applied_after_the_lead_began_is_counted_and_only_once() {
+        let (metrics, mut state) = (Metrics::default(), Timings::default());
+        let record = |state: &mut Timings, ms| {
+            state.delivery.record(ms);
+            state.change_stage("check", |it| it.record(ms));
+        };
+        record(&mut state, 7);
+        let mut counted = state.clone();
+        record(&mut state, 1_500);
+        state.change_stage("enrich", |it| it.record(1));
+        metrics.timings.follow(&mut counted, &state);
+        metrics.timings.follow(&mut counted, &state);
+        let text = metrics.text();
+        for line in [
+            "# TYPE ordo_delivery_latency_seconds histogram",
+            "ordo_delivery_latency_seconds_sum 1.5",
+            "ordo_delivery_latency_seconds_bucket{le=\"0.5\"} 0",
+            "ordo_delivery_latency_seconds_bucket{le=\"2.5\"} 1",
+            "ordo_delivery_latency_seconds_bucket{le=\"+Inf\"} 1",
+            "ordo_stage_seconds_count{stage=\"check\"} 1",
+            "ordo_stage_seconds_count{stage=\"enrich\"} 1",
+        ] {
+            assert!(text.lines().any(|found| found == line), "{line}: {text}");
+        }
+    }
+}

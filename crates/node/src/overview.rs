@@ -1,0 +1,29 @@
+//! What a node knows about the cluster as a whole: a survey of the interfaces and their problems, the open streams of
+//! workers and consumers, and recent activity. None of it is replicated.
+
+mod activity;
+mod cause;
+mod findings;
+mod problems;
+mod query;
+mod sessions;
+mod survey;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use activity::{Reading, SAMPLE_EVERY};
+pub(crate) use cause::{ProblemId, Reason};
+pub(crate) use problems::{Listed, problems_of, totals_of};
+pub(crate) use query::Query;
+pub(crate) use survey::{Row, Survey};
+
+use std::sync::Arc;
+
+/// The parts that services and background tasks share.
+#[derive(Default)]
+pub(crate) struct Overview {
+    /// The last survey. The lock is held while the next one is made, so that there is one at a time.
+    pub(crate) survey: tokio::sync::Mutex<Option<Arc<Survey>>>,
+    pub(crate) sessions: sessions::Sessions,
+    pub(crate) activity: activity::History,
+}

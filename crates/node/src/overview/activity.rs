@@ -1,0 +1,157 @@
+//! The last hour of throughput, backlog and latency. Every node derives it from the entries that it applies, so a new
+//! leader has it too.
+
+use ordo_core::{BUCKET_BOUNDS_MS, Durations, State};
+use ordo_wire::v1;
+use std::collections::VecDeque;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Time between two samples.
+pub(crate) const SAMPLE_EVERY: Duration = Duration::from_secs(5);
+/// Time for which samples are kept, in milliseconds.
+const KEPT_MS: u64 = 3_600_000;
+const SAMPLES_MAX: usize = (KEPT_MS / SAMPLE_EVERY.as_millis() as u64) as usize;
+
+/// The samples, oldest first.
+#[derive(Default)]
+pub(crate) struct History(Mutex<VecDeque<v1::ActivitySample>>);
+
+/// The state's counters at one time. Two of them make a sample.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Reading {
+    pub(crate) at_ms: u64,
+    pub(crate) unreleased: u64,
+    pub(crate) backlog: u64,
+    dead_letters: u64,
+    accepted: u64,
+    delivered: u64,
+    latency: Durations,
+}
+
+impl Reading {
+    /// Reads the counters that the state keeps for all interfaces together.
+    pub(crate) fn of(state: &State, at_ms: u64) -> Self {
+        let timings = state.timings();
+        Self {
+            at_ms,
+            dead_letters: state.dead_letters(),
+            accepted: timings.accepted,
+            delivered: timings.delivered,
+            latency: timings.delivery,
+            ..Self::default()
+        }
+    }
+}
+
+impl History {
+    /// Adds the sample of the interval between two readings.
+    pub(crate) fn add(&self, earlier: &Reading, later: &Reading) {
+        // The wall clock may have been set back.
+        if later.at_ms <= earlier.at_ms {
+            return;
+        }
+        let seconds = (later.at_ms - earlier.at_ms) as f64 / 1_000.0;
+        let rate = |earlier: u64, later: u64| later.saturating_sub(earlier) as f64 / seconds;
+        let mut latency = Durations::default();
+        latency.add_between(&earlier.latency, &later.latency);
+        let mut samples = self.lock();
+        let kept = later.at_ms.saturating_sub(KEPT_MS) + 1..later.at_ms;
+        samples.retain(|sample| kept.contains(&sample.at_ms));
+        if samples.len() == SAMPLES_MAX {
+            samples.pop_front();
+        }
+        samples.push_back(v1::ActivitySample {
+            at_ms: later.at_ms,
+            accepted_per_second: rate(earlier.accepted, later.accepted),
+            delivered_per_second: rate(earlier.delivered, later.delivered),
+            unreleased: later.unreleased,
+            backlog: later.backlog,
+            dead_letters: later.dead_letters,
+            latency_p50_ms: quantile_ms(&latency, 0.5),
+            latency_p90_ms: quantile_ms(&latency, 0.9),
+            latency_p99_ms: quantile_ms(&latency, 0.99),
+        });
+    }
+
+    /// The samples after a time.
+    pub(crate) fn after(&self, after_ms: u64) -> Vec<v1::ActivitySample> {
+        let samples = self.lock();
+        let later = samples.iter().filter(|sample| sample.at_ms > after_ms);
+        later.copied().collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<v1::ActivitySample>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Interpolates within a bucket, as Prometheus's `histogram_quantile` does. Beyond the last bound it is that bound.
+fn quantile_ms(durations: &Durations, quantile: f64) -> Option<f64> {
+    let mut rank = quantile * durations.count() as f64;
+    if rank <= 0.0 {
+        return None;
+    }
+    let mut lower = 0.0;
+    for (upper, count) in BUCKET_BOUNDS_MS.into_iter().zip(durations.buckets) {
+        let (upper, count) = (upper as f64, count as f64);
+        if rank <= count {
+            return Some(lower + (upper - lower) * rank / count);
+        }
+        (lower, rank) = (upper, rank - count);
+    }
+    Some(lower)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(at_ms: u64) -> Reading {
+        Reading {
+            at_ms,
+            ..Reading::default()
+        }
+    }
+
+    #[test]
+    fn a_sample_has_the_rates_and_latencies_of_its_interval_alone() {
+        let (history, mut earlier) = (History::default(), at(1_000));
+        earlier.accepted = 50;
+        earlier.latency.record(60_000);
+        let mut later = earlier;
+        (later.at_ms, later.accepted, later.delivered) = (6_000, 75, 10);
+        for ms in [60, 60, 60, 60, 60, 60, 60, 60, 60, u64::MAX] {
+            later.latency.record(ms);
+        }
+        history.add(&earlier, &later);
+        let idle = Reading {
+            at_ms: 11_000,
+            ..later
+        };
+        history.add(&later, &idle);
+        let [busy, idle] = history.after(0)[..] else {
+            panic!("there are two samples");
+        };
+        let rates = (busy.accepted_per_second, busy.delivered_per_second);
+        assert_eq!(rates, (5.0, 2.0));
+        assert_eq!(busy.latency_p50_ms.map(f64::round), Some(78.0));
+        assert_eq!(busy.latency_p99_ms, Some(86_400_000.0));
+        assert_eq!((idle.accepted_per_second, idle.latency_p50_ms), (0.0, None));
+        assert_eq!(history.after(6_000), [idle]);
+    }
+
+    #[test]
+    fn samples_stay_in_order_and_within_an_hour() {
+        let history = History::default();
+        for second in 0..1_000 {
+            history.add(&at(second * 1_000), &at(second * 1_000 + 1_000));
+        }
+        assert_eq!(history.after(0).len(), SAMPLES_MAX);
+        let times = || Vec::from_iter(history.after(0).iter().map(|it| it.at_ms));
+        history.add(&at(0), &at(282_000));
+        assert_eq!(times(), [281_000, 282_000]);
+        history.add(&at(0), &at(281_000 + KEPT_MS));
+        assert_eq!(times(), [282_000, 281_000 + KEPT_MS]);
+    }
+}

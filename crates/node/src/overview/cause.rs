@@ -1,0 +1,163 @@
+//! Decides which findings have the same cause, and how severe they are.
+
+use ordo_core::{DeadLetterKey, FailCause, LetterGroupId, normalize_reason};
+use ordo_wire::request::quoted;
+use ordo_wire::status::Failure;
+use ordo_wire::v1::{ProblemKind, Severity};
+use sha2::{Digest as _, Sha256};
+use std::fmt;
+
+/// Identifies a cause on every interface and node. It is shown as twelve hexadecimal digits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(crate) struct ProblemId(u64);
+
+/// The reason of a finding, or where to read it. A survey reads no dead letter.
+#[derive(Clone, Debug)]
+pub(crate) enum Reason {
+    None,
+    Text(Box<str>),
+    /// That of one dead letter, which belongs to this group.
+    Letter(DeadLetterKey, LetterGroupId),
+    /// That of any dead letter of this group.
+    Group(LetterGroupId, FailCause),
+}
+
+impl ProblemId {
+    /// The id of a kind of problem in a stage or at a destination.
+    pub(super) fn of(kind: ProblemKind, place: &str, reason: &Reason) -> Self {
+        let mut hash = Sha256::new();
+        hash.update([kind as u8]);
+        hash.update(place);
+        hash.update([0]);
+        match reason {
+            Reason::None => {}
+            // There may be hundreds of thousands, and the group's id already covers the place.
+            Reason::Group(group, _) => return Self(group.number()),
+            Reason::Letter(_, group) => hash.update(group.number().to_be_bytes()),
+            Reason::Text(text) => {
+                let mut has_address = false;
+                for address in addresses(text) {
+                    has_address = true;
+                    hash.update(address);
+                    hash.update([0]);
+                }
+                // One outage shows in many ways: refused, timed out, or not tried because another interface just failed.
+                let is_outage = matches!(
+                    kind,
+                    ProblemKind::DestinationUnreachable | ProblemKind::StageSuspended
+                );
+                if !(is_outage && has_address) {
+                    normalize_reason(text, |part| hash.update(part));
+                }
+            }
+        }
+        let bytes = hash.finalize().into_iter().take(6);
+        Self(bytes.fold(0, |id, byte| (id << 8) | u64::from(byte)))
+    }
+
+    /// Reads the field `problem_id`, which may be empty.
+    pub(crate) fn of_request(text: &str) -> Result<Option<Self>, Failure> {
+        match LetterGroupId::parse(text) {
+            Some(id) => Ok(Some(Self(id.number()))),
+            None if text.is_empty() => Ok(None),
+            None => {
+                let text = format!(
+                    "problem_id is {}; it must be 12 hexadecimal digits, as `ordo status` shows them",
+                    quoted(text)
+                );
+                Err(Failure::field("problem_id", text))
+            }
+        }
+    }
+}
+
+impl fmt::Display for ProblemId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:012x}", self.0)
+    }
+}
+
+/// The severity of every problem of a kind.
+pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
+    match kind {
+        ProblemKind::Unspecified => Severity::Unspecified,
+        ProblemKind::Paused => Severity::Notice,
+        ProblemKind::DestinationRetrying
+        | ProblemKind::DeliveryStuck
+        | ProblemKind::HeadStuck
+        | ProblemKind::KeysHeld
+        | ProblemKind::OrdersExpired
+        | ProblemKind::DeadLetters
+        | ProblemKind::Silent => Severity::Warning,
+        ProblemKind::Quarantined
+        | ProblemKind::DestinationUnreachable
+        | ProblemKind::DestinationHeld
+        | ProblemKind::ReceiverAhead
+        | ProblemKind::NoConsumer
+        | ProblemKind::StageSuspended
+        | ProblemKind::NoWorkers
+        | ProblemKind::HeadHeld
+        | ProblemKind::DeadLetterCap
+        | ProblemKind::WindowFull
+        | ProblemKind::BacklogFull
+        | ProblemKind::RestoreHold => Severity::Critical,
+    }
+}
+
+/// The network addresses in a reason: `host:port`, or the authority of a URL. Normalizing would erase them, and they tell
+/// one receiver from another.
+fn addresses(reason: &str) -> impl Iterator<Item = &str> {
+    let words = reason.split(|c: char| c.is_whitespace() || "\"'()<>,;=".contains(c));
+    let mut previous = "";
+    words.filter_map(move |word| {
+        // A host without a dot looks like `order:17`, unless its position says otherwise.
+        let is_announced = matches!(previous, "to" | "at") || word.ends_with(':');
+        previous = word;
+        let word = word.trim_end_matches([':', '.']);
+        if let Some((_, rest)) = word.split_once("://") {
+            return rest.split(['/', '?']).next().filter(|it| !it.is_empty());
+        }
+        let (host, port) = word.rsplit_once(':')?;
+        port.parse::<u16>().ok()?;
+        let is_name = host.starts_with(|c: char| c.is_ascii_alphabetic())
+            && !host.contains([':', '/'])
+            && (is_announced || host.contains('.'));
+        let is_number = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
+        (is_name || is_number.is_ok()).then_some(word)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_told_from_times_and_labeled_numbers() {
+        for (reason, expected) in [
+            ("no connection to 10.0.0.1:2575: refused", "10.0.0.1:2575"),
+            ("no connection to lab2:2575 within 5s", "lab2:2575"),
+            ("lab2:2575: no acknowledgement within 30s", "lab2:2575"),
+            (
+                "dial [::1]:2575 (lis.example:80).",
+                "[::1]:2575 lis.example:80",
+            ),
+            ("read 10.0.0.5:53422->10.0.0.1:2575: reset", "10.0.0.1:2575"),
+            ("POST https://lis.example/order/17: 503", "lis.example"),
+            ("order:17 failed at 12:30:45 on 2026-01-02T03:04", ""),
+            ("", ""),
+        ] {
+            let found = Vec::from_iter(addresses(reason)).join(" ");
+            assert_eq!(found, expected, "{reason}");
+        }
+    }
+
+    #[test]
+    fn a_malformed_id_is_refused() {
+        let id = ProblemId::of(ProblemKind::Silent, "", &Reason::None);
+        let read = |text: &str| ProblemId::of_request(text).map_err(|failure| failure.text);
+        assert_eq!(read(&id.to_string()), Ok(Some(id)));
+        assert_eq!(read(""), Ok(None));
+        let refused = read("lab").expect_err("it is no id");
+        assert!(refused.contains("\"lab\"; it must be 12"), "{refused}");
+    }
+}

@@ -1,0 +1,343 @@
+//! Finds what is wrong with one interface. The work does not depend on its numbers of messages or dead letters.
+
+use super::cause::{ProblemId, Reason};
+use crate::ids::{DestinationKey, MessageRef};
+use crate::leader::LeaderView;
+use ordo_core::limits::TRIES_MAX;
+use ordo_core::{
+    DeadLetterKey, Destination, DestinationNumber, FailCause, Interface, LetterPlace, Sequence,
+    Slot, Try, TryKind, Wait,
+};
+use ordo_wire::v1::ProblemKind;
+
+/// Time for which a condition that usually ends by itself is not a problem.
+const GRACE_MS: u64 = 5_000;
+/// Time after which a message in a stage, or an unanswered delivery, counts as stuck.
+const STUCK_AFTER_MS: u64 = 300_000;
+/// Held keys or orders that are examined for the time of the oldest one.
+const EXAMINED_MAX: usize = 100;
+
+/// One problem of one interface.
+#[derive(Clone, Debug)]
+pub(super) struct Finding {
+    /// Set by [`Row::identify`](super::Row::identify).
+    pub(super) id: ProblemId,
+    pub(super) kind: ProblemKind,
+    pub(super) place: Option<LetterPlace>,
+    pub(super) reason: Reason,
+    /// Milliseconds since 1970; 0 if unknown.
+    pub(super) since_ms: u64,
+    pub(super) waiting: u64,
+    pub(super) count: u64,
+    /// The message that the others wait for, and the turn for a decision about it.
+    pub(super) head: (Sequence, u32),
+}
+
+/// Examines one interface.
+pub(super) struct Examination<'a> {
+    pub(super) interface: &'a Interface,
+    pub(super) view: &'a LeaderView<'a>,
+    /// The cluster's cap halts an interface with more dead letters.
+    pub(super) dead_letters_allowed: u64,
+    /// Groups of dead letters that get a finding of their own.
+    pub(super) groups_max: usize,
+}
+
+impl Finding {
+    fn new(kind: ProblemKind, since_ms: u64, waiting: u64) -> Self {
+        Self {
+            id: ProblemId::default(),
+            kind,
+            place: None,
+            reason: Reason::None,
+            since_ms,
+            waiting,
+            count: 0,
+            head: (Sequence::ZERO, 0),
+        }
+    }
+
+    fn because(self, reason: &str) -> Self {
+        let reason = Reason::Text(reason.into());
+        Self { reason, ..self }
+    }
+
+    fn counting(self, count: u64) -> Self {
+        Self { count, ..self }
+    }
+}
+
+impl Examination<'_> {
+    /// All findings, causes before their symptoms.
+    pub(super) fn findings(&self) -> Vec<Finding> {
+        let interface = self.interface;
+        if let Some(invariant) = interface.quarantined() {
+            let since_ms = interface.quarantine.as_deref().map_or(0, |it| it.at.0);
+            let finding = Finding::new(ProblemKind::Quarantined, since_ms, self.undelivered());
+            return vec![finding.because(invariant)];
+        }
+        let mut found = Vec::new();
+        found.extend(self.restore_hold());
+        found.extend(self.head());
+        found.extend(self.suspended_stages());
+        let destinations = (0..=u8::MAX).map(DestinationNumber);
+        let destinations = destinations.zip(&interface.destinations);
+        found.extend(destinations.filter_map(|(number, it)| self.destination(number, it)));
+        found.extend(self.dead_letter_cap());
+        found.extend(self.full());
+        self.add_dead_letters(&mut found);
+        found.extend(self.expired_orders());
+        found.extend(self.silence());
+        if interface.config.paused && interface.window() > 0 {
+            found.push(Finding::new(ProblemKind::Paused, 0, interface.window()));
+        }
+        found
+    }
+
+    fn undelivered(&self) -> u64 {
+        self.interface.window() + self.interface.backlog()
+    }
+
+    fn ms_since(&self, at_ms: u64) -> u64 {
+        self.view.wall_time.0.saturating_sub(at_ms)
+    }
+
+    fn has_lasted(&self, finding: &Finding) -> bool {
+        self.ms_since(finding.since_ms) >= GRACE_MS
+    }
+
+    fn restore_hold(&self) -> Option<Finding> {
+        let interface = self.interface;
+        let (what, waiting) = match (interface.is_ingest_held(), interface.is_delivery_held()) {
+            (false, false) => return None,
+            (true, false) => ("ingest", 0),
+            (false, true) => ("delivery", self.undelivered()),
+            (true, true) => ("ingest and delivery", self.undelivered()),
+        };
+        Some(Finding::new(ProblemKind::RestoreHold, 0, waiting).because(what))
+    }
+
+    /// What keeps the first unreleased message.
+    fn head(&self) -> Option<Finding> {
+        let interface = self.interface;
+        let sequence = interface.watermark.next();
+        let slot = interface.slot(sequence)?;
+        let finding = match interface.wait_of(slot)? {
+            Wait::Stage => self.head_in_stage(sequence, slot)?,
+            Wait::Person | Wait::Until(_) => self.held_head(sequence, slot),
+            Wait::DeadLetters => return None,
+        };
+        Some(Finding {
+            place: Some(LetterPlace::Stage(slot.stage)),
+            head: (sequence, slot.turn.0),
+            ..finding
+        })
+    }
+
+    fn head_in_stage(&self, sequence: Sequence, slot: &Slot) -> Option<Finding> {
+        let (interface, view) = (self.interface, self.view);
+        let since_ms = slot.last_progress().0;
+        let is_explained = interface.is_work_stopped() || interface.outage(slot.stage).is_some();
+        if is_explained || self.ms_since(since_ms) < GRACE_MS {
+            return None;
+        }
+        let message = MessageRef {
+            interface: interface.id,
+            sequence,
+        };
+        let found = |kind| Finding::new(kind, since_ms, interface.window());
+        let stage = interface.stage_name(slot.stage);
+        if !view.is_assigned(message) && view.lacks_workers(stage, &interface.name) {
+            return Some(found(ProblemKind::NoWorkers));
+        }
+        if self.ms_since(since_ms) < STUCK_AFTER_MS {
+            return None;
+        }
+        let is_deferred = slot.details.as_deref().is_some_and(|it| it.deferrals > 0);
+        let has_setbacks = slot.attempts > 0 || slot.losses > 0 || is_deferred;
+        // A redriven message has the times of its first run, and the head of a backlog that moves is old too.
+        let is_stuck = match view.holder_of(message) {
+            _ if has_setbacks => true,
+            Some(holder) => holder.worked_on_ms >= STUCK_AFTER_MS,
+            None => slot.origin() == sequence && slot.redrive_of().is_none(),
+        };
+        is_stuck.then(|| found(ProblemKind::HeadStuck))
+    }
+
+    fn held_head(&self, sequence: Sequence, slot: &Slot) -> Finding {
+        let interface = self.interface;
+        let now_ms = interface.time_ms(self.view.cluster_time());
+        let since_ms = slot.details.as_deref().map_or(0, |details| {
+            let held_ms = now_ms.saturating_sub(details.failed_at_ms);
+            self.view.wall_time.0.saturating_sub(held_ms)
+        });
+        let key = DeadLetterKey::of(sequence);
+        let letter = interface.dead_letters.get(key);
+        let group = letter.map(|letter| letter.group().id(&interface.config));
+        Finding {
+            reason: group.map_or(Reason::None, |group| Reason::Letter(key, group)),
+            ..Finding::new(ProblemKind::HeadHeld, since_ms, interface.window())
+        }
+    }
+
+    fn suspended_stages(&self) -> impl Iterator<Item = Finding> {
+        let (interface, waiting) = (self.interface, self.interface.window());
+        let is_blocking = waiting > 0 && !interface.is_work_stopped();
+        let outages = interface.stages.iter().filter_map(move |(number, stage)| {
+            let outage = stage.outage.as_ref().filter(|_| is_blocking)?;
+            let finding = Finding::new(ProblemKind::StageSuspended, outage.since.0, waiting);
+            Some(Finding {
+                place: Some(LetterPlace::Stage(*number)),
+                ..finding.because(&outage.reason)
+            })
+        });
+        outages.filter(move |finding| self.has_lasted(finding))
+    }
+
+    fn destination(&self, number: DestinationNumber, destination: &Destination) -> Option<Finding> {
+        let interface = self.interface;
+        let waiting = interface.watermark.0;
+        let waiting = waiting.saturating_sub(destination.checkpoint.0);
+        let last_try_ms = destination.tries.last().map_or(0, |tried| tried.at.0);
+        let finding = if destination.ahead().is_some() {
+            Finding::new(ProblemKind::ReceiverAhead, 0, waiting)
+        } else if waiting == 0 {
+            return None;
+        } else if destination.is_held() {
+            Finding::new(ProblemKind::DestinationHeld, last_try_ms, waiting)
+                .because(&destination.reason)
+        } else if interface.is_delivery_held() {
+            return None;
+        } else {
+            let finding = self.delayed_destination(number, destination, waiting);
+            finding.filter(|finding| self.has_lasted(finding))?
+        };
+        Some(Finding {
+            place: Some(LetterPlace::Destination(number)),
+            head: (destination.checkpoint.next(), destination.turn.0),
+            ..finding
+        })
+    }
+
+    /// Why a destination that is not held makes no progress.
+    fn delayed_destination(
+        &self,
+        number: DestinationNumber,
+        destination: &Destination,
+        waiting: u64,
+    ) -> Option<Finding> {
+        let (interface, view) = (self.interface, self.view);
+        let head = destination.checkpoint.next();
+        let mut due_ms = interface.slot(head)?.last_progress().0;
+        if interface.destinations.len() == 1 {
+            due_ms = due_ms.max(interface.activity.delivered_at.0);
+        }
+        if destination.holder.is_none() && destination.suspended_until <= view.cluster_time() {
+            return Some(Finding::new(ProblemKind::NoConsumer, due_ms, waiting));
+        }
+        if let Some((kind, since_ms)) = failing_since(&destination.tries, due_ms) {
+            return Some(Finding::new(kind, since_ms, waiting).because(&destination.reason));
+        }
+        if interface.sendable_through(number) < head && !interface.has_work_left {
+            return Some(Finding::new(ProblemKind::DeadLetterCap, due_ms, waiting));
+        }
+        let unanswered = view.unanswered_for(DestinationKey {
+            interface: interface.id,
+            destination: number,
+        })?;
+        let unanswered_ms = u64::try_from(unanswered.as_millis()).ok()?;
+        let since_ms = view.wall_time.0.saturating_sub(unanswered_ms);
+        (unanswered_ms >= STUCK_AFTER_MS)
+            .then(|| Finding::new(ProblemKind::DeliveryStuck, since_ms, waiting))
+    }
+
+    fn dead_letter_cap(&self) -> Option<Finding> {
+        let interface = self.interface;
+        let head = interface.slot(interface.watermark.next());
+        let is_blocked = head.and_then(|head| interface.wait_of(head)) == Some(Wait::DeadLetters);
+        let is_halted = interface.dead_letters.len() as u64 > self.dead_letters_allowed;
+        let waiting = if is_blocked { interface.window() } else { 0 };
+        (is_blocked || is_halted || interface.dead_letters_full())
+            .then(|| Finding::new(ProblemKind::DeadLetterCap, 0, waiting))
+    }
+
+    /// A full window or backlog. It has been full since the last message was accepted, so back-pressure that lets
+    /// messages through is not a problem.
+    fn full(&self) -> Option<Finding> {
+        let (interface, config) = (self.interface, &self.interface.config);
+        let (kind, waiting) = if interface.backlog() >= config.backlog {
+            (ProblemKind::BacklogFull, interface.backlog())
+        } else if interface.window() >= u64::from(config.window) {
+            (ProblemKind::WindowFull, interface.window())
+        } else {
+            return None;
+        };
+        let newest = interface.slot(interface.last_sequence)?;
+        Some(Finding::new(kind, newest.accepted_at.0, waiting)).filter(|it| self.has_lasted(it))
+    }
+
+    /// Adds held keys and the groups of dead letters. Parked messages count as waiting for their keys.
+    fn add_dead_letters(&self, found: &mut Vec<Finding>) {
+        let (interface, first) = (self.interface, found.len());
+        found.extend(interface.hold_scopes().map(|scope| {
+            let holds = interface.holds(scope);
+            let times = holds.values().take(EXAMINED_MAX).map(|held| held.since.0);
+            let finding = Finding::new(ProblemKind::KeysHeld, times.min().unwrap_or(0), 0);
+            Finding {
+                place: scope.map(LetterPlace::Destination),
+                ..finding.counting(holds.len() as u64)
+            }
+        }));
+        let holds = first..found.len();
+        let mut others = interface.dead_letters.len() as u64;
+        for group in interface.dead_letter_groups().take(self.groups_max) {
+            others = others.saturating_sub(group.count);
+            let scope = Some(group.place).filter(|it| matches!(it, LetterPlace::Destination(_)));
+            let hold = found[holds.clone()].iter_mut().find(|it| it.place == scope);
+            if let Some(hold) = hold.filter(|_| group.cause == FailCause::HeldKey) {
+                hold.waiting += group.count;
+                continue;
+            }
+            let finding = Finding::new(ProblemKind::DeadLetters, group.first_failed_at.0, 0);
+            found.push(Finding {
+                place: Some(group.place),
+                reason: Reason::Group(group.id, group.cause),
+                ..finding.counting(group.count)
+            });
+        }
+        if others > 0 {
+            found.push(Finding::new(ProblemKind::DeadLetters, 0, 0).counting(others));
+        }
+    }
+
+    fn expired_orders(&self) -> Option<Finding> {
+        let count = self.interface.expired_orders as u64;
+        (count > 0).then(|| {
+            let orders = self.interface.orders.values().take(EXAMINED_MAX);
+            let since = orders.filter_map(|order| order.row.expired_at).min();
+            Finding::new(ProblemKind::OrdersExpired, since.map_or(0, |at| at.0), 0).counting(count)
+        })
+    }
+
+    fn silence(&self) -> Option<Finding> {
+        let now = self.view.wall_time;
+        let silent_ms = u64::try_from(self.interface.silent_for(now)?.as_millis()).ok()?;
+        let since_ms = now.0.saturating_sub(silent_ms);
+        Some(Finding::new(ProblemKind::Silent, since_ms, 0))
+    }
+}
+
+/// How the attempts to deliver a message fail, and since when. Once the first attempt is no longer kept, the time at
+/// which the message was due stands for it.
+fn failing_since(tries: &[Try], due_ms: u64) -> Option<(ProblemKind, u64)> {
+    let kind = match tries.last()?.kind {
+        TryKind::Retry => ProblemKind::DestinationRetrying,
+        TryKind::Unavailable | TryKind::Sent => ProblemKind::DestinationUnreachable,
+        TryKind::Rejected | TryKind::Lost => return None,
+    };
+    let first_ms = tries.first()?.at.0;
+    match tries.len() < TRIES_MAX {
+        true => Some((kind, first_ms)),
+        false => Some((kind, first_ms.min(due_ms))),
+    }
+}

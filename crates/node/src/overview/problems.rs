@@ -1,0 +1,159 @@
+//! Groups the findings of many interfaces by their cause.
+
+use super::cause::{ProblemId, Reason, severity_of};
+use super::findings::Finding;
+use super::survey::Row;
+use crate::fixed_map::FixedMap;
+use ordo_core::{InterfaceId, LetterPlace};
+use ordo_wire::v1::{self, Severity};
+use std::cmp::Reverse;
+
+/// Interfaces that a problem names.
+const EXAMPLES_MAX: usize = 5;
+
+/// A problem without its reason and the fields about dead letters, which may have to be read from the store.
+pub(crate) struct Listed {
+    pub(crate) problem: v1::Problem,
+    /// The interface from which the reason comes. It is one of those that were grouped, and so in the caller's scope.
+    pub(crate) interface: InterfaceId,
+    pub(crate) reason: Reason,
+}
+
+/// The findings with one id.
+struct Group<'a> {
+    /// The one whose reason is shown.
+    shown: (&'a Row, &'a Finding),
+    examples: Vec<(&'a Row, &'a Finding)>,
+    last_name: &'a str,
+    interfaces: u64,
+    waiting: u64,
+    count: u64,
+    since_ms: Option<u64>,
+}
+
+/// The worst `limit` problems of interfaces, which must be in order of their names, and the number of all.
+pub(crate) fn problems_of<'a>(
+    rows: impl IntoIterator<Item = &'a Row>,
+    only: Option<ProblemId>,
+    limit: usize,
+) -> (Vec<Listed>, usize) {
+    let mut groups: FixedMap<ProblemId, Group<'a>> = FixedMap::default();
+    for row in rows {
+        let findings = row.findings.iter();
+        for finding in findings.filter(|it| only.is_none_or(|id| id == it.id)) {
+            let group = groups.entry(finding.id);
+            let group = group.or_insert_with(|| Group::new(row, finding));
+            group.add(row, finding);
+        }
+    }
+    let mut worst: Vec<_> = groups.values().map(|it| (it.rank(), it)).collect();
+    if worst.len() > limit {
+        worst.select_nth_unstable_by_key(limit, |(rank, _)| *rank);
+        worst.truncate(limit);
+    }
+    worst.sort_unstable_by_key(|(rank, _)| *rank);
+    let listed = worst.iter().map(|(_, group)| group.listed());
+    (listed.collect(), groups.len())
+}
+
+/// Sums over interfaces.
+pub(crate) fn totals_of(rows: &[&Row]) -> v1::InterfaceTotals {
+    let mut totals = v1::InterfaceTotals::default();
+    for row in rows {
+        totals.interfaces += 1;
+        totals.troubled += u64::from(row.severity() >= Severity::Warning);
+        totals.paused += u64::from(row.config.paused);
+        totals.draining += u64::from(row.config.draining);
+        totals.unreleased += row.unreleased;
+        totals.backlog += row.backlog;
+        totals.dead_letters += row.dead_letters;
+    }
+    totals
+}
+
+impl Row {
+    /// The problem with this id, or else its worst one, for this interface alone.
+    pub(crate) fn problem(&self, id: Option<ProblemId>) -> Option<Listed> {
+        let mut findings = self.findings.iter();
+        let finding = findings.find(|it| id.is_none_or(|id| id == it.id))?;
+        let mut group = Group::new(self, finding);
+        group.add(self, finding);
+        Some(group.listed())
+    }
+}
+
+impl<'a> Group<'a> {
+    const fn new(row: &'a Row, finding: &'a Finding) -> Self {
+        Self {
+            shown: (row, finding),
+            examples: Vec::new(),
+            last_name: "",
+            interfaces: 0,
+            waiting: 0,
+            count: 0,
+            since_ms: None,
+        }
+    }
+
+    fn add(&mut self, row: &'a Row, finding: &'a Finding) {
+        // A longer reason often quotes the shortest one, as the gateway does for interfaces that it did not try.
+        if let (Reason::Text(new), Reason::Text(shown)) = (&finding.reason, &self.shown.1.reason)
+            && new.len() < shown.len()
+        {
+            self.shown = (row, finding);
+        }
+        if self.examples.len() < EXAMPLES_MAX {
+            self.examples.push((row, finding));
+        }
+        self.last_name = &row.name;
+        self.interfaces += 1;
+        self.waiting += finding.waiting;
+        self.count += finding.count;
+        let since_ms = Some(finding.since_ms).filter(|ms| *ms > 0);
+        self.since_ms = self.since_ms.into_iter().chain(since_ms).min();
+    }
+
+    /// Lowest for the worst. Among equals, kinds that are causes have lower numbers than their symptoms.
+    fn rank(&self) -> (Reverse<[u64; 4]>, v1::ProblemKind, ProblemId) {
+        let finding = self.shown.1;
+        let severity = severity_of(finding.kind) as u64;
+        let size = [severity, self.interfaces, self.waiting, self.count];
+        (Reverse(size), finding.kind, finding.id)
+    }
+
+    fn listed(&self) -> Listed {
+        let (row, finding) = self.shown;
+        let example = |(row, finding): &(&Row, &Finding)| v1::ProblemExample {
+            interface: row.name.to_string(),
+            sequence: finding.head.0.0,
+            turn: finding.head.1,
+        };
+        let first_name = self.examples.first().map_or("", |(row, _)| &*row.name);
+        let pairs = first_name.chars().zip(self.last_name.chars());
+        let shared = pairs.take_while(|(first, last)| first == last);
+        let mut problem = v1::Problem {
+            id: finding.id.to_string(),
+            kind: finding.kind.into(),
+            severity: severity_of(finding.kind).into(),
+            interfaces: self.interfaces,
+            waiting: self.waiting,
+            count: self.count,
+            since_ms: self.since_ms.unwrap_or(0),
+            examples: self.examples.iter().map(example).collect(),
+            common_prefix: shared.map(|(letter, _)| letter).collect(),
+            ..v1::Problem::default()
+        };
+        if let Some(place) = finding.place {
+            let field = match place {
+                LetterPlace::Stage(_) => &mut problem.stage,
+                LetterPlace::Destination(_) => &mut problem.destination,
+            };
+            place.name(&row.config).clone_into(field);
+        }
+        Listed {
+            problem,
+            interface: row.id,
+            reason: finding.reason.clone(),
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Filters and sorts the interfaces of a survey.
+
+use super::cause::ProblemId;
+use super::survey::Row;
+use ordo_core::limits::NAME_BYTES_MAX;
+use ordo_wire::request::check_bytes;
+use ordo_wire::status::Failure;
+use ordo_wire::v1::{self, InterfaceSort, InterfaceState, ProblemKind, Severity};
+
+/// A valid request for interfaces. The caller applies its prefix, offset and limit.
+pub(crate) struct Query {
+    request: v1::QueryInterfacesRequest,
+    pub(crate) problem: Option<ProblemId>,
+}
+
+impl Query {
+    pub(crate) fn new(request: v1::QueryInterfacesRequest) -> Result<Self, Failure> {
+        for (field, value) in [
+            ("prefix", &request.prefix),
+            ("contains", &request.contains),
+            ("stage", &request.stage),
+            ("destination", &request.destination),
+            ("after", &request.after),
+        ] {
+            check_bytes(field, value, NAME_BYTES_MAX)?;
+        }
+        let unknown = |field: &str, value: i32, name: &str| {
+            Failure::field(field, format!("{field} is {value}, which is no {name}"))
+        };
+        InterfaceState::try_from(request.state)
+            .map_err(|_| unknown("state", request.state, "InterfaceState"))?;
+        InterfaceSort::try_from(request.sort)
+            .map_err(|_| unknown("sort", request.sort, "InterfaceSort"))?;
+        Ok(Self {
+            problem: ProblemId::of_request(&request.problem_id)?,
+            request,
+        })
+    }
+
+    /// The matches among interfaces, which must be in order of their names, in the requested order.
+    pub(crate) fn select<'a>(&self, rows: impl Iterator<Item = &'a Row>) -> Vec<&'a Row> {
+        let (sort, descending) = (self.request.sort(), self.request.descending);
+        let matches = rows.filter(|row| self.matches(row)).zip(0..=u64::MAX);
+        let keyed = matches.map(|(row, by_name)| {
+            let key = match sort {
+                InterfaceSort::Unspecified | InterfaceSort::Name => by_name,
+                InterfaceSort::Backlog => row.backlog,
+                InterfaceSort::Unreleased => row.unreleased,
+                InterfaceSort::DeadLetters => row.dead_letters,
+                InterfaceSort::LastAccepted => row.activity.accepted_at.0,
+                InterfaceSort::LastDelivered => row.activity.delivered_at.0,
+                InterfaceSort::OldestWaiting => row.oldest_at_ms.map_or(0, |at| u64::MAX - at),
+                InterfaceSort::Severity => row.severity() as u64,
+            };
+            (if descending { u64::MAX - key } else { key }, row)
+        });
+        let mut keyed: Vec<_> = keyed.collect();
+        keyed.sort_by_key(|(key, _)| *key);
+        keyed.into_iter().map(|(_, row)| row).collect()
+    }
+
+    fn matches(&self, row: &Row) -> bool {
+        let (request, config) = (&self.request, &row.config);
+        let part = request.contains.as_bytes();
+        let has_part = || {
+            let mut parts = row.name.as_bytes().windows(part.len());
+            parts.any(|it| it.eq_ignore_ascii_case(part))
+        };
+        let has_stage = || config.stages.iter().any(|it| it.name == request.stage);
+        let has_destination = || config.destination_number(&request.destination).is_some();
+        let has_problem = |id| row.findings.iter().any(|finding| finding.id == id);
+        *row.name > *request.after
+            && is_in(row, request.state())
+            && self.problem.is_none_or(has_problem)
+            && (part.is_empty() || has_part())
+            && (request.stage.is_empty() || has_stage())
+            && (request.destination.is_empty() || has_destination())
+    }
+}
+
+fn is_in(row: &Row, state: InterfaceState) -> bool {
+    let has = |kinds: &[ProblemKind]| row.findings.iter().any(|it| kinds.contains(&it.kind));
+    match state {
+        InterfaceState::Unspecified => true,
+        InterfaceState::Paused => row.config.paused,
+        InterfaceState::Draining => row.config.draining,
+        InterfaceState::Troubled => row.severity() >= Severity::Warning,
+        InterfaceState::Silent => has(&[ProblemKind::Silent]),
+        InterfaceState::DeadLetters => row.dead_letters > 0,
+        InterfaceState::Backlog => row.backlog > 0,
+        InterfaceState::Held => has(&[
+            ProblemKind::HeadHeld,
+            ProblemKind::DestinationHeld,
+            ProblemKind::ReceiverAhead,
+            ProblemKind::KeysHeld,
+            ProblemKind::OrdersExpired,
+            ProblemKind::RestoreHold,
+        ]),
+        InterfaceState::Quarantined => has(&[ProblemKind::Quarantined]),
+        InterfaceState::Healthy => {
+            row.findings.is_empty() && !row.config.paused && !row.config.draining
+        }
+    }
+}

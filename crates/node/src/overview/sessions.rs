@@ -1,0 +1,50 @@
+//! Who is behind each stream of a worker or consumer. The leader's loops know such a stream only by its id.
+
+use crate::access::Caller;
+use crate::ids::SessionId;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The open streams. The limit on calls bounds their number.
+#[derive(Default)]
+pub(crate) struct Sessions(Mutex<BTreeMap<SessionId, Session>>);
+
+/// The caller of a stream.
+#[derive(Clone)]
+pub(crate) struct Session {
+    pub(crate) identity: Option<Arc<str>>,
+    pub(crate) address: Option<IpAddr>,
+    /// Milliseconds since 1970.
+    pub(crate) since_ms: u64,
+}
+
+/// Lists a stream until it is dropped.
+pub(crate) struct OpenSession<'a>(&'a Sessions, SessionId);
+
+impl Sessions {
+    #[must_use]
+    pub(crate) fn open(&self, id: SessionId, caller: &Caller, wall_ms: u64) -> OpenSession<'_> {
+        let session = Session {
+            identity: caller.identity().cloned(),
+            address: caller.address(),
+            since_ms: wall_ms,
+        };
+        self.lock().insert(id, session);
+        OpenSession(self, id)
+    }
+
+    pub(crate) fn get(&self, id: SessionId) -> Option<Session> {
+        self.lock().get(&id).cloned()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<SessionId, Session>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for OpenSession<'_> {
+    fn drop(&mut self) {
+        self.0.lock().remove(&self.1);
+    }
+}

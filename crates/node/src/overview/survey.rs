@@ -1,0 +1,167 @@
+//! A copy of what lists and problems need of each interface, from which any thread can filter, sort and group.
+
+use super::cause::{ProblemId, severity_of};
+use super::findings::{Examination, Finding};
+use crate::fixed_map::FixedMap;
+use crate::leader::LeaderView;
+use crate::metrics::ProblemCount;
+use ordo_core::limits::LETTER_GROUPS_LISTED;
+use ordo_core::{Activity, Interface, InterfaceConfig, InterfaceId};
+use ordo_wire::v1::{ProblemKind, Severity};
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Time for which callers share a survey.
+const VALID_FOR: Duration = Duration::from_secs(2);
+/// Findings after which the remaining interfaces get only [`GROUPS_MIN`] groups of dead letters each.
+const FINDINGS_MANY: usize = 200_000;
+const GROUPS_MIN: usize = 4;
+
+/// All interfaces. They are examined in slices, so not at one applied index.
+pub(crate) struct Survey {
+    /// By name.
+    pub(crate) rows: Vec<Row>,
+    /// When it began, in milliseconds since 1970.
+    pub(crate) at_ms: u64,
+    began: Instant,
+    /// The last audit row when it began. Every operator action leaves one.
+    audit_number: u64,
+    dead_letters_allowed: u64,
+    findings: usize,
+}
+
+/// One interface.
+pub(crate) struct Row {
+    pub(crate) id: InterfaceId,
+    pub(crate) name: Arc<str>,
+    pub(super) config: Arc<InterfaceConfig>,
+    pub(super) unreleased: u64,
+    pub(super) backlog: u64,
+    pub(super) dead_letters: u64,
+    pub(super) activity: Activity,
+    /// When its oldest undelivered message was accepted, in milliseconds since 1970.
+    pub(crate) oldest_at_ms: Option<u64>,
+    /// Worst first, once they are identified.
+    pub(super) findings: Vec<Finding>,
+}
+
+impl Survey {
+    /// Begins a survey. The cluster's cap halts interfaces with more than `dead_letters_allowed` dead letters.
+    pub(crate) fn new(view: &LeaderView<'_>, dead_letters_allowed: u64) -> Self {
+        Self {
+            rows: Vec::with_capacity(view.state.interface_count()),
+            at_ms: view.wall_time.0,
+            began: Instant::now(),
+            audit_number: view.state.audit().last,
+            dead_letters_allowed,
+            findings: 0,
+        }
+    }
+
+    /// Adds the next interface by name.
+    pub(crate) fn add(&mut self, interface: &Interface, view: &LeaderView<'_>) {
+        let groups_max = match self.findings < FINDINGS_MANY {
+            true => LETTER_GROUPS_LISTED,
+            false => GROUPS_MIN,
+        };
+        let row = Row::examine(interface, view, self.dead_letters_allowed, groups_max);
+        self.findings += row.findings.len();
+        self.rows.push(row);
+    }
+
+    /// Completes the survey. This needs no state, and is for another thread.
+    pub(crate) fn finish(mut self) -> Self {
+        self.rows.iter_mut().for_each(Row::identify);
+        self
+    }
+
+    /// Returns true if it is recent, and reflects the operator actions through this audit row.
+    pub(crate) fn is_valid(&self, audit_number: u64) -> bool {
+        self.audit_number >= audit_number && self.began.elapsed() < VALID_FOR
+    }
+
+    /// The numbers of problems and of affected interfaces, for every kind.
+    pub(crate) fn counts(&self) -> Vec<ProblemCount> {
+        let kinds = (1..=i32::MAX).map_while(|number| ProblemKind::try_from(number).ok());
+        let empty = |kind| ProblemCount {
+            kind,
+            severity: severity_of(kind),
+            problems: 0,
+            interfaces: 0,
+        };
+        let mut counts: Vec<_> = kinds.map(empty).collect();
+        let mut seen: FixedMap<ProblemId, ()> = FixedMap::default();
+        for row in &self.rows {
+            let mut kinds_seen = 0_u64;
+            for finding in &row.findings {
+                let index = finding.kind as usize - 1;
+                counts[index].problems += u64::from(seen.insert(finding.id, ()).is_none());
+                counts[index].interfaces += u64::from(kinds_seen & (1 << index) == 0);
+                kinds_seen |= 1 << index;
+            }
+        }
+        counts
+    }
+}
+
+impl Row {
+    /// Examines one interface outside a survey.
+    pub(crate) fn of(
+        interface: &Interface,
+        view: &LeaderView<'_>,
+        dead_letters_allowed: u64,
+    ) -> Self {
+        let mut row = Self::examine(interface, view, dead_letters_allowed, LETTER_GROUPS_LISTED);
+        row.identify();
+        row
+    }
+
+    fn examine(
+        interface: &Interface,
+        view: &LeaderView<'_>,
+        dead_letters_allowed: u64,
+        groups_max: usize,
+    ) -> Self {
+        let examination = Examination {
+            interface,
+            view,
+            dead_letters_allowed,
+            groups_max,
+        };
+        let oldest = interface.slot(interface.finished_through().next());
+        Self {
+            id: interface.id,
+            name: Arc::clone(&interface.name),
+            config: Arc::clone(&interface.config),
+            unreleased: interface.window(),
+            backlog: interface.backlog(),
+            dead_letters: interface.dead_letters.len() as u64,
+            activity: interface.activity,
+            oldest_at_ms: oldest.map(|slot| slot.accepted_at.0),
+            findings: examination.findings(),
+        }
+    }
+
+    /// Gives each finding the id of its problem, and puts the worst first.
+    pub(super) fn identify(&mut self) {
+        for finding in &mut self.findings {
+            let place = finding.place.map_or("", |place| place.name(&self.config));
+            finding.id = ProblemId::of(finding.kind, place, &finding.reason);
+        }
+        self.findings
+            .sort_by_key(|finding| Reverse(severity_of(finding.kind)));
+    }
+
+    /// The severity of its worst problem.
+    pub(super) fn severity(&self) -> Severity {
+        let worst = self.findings.first();
+        worst.map_or(Severity::Unspecified, |it| severity_of(it.kind))
+    }
+
+    /// Number of its problems.
+    pub(crate) fn problem_count(&self) -> usize {
+        self.findings.len()
+    }
+}

@@ -1,0 +1,52 @@
+//! Samples the cluster's activity, on every node.
+
+use crate::context::Context;
+use crate::leader::LeaderView;
+use crate::overview::{Reading, SAMPLE_EVERY};
+use openraft::async_runtime::WatchReceiver;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio_util::sync::CancellationToken;
+
+/// Time between two checks while this node is not up to date.
+const RECHECK: Duration = Duration::from_secs(1);
+
+/// Runs until `closing` is cancelled.
+pub(super) async fn run(context: Arc<Context>, closing: CancellationToken) {
+    closing.run_until_cancelled(sample(&context)).await;
+}
+
+/// A node that catches up applies old entries in a burst, so only an interval at both ends of which it was up to date gives
+/// a sample. Returns when the machine has stopped.
+async fn sample(context: &Context) -> Option<()> {
+    let (mut earlier, mut applied_before): (Option<Reading>, _) = (None, None);
+    loop {
+        let read = |view: LeaderView<'_>| {
+            let lag_ms = view.wall_time.0.saturating_sub(view.state.wall_time().0);
+            let reading = Reading::of(view.state, view.wall_time.0);
+            (reading, view.applied_index, Duration::from_millis(lag_ms))
+        };
+        let (reading, applied, lag) = context.ask(read).await?;
+        // The last entry of an idle cluster is old too.
+        let is_idle = applied_before.replace(applied) == Some(applied);
+        if !has_leader(context) || !(is_idle || lag < 2 * SAMPLE_EVERY) {
+            earlier = None;
+            tokio::time::sleep(RECHECK).await;
+            continue;
+        }
+        let reading = context.visit_interfaces(reading, |sums, interface, _| {
+            sums.unreleased += interface.window();
+            sums.backlog += interface.backlog();
+        });
+        let reading = reading.await?;
+        if let Some(earlier) = earlier.replace(reading) {
+            context.overview.activity.add(&earlier, &reading);
+        }
+        tokio::time::sleep(SAMPLE_EVERY).await;
+    }
+}
+
+fn has_leader(context: &Context) -> bool {
+    let leader = context.raft.metrics().borrow_watched().current_leader;
+    leader.is_some() && !context.resources.is_apart(&context.raft)
+}

@@ -1,0 +1,87 @@
+//! The Status service: views of the whole cluster. The machine thread only copies; other threads filter, sort and group.
+
+mod clients;
+mod pipeline;
+mod problems;
+
+use super::reader::Reader;
+use super::scope::Scope;
+use super::{Answer, respond};
+use crate::access::Caller;
+use crate::context::Context;
+use crate::overview::SAMPLE_EVERY;
+use ordo_wire::v1;
+use ordo_wire::v1::status_service_server::StatusService;
+use std::sync::Arc;
+use tonic::Request;
+
+/// Length of a list when the request does not set one.
+const PAGE_DEFAULT: u32 = 100;
+/// Greatest length of a list.
+const PAGE_MAX: u32 = 1_000;
+
+/// Implements [`StatusService`].
+pub(in crate::services) struct Statuses {
+    reader: Reader,
+}
+
+impl Statuses {
+    pub(in crate::services) const fn new(context: Arc<Context>) -> Self {
+        let reader = Reader { context };
+        Self { reader }
+    }
+}
+
+fn page_of(limit: u32) -> usize {
+    match limit {
+        0 => PAGE_DEFAULT as usize,
+        limit => limit.min(PAGE_MAX) as usize,
+    }
+}
+
+#[tonic::async_trait]
+impl StatusService for Statuses {
+    async fn list_problems(
+        &self,
+        request: Request<v1::ListProblemsRequest>,
+    ) -> Answer<v1::ListProblemsResponse> {
+        let scope = Scope::seen_by(&Caller::of(&request), &request.get_ref().prefix);
+        respond(self.problems(scope, request.into_inner()).await)
+    }
+
+    async fn query_interfaces(
+        &self,
+        request: Request<v1::QueryInterfacesRequest>,
+    ) -> Answer<v1::QueryInterfacesResponse> {
+        let scope = Scope::seen_by(&Caller::of(&request), &request.get_ref().prefix);
+        respond(self.interfaces(scope, request.into_inner()).await)
+    }
+
+    async fn list_clients(
+        &self,
+        request: Request<v1::ListClientsRequest>,
+    ) -> Answer<v1::ListClientsResponse> {
+        let scope = Scope::seen_by(&Caller::of(&request), "");
+        respond(self.clients(scope, request.into_inner()).await)
+    }
+
+    async fn get_pipeline(
+        &self,
+        request: Request<v1::GetPipelineRequest>,
+    ) -> Answer<v1::GetPipelineResponse> {
+        Caller::of(&request).check(&request.get_ref().interface)?;
+        respond(self.pipeline(&request.into_inner().interface).await)
+    }
+
+    async fn get_activity(
+        &self,
+        request: Request<v1::GetActivityRequest>,
+    ) -> Answer<v1::GetActivityResponse> {
+        self.reader.confirm().await?;
+        let history = &self.reader.context.overview.activity;
+        respond(Ok(v1::GetActivityResponse {
+            samples: history.after(request.get_ref().after_ms),
+            interval_ms: SAMPLE_EVERY.as_millis() as u32,
+        }))
+    }
+}
