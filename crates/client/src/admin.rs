@@ -13,6 +13,7 @@ mod levels;
 mod messages;
 mod producers;
 mod search;
+mod status;
 
 pub use access::CreatedToken;
 pub use audit::AuditCheck;
