@@ -6,6 +6,7 @@ pub mod audit;
 pub mod audit_cursor;
 pub mod cluster;
 pub mod dead_letter;
+pub mod dead_letters;
 pub mod destination;
 pub mod explanation;
 pub mod held;
@@ -13,6 +14,7 @@ pub mod interface;
 pub mod message;
 pub mod order;
 pub mod restored;
+pub mod search;
 mod text;
 pub mod watch;
 

@@ -89,8 +89,7 @@ pub(super) async fn read_audit(admin: &Admin, event_log: &EventLog) -> Result<()
         let request = ListAuditRowsRequest {
             after_number: trail.rows.last().map_or(0, |row| row.number),
             limit: 0,
-            stale_ok: false,
-            after_incarnation: 0,
+            ..Default::default()
         };
         let page = admin.audit_rows(request).await?;
         let more = page.more && !page.rows.is_empty();

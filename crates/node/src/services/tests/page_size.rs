@@ -271,8 +271,7 @@ async fn audit_rows_with_long_reasons_come_in_several_pages() {
         let request = v1::ListAuditRowsRequest {
             after_number: all.last().map_or(0, |row| row.number),
             limit: 10_000,
-            stale_ok: false,
-            after_incarnation: 0,
+            ..Default::default()
         };
         let page = node.admin.list_audit_rows(request).await;
         let page = page.unwrap().into_inner();

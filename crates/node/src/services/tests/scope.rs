@@ -43,8 +43,7 @@ async fn pages_of_interfaces_and_audit_rows_have_exactly_those_in_scope() {
         let request = v1::ListAuditRowsRequest {
             after_number,
             limit: 2,
-            stale_ok: false,
-            after_incarnation: 0,
+            ..Default::default()
         };
         let page = admin.list_audit_rows(request).await.unwrap().into_inner();
         assert!(page.filtered && page.rows.len() <= 2 && page.retention_days == 90);

@@ -1,0 +1,287 @@
+//! Redrives or discards dead letters across interfaces: first a plan that can be shown and kept, then its execution.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures_util::{StreamExt, stream};
+use ordo_cli_support::output::Row;
+use ordo_client::proto::{DeadLetterFilter, DiscardDeadLettersRequest, RedriveDeadLettersRequest};
+use ordo_client::{Admin, CallError};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{InterfaceDeadLetters, Selection, Summary};
+
+/// Interfaces that are changed at the same time.
+const INTERFACES_AT_ONCE: usize = 16;
+/// Most dead letters that a node changes in one call.
+const CHANGED_AT_ONCE: u64 = 10_000;
+
+/// What is done to dead letters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = DeadLetterAction)]
+pub enum Action {
+    /// Process them again.
+    Redrive,
+    /// Give them up.
+    Discard,
+}
+
+/// The dead letters that an action will change. Those that fail after the plan was made are left alone.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+#[schema(as = DeadLetterPlan)]
+pub struct Plan {
+    /// What will be done.
+    pub action: Action,
+    /// To which dead letters.
+    pub summary: Summary,
+    #[serde(skip)]
+    selection: Selection,
+}
+
+/// What an action did, or would do, to some dead letters and to the order of messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, ToSchema)]
+#[schema(as = DeadLetterEffect)]
+pub struct Effect {
+    /// Number of dead letters that were examined.
+    pub examined: u64,
+    /// Number of those that were redriven or discarded.
+    pub changed: u64,
+    /// Number of redrives that keep their sequence, and so their order.
+    pub in_place: u64,
+    /// Number of redrives that go to the tail, behind later messages.
+    pub at_tail: u64,
+    /// Number of redrives that are delivered after a later message with the same key.
+    pub overtaken_by_key: u64,
+    /// Number of dead letters that are left out because their key is held.
+    pub key_held: u64,
+    /// Number of those that are left out because they are being redriven already, or were resolved meanwhile.
+    pub unavailable: u64,
+}
+
+/// The result of an action, or of its preview.
+#[derive(Debug, Serialize, ToSchema)]
+#[schema(as = DeadLetterOutcome)]
+pub struct Outcome {
+    /// What was asked for.
+    pub action: Action,
+    /// True if nothing was changed.
+    pub dry_run: bool,
+    /// Number of dead letters in the plan. A preview may examine fewer.
+    pub dead_letters: u64,
+    /// The sum over all interfaces.
+    pub total: Effect,
+    /// Number of interfaces with an error.
+    pub failed: u64,
+    /// The result for each interface, by name.
+    pub interfaces: Vec<InterfaceOutcome>,
+}
+
+/// The result of an action on one interface.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+#[schema(as = DeadLetterInterfaceOutcome)]
+pub struct InterfaceOutcome {
+    /// Name of the interface.
+    pub interface: String,
+    /// What was done before any error.
+    pub effect: Effect,
+    /// Why the rest was not done; empty if there was no error.
+    pub error: String,
+}
+
+impl Plan {
+    /// Counts all dead letters of a selection.
+    pub async fn new(
+        admin: &Admin,
+        action: Action,
+        selection: Selection,
+    ) -> Result<Self, CallError> {
+        let summary = selection.summarize(admin, usize::MAX).await?;
+        Ok(Self {
+            action,
+            summary,
+            selection,
+        })
+    }
+
+    /// The selection that it was made from.
+    pub fn selection(&self) -> &Selection {
+        &self.selection
+    }
+
+    /// Finds out what the action would do to the first `interfaces_max` interfaces, and to at most 10,000 dead letters of
+    /// each. It changes nothing, but needs the role `operator`.
+    pub async fn preview(&self, admin: &Admin, interfaces_max: usize) -> Outcome {
+        self.run(admin, true, interfaces_max, &mut |_| {}).await
+    }
+
+    /// Executes the plan. An error on one interface does not stop the others, unless no leader can be reached. `progress`
+    /// gets the number of planned dead letters of each interface that is finished.
+    pub async fn execute(&self, admin: &Admin, mut progress: impl FnMut(u64) + Send) -> Outcome {
+        self.run(admin, false, usize::MAX, &mut progress).await
+    }
+
+    async fn run(
+        &self,
+        admin: &Admin,
+        dry_run: bool,
+        interfaces_max: usize,
+        progress: &mut (dyn FnMut(u64) + Send),
+    ) -> Outcome {
+        // The keys are not needed, and each list of them would leave an audit row.
+        let admin = &admin.clone().without_contents();
+        let (targets, is_unreachable) = (&self.summary.interfaces, &AtomicBool::new(false));
+        let mut results = stream::iter(0..targets.len().min(interfaces_max))
+            .map(|at| self.run_on(admin, &targets[at], dry_run, is_unreachable))
+            .buffered(INTERFACES_AT_ONCE);
+        let mut outcome = Outcome {
+            action: self.action,
+            dry_run,
+            dead_letters: self.summary.dead_letters,
+            total: Effect::default(),
+            failed: 0,
+            interfaces: Vec::new(),
+        };
+        while let Some(result) = results.next().await {
+            progress(targets[outcome.interfaces.len()].dead_letters);
+            outcome.total.add(result.effect);
+            outcome.failed += u64::from(!result.error.is_empty());
+            outcome.interfaces.push(result);
+        }
+        outcome
+    }
+
+    async fn run_on(
+        &self,
+        admin: &Admin,
+        target: &InterfaceDeadLetters,
+        dry_run: bool,
+        is_unreachable: &AtomicBool,
+    ) -> InterfaceOutcome {
+        let (mut effect, mut error) = (Effect::default(), String::new());
+        loop {
+            if is_unreachable.load(Ordering::Relaxed) {
+                "not attempted, because no leader could be reached".clone_into(&mut error);
+                break;
+            }
+            let limit = (target.dead_letters - effect.changed).min(CHANGED_AT_ONCE);
+            let (step, more) = match self.step(admin, target, limit as u32, dry_run).await {
+                Ok(step) => step,
+                Err(failure) => {
+                    let is_unsent = matches!(failure, CallError::Unsent(_));
+                    is_unreachable.fetch_or(is_unsent, Ordering::Relaxed);
+                    error = failure.to_string();
+                    break;
+                }
+            };
+            // Each call counts the held ones from the beginning.
+            effect.key_held = 0;
+            effect.add(step);
+            if !more || step.changed == 0 || effect.changed >= target.dead_letters {
+                effect.unavailable = target
+                    .dead_letters
+                    .saturating_sub(effect.changed + effect.key_held);
+                break;
+            }
+            if dry_run {
+                break;
+            }
+        }
+        effect.examined = effect.changed + effect.key_held + effect.unavailable;
+        InterfaceOutcome {
+            interface: target.interface.clone(),
+            effect,
+            error,
+        }
+    }
+
+    /// Makes one call. Also returns true if more dead letters match.
+    async fn step(
+        &self,
+        admin: &Admin,
+        target: &InterfaceDeadLetters,
+        limit: u32,
+        dry_run: bool,
+    ) -> Result<(Effect, bool), CallError> {
+        let interface = target.interface.clone();
+        let filter = Some(bounded(&self.selection.filter, target));
+        let mut effect = Effect::default();
+        if self.action == Action::Discard {
+            let request = DiscardDeadLettersRequest {
+                interface,
+                filter,
+                limit,
+                dry_run,
+            };
+            let answer = admin.discard_dead_letters(request).await?;
+            (effect.changed, effect.key_held) = (answer.dead_letters.len() as u64, answer.key_held);
+            return Ok((effect, answer.more));
+        }
+        let request = RedriveDeadLettersRequest {
+            interface,
+            filter,
+            limit,
+            dry_run,
+        };
+        let answer = admin.redrive_dead_letters(request).await?;
+        for redrive in &answer.redrives {
+            effect.changed += 1;
+            effect.in_place += u64::from(redrive.in_place);
+            effect.at_tail += u64::from(!redrive.in_place);
+            effect.overtaken_by_key += u64::from(redrive.overtaken_by_key > 0);
+        }
+        effect.key_held = answer.key_held;
+        Ok((effect, answer.more))
+    }
+}
+
+/// Narrows a filter to the dead letters that were counted. The time excludes those that fail again under their sequence.
+fn bounded(filter: &DeadLetterFilter, target: &InterfaceDeadLetters) -> DeadLetterFilter {
+    DeadLetterFilter {
+        through_sequence: target.through_sequence,
+        failed_before_ms: target.last_failed_at_ms + 1,
+        ..filter.clone()
+    }
+}
+
+impl Effect {
+    fn add(&mut self, other: Self) {
+        self.examined += other.examined;
+        self.changed += other.changed;
+        self.in_place += other.in_place;
+        self.at_tail += other.at_tail;
+        self.overtaken_by_key += other.overtaken_by_key;
+        self.key_held += other.key_held;
+        self.unavailable += other.unavailable;
+    }
+}
+
+impl Row for InterfaceOutcome {
+    const HEADINGS: &'static [&'static str] = &[
+        "interface",
+        ">dead letters",
+        ">in place",
+        ">at tail",
+        ">out of key order",
+        ">left out",
+        "error",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        let effect = self.effect;
+        let left_out = effect.key_held + effect.unavailable;
+        let counts = [
+            effect.changed,
+            effect.in_place,
+            effect.at_tail,
+            effect.overtaken_by_key,
+            left_out,
+        ];
+        let counts = counts.iter().map(ToString::to_string);
+        [self.interface.clone()]
+            .into_iter()
+            .chain(counts)
+            .chain([self.error.clone()])
+            .collect()
+    }
+}
