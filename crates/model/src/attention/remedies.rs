@@ -202,7 +202,7 @@ impl Commands<'_> {
     fn dead_letters(&self) -> Vec<Remedy> {
         let group = option("group", &self.problem.dead_letter_group);
         if group.is_empty() {
-            return vec![self.for_first("List its dead letters", "dlq list", " --limit 20")];
+            return vec![self.for_first("Count its dead letters by reason", "dlq summary", "")];
         }
         let dlq = |purpose, command, more: &str| match self.is_single {
             true => self.for_first(purpose, command, &format!("{group}{more}")),
