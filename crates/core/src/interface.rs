@@ -226,6 +226,12 @@ impl Interface {
         }
     }
 
+    /// The parts of the search index that have rows, by their first hours.
+    #[must_use]
+    pub fn index_hours(&self) -> Vec<u32> {
+        self.term_hours.to_vec().iter().map(|it| it.hour).collect()
+    }
+
     /// The last sequence that every destination is done with.
     #[must_use]
     pub fn finished_through(&self) -> Sequence {

@@ -36,6 +36,7 @@ use ordo_wire::v1::admin_service_server::AdminServiceServer;
 use ordo_wire::v1::backup_service_server::BackupServiceServer;
 use ordo_wire::v1::ingest_service_server::IngestServiceServer;
 use ordo_wire::v1::order_service_server::OrderServiceServer;
+use ordo_wire::v1::search_service_server::SearchServiceServer;
 use ordo_wire::v1::watch_service_server::WatchServiceServer;
 use std::sync::Arc;
 use std::time::Duration;
@@ -68,6 +69,7 @@ pub fn router(context: Arc<Context>) -> Routes {
     let work = WorkServiceServer::new(work::Work::new(Arc::clone(&context)));
     let delivery = DeliveryServiceServer::new(delivery::Deliver::new(Arc::clone(&context)));
     let watch = WatchServiceServer::new(watch::Watch::new(Arc::clone(&context)));
+    let search = SearchServiceServer::new(admin::Searches::new(Arc::clone(&context)));
     let orders = OrderServiceServer::new(admin::Producer::new(Arc::clone(&context)));
     let access = AccessServiceServer::new(access::AccessControl::new(Arc::clone(&context)));
     let backups = BackupServiceServer::new(admin::Backups::new(Arc::clone(&context)));
@@ -82,6 +84,7 @@ pub fn router(context: Arc<Context>) -> Routes {
         .add_service(work.max_encoding_message_size(FRAME_BYTES_MAX))
         .add_service(delivery.max_encoding_message_size(FRAME_BYTES_MAX))
         .add_service(watch.max_encoding_message_size(FRAME_BYTES_MAX))
+        .add_service(search.max_encoding_message_size(FRAME_BYTES_MAX))
         .add_service(orders.max_encoding_message_size(FRAME_BYTES_MAX))
         .add_service(access)
         .add_service(backups)

@@ -43,6 +43,7 @@ pub use store::folder::{disk_bytes, disk_free_bytes};
 pub use store::hash::{StateHash, StateHasher};
 pub use store::keys::{KeyError, decode as decode_key, encode as encode_key};
 pub use store::meta::Applied;
+pub use store::queries::TermLookup;
 pub use store::rocks::wait_until_closed;
 pub use store::rows::RowError;
 pub use store::space::StoreUsage;

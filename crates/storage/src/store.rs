@@ -14,7 +14,7 @@ pub(crate) mod hash;
 pub(crate) mod keys;
 pub(crate) mod load;
 pub(crate) mod meta;
-mod queries;
+pub(crate) mod queries;
 pub(crate) mod rocks;
 mod row_table;
 pub(crate) mod rows;

@@ -66,6 +66,7 @@ pub(super) struct LetterGroups {
     tallies: BTreeMap<LetterGroupKey, Tally>,
     /// Finds the largest groups without reading the others.
     by_size: BTreeSet<(Reverse<u32>, LetterGroupKey)>,
+    last_failed_at: WallTime,
 }
 
 impl LetterGroupId {
@@ -144,6 +145,7 @@ impl LetterGroups {
         Self {
             tallies: BTreeMap::new(),
             by_size: BTreeSet::new(),
+            last_failed_at: WallTime(0),
         }
     }
 
@@ -156,6 +158,7 @@ impl LetterGroups {
             failed_at: (failed_at, failed_at),
         });
         self.by_size.remove(&(Reverse(tally.count), key));
+        self.last_failed_at = self.last_failed_at.max(failed_at);
         tally.count += 1;
         tally.sequences = widened(tally.sequences, sequence);
         tally.failed_at = widened(tally.failed_at, failed_at);
@@ -190,6 +193,12 @@ impl Interface {
         let groups = &self.dead_letters.groups;
         let keys = groups.by_size.iter();
         keys.map(move |(_, key)| self.group_of(*key, &groups.tallies[key]))
+    }
+
+    /// A time after which none of its dead letters failed.
+    #[must_use]
+    pub fn dead_letters_failed_through(&self) -> WallTime {
+        self.dead_letters.groups.last_failed_at
     }
 
     /// One group, if this interface has dead letters of it.

@@ -70,6 +70,12 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AdminService/ListHeld", VIEWER),
     ("/ordo.v1.AdminService/ListAuditRows", VIEWER),
 
+    ("/ordo.v1.SearchService/SummarizeDeadLetters", VIEWER),
+    ("/ordo.v1.SearchService/SearchDeadLetters", VIEWER),
+    ("/ordo.v1.SearchService/SearchMessages", VIEWER),
+    ("/ordo.v1.SearchService/AccountForInterfaces", VIEWER),
+    ("/ordo.v1.SearchService/ReadMessage", Permission::Interfaces(&[Reader])),
+
     ("/ordo.v1.AdminService/DiscardDeadLetter", OPERATOR),
     ("/ordo.v1.AdminService/DiscardDeadLetters", OPERATOR),
     ("/ordo.v1.AdminService/RedriveDeadLetter", OPERATOR),

@@ -54,12 +54,13 @@ const CLIENT_KEEP_ALIVE: Duration = Duration::from_secs(10);
 const OWN_DESCRIPTORS: &str = "the descriptors were made by our own build";
 
 /// The services that reflection and health report on.
-pub(super) const SERVICES: [&str; 8] = [
+pub(super) const SERVICES: [&str; 9] = [
     "ordo.v1.IngestService",
     "ordo.v1.WorkService",
     "ordo.v1.DeliveryService",
     "ordo.v1.OrderService",
     "ordo.v1.AdminService",
+    "ordo.v1.SearchService",
     "ordo.v1.WatchService",
     "ordo.v1.AccessService",
     "ordo.v1.BackupService",

@@ -29,6 +29,7 @@ mod renumber;
 mod repairs;
 mod restored;
 mod scope;
+mod search;
 mod update;
 
 pub(super) use backup::Backups;
@@ -38,6 +39,7 @@ pub(super) use operator::Operator;
 pub(super) use producer::Producer;
 pub(super) use reader::Reader;
 pub(super) use scope::Scope;
+pub(super) use search::Searches;
 
 use crate::access::Caller;
 use crate::context::Context;

@@ -19,6 +19,7 @@ mod renumber;
 mod response_size;
 mod restored;
 mod scope;
+mod search;
 mod secure;
 mod secure_streams;
 mod slow_reader;

@@ -5,7 +5,20 @@ use super::{StateStore, keys};
 use crate::error::StoreError;
 use bytes::Bytes;
 use ordo_core::{AuditRow, EventRow, IndexKey, InterfaceId, Key, Record, Row, Sequence, WatchRow};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// What to look up in the search index of one interface.
+#[derive(Clone, Debug)]
+pub struct TermLookup {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The parts of its index, in ascending order.
+    pub hours: Vec<u32>,
+    /// A message needs one of these.
+    pub terms: Vec<IndexKey>,
+    /// Only later sequences are wanted.
+    pub after: Sequence,
+}
 
 impl StateStore {
     /// The record of a message that is finished for every destination; `None` if it is unfinished or forgotten.
@@ -101,6 +114,66 @@ impl StateStore {
             }
             cursor.status()?;
             Ok(found.into_iter().collect())
+        })
+    }
+
+    /// Like [`StateStore::messages_with`], for many interfaces and terms with one cursor. For each lookup it returns the
+    /// first `limit` sequences, each with the lowest position of a term that it has. Once `limit` messages are found in all,
+    /// the remaining lookups get no result.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn messages_with_any(
+        &self,
+        lookups: &[TermLookup],
+        limit: usize,
+    ) -> Result<Vec<BTreeMap<Sequence, usize>>, StoreError> {
+        self.read(|engine| {
+            let (mut results, mut total, mut cursor) = (Vec::new(), 0, engine.cursor());
+            let mut from = Vec::with_capacity(48);
+            for lookup in lookups {
+                let mut terms: Vec<_> = lookup.terms.iter().copied().zip(0..).collect();
+                terms.sort_unstable();
+                let (mut found, mut is_placed) = (BTreeMap::new(), false);
+                let ranges = lookup
+                    .hours
+                    .iter()
+                    .flat_map(|hour| terms.iter().map(move |term| (*hour, *term)));
+                for (hour, (term, position)) in ranges {
+                    keys::encode(
+                        &Key::Term(lookup.interface, hour, term, lookup.after.next()),
+                        &mut from,
+                    );
+                    // The ranges ascend, so a cursor that is not before this one is at its first row or beyond it.
+                    if !is_placed || cursor.item().is_some_and(|(key, _)| key < from.as_slice()) {
+                        cursor.seek(&from);
+                        is_placed = true;
+                    }
+                    let prefix = &from[..from.len() - size_of::<u64>()];
+                    while let Some((key, value)) = cursor.item()
+                        && key.starts_with(prefix)
+                    {
+                        if let Key::Term(.., sequence) = self.decode(key, value)?.0 {
+                            let lowest = found.entry(sequence).or_insert(position);
+                            *lowest = usize::min(*lowest, position);
+                            // What follows in this range came later still.
+                            if found.len() > limit
+                                && found.pop_last().is_some_and(|(last, _)| last == sequence)
+                            {
+                                break;
+                            }
+                        }
+                        cursor.next();
+                    }
+                    cursor.status()?;
+                }
+                total += found.len();
+                results.push(found);
+                if total >= limit {
+                    break;
+                }
+            }
+            Ok(results)
         })
     }
 

@@ -8,7 +8,9 @@ use ordo_core::{
     Digest, Entry, Epoch, Grant, Header, IndexKey, Ingest, InterfaceConfig, MessageId, MessageKey,
     Operate, RunPosition, Sequence, WallTime,
 };
-use ordo_storage::{EntryPayload, Machine, MachineLoop, MachineOptions, StateStore, StoreOptions};
+use ordo_storage::{
+    EntryPayload, Machine, MachineLoop, MachineOptions, StateStore, StoreOptions, TermLookup,
+};
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
@@ -128,6 +130,21 @@ async fn ask(messages: u64) -> [(&'static str, Duration); 6] {
     machine.apply(stream::iter(entries)).await.unwrap();
     let id = interface_id(1);
     let found = |term| store.messages_with(id, term, Sequence::ZERO, 100).unwrap();
+    let lookup = |after| TermLookup {
+        interface: id,
+        hours: vec![0, 1],
+        terms: vec![
+            IndexKey::header("MSH-10", "9"),
+            IndexKey::id(message_id(9)),
+            IndexKey::id(message_id(5)),
+        ],
+        after: Sequence(after),
+    };
+    let any = store
+        .messages_with_any(&[lookup(0), lookup(5), lookup(0)], 3)
+        .unwrap();
+    let (fifth, ninth) = ((Sequence(5), 2), (Sequence(9), 0));
+    assert_eq!(any, [[fifth, ninth].into(), [ninth].into()]);
     let times = [
         (
             "by id",

@@ -11,12 +11,12 @@ use ordo_wire::v1::{self, DestinationAccount};
 const ACCOUNTED_AT_ONCE: u64 = 10_000;
 
 /// What the state says of a part of an interface.
-struct Part {
-    interface: InterfaceId,
-    from: Sequence,
+pub(super) struct Part {
+    pub(super) interface: InterfaceId,
+    pub(super) from: Sequence,
     /// Through this sequence messages are finished, and have records.
-    finished: Sequence,
-    through: Sequence,
+    pub(super) finished: Sequence,
+    pub(super) through: Sequence,
     last: Sequence,
     destinations: Vec<DestinationAccount>,
 }
@@ -44,13 +44,23 @@ impl Reader {
                 break (part, records);
             }
         };
+        Ok(part.with_records(records))
+    }
+}
+
+impl Part {
+    /// Completes the account with the records from `from` through `finished`.
+    pub(super) fn with_records(
+        self,
+        records: Vec<Option<Record>>,
+    ) -> v1::AccountForMessagesResponse {
         let Part {
             from,
             through,
             last,
             mut destinations,
             ..
-        } = part;
+        } = self;
         let mut missing = Sequence::ZERO;
         for (sequence, record) in (from.0..).map(Sequence).zip(records) {
             match record {
@@ -64,19 +74,17 @@ impl Reader {
                 None => {}
             }
         }
-        Ok(v1::AccountForMessagesResponse {
+        v1::AccountForMessagesResponse {
             from_sequence: from.0,
             through_sequence: through.0,
             last_sequence: last.0,
             missing_sequence: missing.0,
             destinations,
-        })
+        }
     }
-}
 
-impl Part {
     /// Looks at the sequences after `after`, and accounts for those that are not finished.
-    fn of(interface: &Interface, after: Sequence) -> Self {
+    pub(super) fn of(interface: &Interface, after: Sequence) -> Self {
         let last = interface.last_sequence;
         let from = interface.forgotten_through.max(after).next();
         let through = Sequence(from.0.saturating_add(ACCOUNTED_AT_ONCE - 1)).min(last);

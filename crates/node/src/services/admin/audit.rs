@@ -10,9 +10,11 @@ use crate::context::Context;
 use crate::leader::LeaderView;
 use bytes::Bytes;
 use ordo_core::access::Role;
-use ordo_core::limits::{ACTOR_BYTES_MAX, REASON_BYTES_MAX};
+use ordo_core::limits::{
+    ACTOR_BYTES_MAX, INTERFACE_NAME_BYTES_MAX, NAME_BYTES_MAX, REASON_BYTES_MAX,
+};
 use ordo_core::{AuditRow, Command, Incarnation, Operate, RecordAction, RestorePoint, State};
-use ordo_storage::StateStore;
+use ordo_storage::{StateStore, StoreError};
 use ordo_wire::request::check_bytes;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
@@ -93,8 +95,16 @@ impl Reader {
         request: v1::ListAuditRowsRequest,
     ) -> Result<v1::ListAuditRowsResponse, Failure> {
         let limit = limit_of(request.limit);
+        check_bytes("actor", &request.actor, ACTOR_BYTES_MAX)?;
+        check_bytes("action", &request.action, NAME_BYTES_MAX)?;
+        check_bytes(
+            "interface_prefix",
+            &request.interface_prefix,
+            INTERFACE_NAME_BYTES_MAX,
+        )?;
+        let cursor = request.clone();
         let look = move |view: LeaderView<'_>| {
-            check_cursor(view.state, &request)?;
+            check_cursor(view.state, &cursor)?;
             Ok::<_, Failure>((view.state.audit().clone(), view.state.incarnation()))
         };
         let (chain, incarnation) = self.read(request.stale_ok, look).await??;
@@ -104,50 +114,125 @@ impl Reader {
             true => Bytes::new(),
             false => Bytes::copy_from_slice(hash),
         };
-        let (mut rows, mut through, mut examined) = (Vec::new(), request.after_number, 0);
-        while through < chain.last && rows.len() < limit && examined < LIST_MAX as usize {
-            let count = match caller.may(Role::Viewer, "") {
+        let (anchor_number, anchor_hash) = chain.anchor();
+        let mut unread = Unread::of(&request, anchor_number, chain.last);
+        let actor = request.actor.to_lowercase();
+        let is_wanted = |row: &AuditRow| {
+            row.interface.starts_with(&request.interface_prefix)
+                && (request.action.is_empty() || row.action == request.action)
+                && (actor.is_empty() || row.actor.to_lowercase().contains(&actor))
+        };
+        let filters = [&request.actor, &request.action, &request.interface_prefix];
+        let takes_all = caller.may(Role::Viewer, "") && filters.iter().all(|it| it.is_empty());
+        let (mut rows, mut examined) = (Vec::new(), 0);
+        while !unread.is_empty() && rows.len() < limit && examined < LIST_MAX as usize {
+            let count = match takes_all {
                 true => limit - rows.len(),
                 false => EXAMINED_AT_ONCE,
             };
-            let read = move |store: &StateStore| store.audit_rows(through, count);
+            let read = move |store: &StateStore| unread.read(store, count);
             let next = self.read_store(read).await?;
-            let mut next = next.map_err(|error| store_failed(&error))?;
-            // Some may have come since.
-            next.retain(|(number, _)| *number <= chain.last);
+            let next = next.map_err(|error| store_failed(&error))?;
             examined += count;
             if next.is_empty() {
-                through = chain.last;
+                unread.pass_all();
             }
             for (number, mut row) in next {
                 if rows.len() == limit {
                     break;
                 }
-                through = number;
+                unread.pass(number);
                 if row.action == SEARCH && !caller.may(Role::Reader, &row.interface) {
                     "(withheld)".clone_into(&mut row.detail);
                 }
-                if caller.may(Role::Viewer, &row.interface) {
+                if caller.may(Role::Viewer, &row.interface) && is_wanted(&row) {
                     rows.push(row_to_proto(number, hash(&row.hash), row));
                 }
             }
         }
-        if ResponseSize::page().truncate(&mut rows) {
-            through = rows.last().map_or(through, |row| row.number);
+        if ResponseSize::page().truncate(&mut rows)
+            && let Some(last) = rows.last()
+        {
+            unread.pass(last.number);
         }
-        let (anchor_number, anchor_hash) = chain.anchor();
         Ok(v1::ListAuditRowsResponse {
             rows,
-            more: through < chain.last,
+            more: !unread.is_empty(),
             anchor_number,
             anchor_hash: hash(&anchor_hash),
             last_number: chain.last,
             last_hash: hash(&chain.hash),
             filtered,
-            through_number: through,
+            through_number: unread.passed(),
             retention_days: chain.retention_days(),
             incarnation: incarnation.0,
         })
+    }
+}
+
+/// The numbers of the rows that a request has yet to examine, from one end or the other.
+#[derive(Clone, Copy)]
+struct Unread {
+    after: u64,
+    through: u64,
+    newest_first: bool,
+}
+
+impl Unread {
+    fn of(request: &v1::ListAuditRowsRequest, anchor: u64, last: u64) -> Self {
+        Self {
+            after: match request.newest_first {
+                true => request.after_number.max(anchor),
+                false => request.after_number,
+            },
+            through: request
+                .before_number
+                .checked_sub(1)
+                .map_or(last, |it| it.min(last)),
+            newest_first: request.newest_first,
+        }
+    }
+
+    const fn is_empty(self) -> bool {
+        self.after >= self.through
+    }
+
+    /// The next rows, at most `count`.
+    fn read(self, store: &StateStore, count: usize) -> Result<Vec<(u64, AuditRow)>, StoreError> {
+        let after = match self.newest_first {
+            true => self.after.max(self.through.saturating_sub(count as u64)),
+            false => self.after,
+        };
+        let mut rows = store.audit_rows(after, count)?;
+        // Some may have come since.
+        rows.retain(|(number, _)| *number <= self.through);
+        if self.newest_first {
+            rows.reverse();
+        }
+        Ok(rows)
+    }
+
+    /// Makes a row the last one that was examined.
+    const fn pass(&mut self, number: u64) {
+        match self.newest_first {
+            true => self.through = number - 1,
+            false => self.after = number,
+        }
+    }
+
+    const fn pass_all(&mut self) {
+        match self.newest_first {
+            true => self.through = self.after,
+            false => self.after = self.through,
+        }
+    }
+
+    /// The last row that was examined.
+    const fn passed(self) -> u64 {
+        match self.newest_first {
+            true => self.through + 1,
+            false => self.after,
+        }
     }
 }
 

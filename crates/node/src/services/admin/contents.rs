@@ -45,6 +45,13 @@ classify! {
     GetDeadLetterResponse { events [dead_letter headers payload withheld] }
     DiscardDeadLettersResponse { more being_redriven key_held [dead_letters withheld] }
     ListHeldResponse { more ingest_held delivery_held [held withheld] }
+    SearchDeadLettersResponse { next_cursor [dead_letters withheld] }
+    SearchMessagesResponse {
+        next_cursor interfaces_searched interfaces_total interfaces_ids_only interfaces_not_indexed not_indexed_examples
+        [hits withheld]
+    }
+    MessageHit { matched_by header [message] }
+    ReadMessageResponse { payload_bytes edits [payload headers key withheld] }
     ListItemsResponse { state more [items] }
     ListOrdersResponse { more [orders withheld] }
     Message {
@@ -75,6 +82,14 @@ classify! {
     ListAuditRowsResponse {
         rows more anchor_number anchor_hash last_number last_hash filtered through_number retention_days incarnation
     }
+    AccountForInterfacesResponse { accounts next_cursor interfaces_total }
+    InterfaceAccount { interface part }
+    SummarizeDeadLettersResponse { groups other interfaces next_cursor }
+    DeadLetterGroup {
+        id stage destination cause reason dead_letters interfaces first_failed_at_ms last_failed_at_ms example_interface
+        example_sequence
+    }
+    InterfaceDeadLetters { interface dead_letters through_sequence last_failed_at_ms }
     DiscardDeadLetterResponse {}
     RedriveDeadLetterResponse { in_place sequence overtaken_by_key }
     RedriveDeadLettersResponse { redrives more being_redriven key_held keys_counted_from }

@@ -17,11 +17,14 @@ use tonic::Request;
 use uuid::Uuid;
 
 /// The action of a row about the contents of one message or order.
-const READ: &str = "read";
+pub(super) const READ: &str = "read";
 /// The action of a row about a list with keys.
-const LIST: &str = "list";
+pub(super) const LIST: &str = "list";
 /// Length at which a row's detail is cut.
 const DETAIL_BYTES_MAX: usize = 2_048;
+/// Metadata of a call that asks for no contents, with its only value.
+const CONTENTS: &str = "ordo-contents";
+const WITHHOLD: &str = "withhold";
 
 /// Serves one such call.
 pub(super) struct Disclosure {
@@ -31,6 +34,8 @@ pub(super) struct Disclosure {
     interface: String,
     /// `None` if the call leaves no row.
     actor: Option<Actor>,
+    /// The caller has asked for no contents.
+    withholds: bool,
 }
 
 impl Disclosure {
@@ -52,7 +57,13 @@ impl Disclosure {
         reader: &Reader,
         request: &Request<T>,
     ) -> Result<Self, Failure> {
+        let asked = request.metadata().get(CONTENTS);
+        if asked.is_some_and(|value| value.as_bytes() != WITHHOLD.as_bytes()) {
+            let text = format!("the metadata {CONTENTS} has an unknown value; allowed: {WITHHOLD}");
+            return Err(Failure::field(CONTENTS, text));
+        }
         Ok(Self {
+            withholds: asked.is_some(),
             reader: reader.clone(),
             caller: Caller::of(request),
             interface: String::new(),
@@ -96,12 +107,15 @@ impl Disclosure {
         &self,
         request: v1::FindMessagesRequest,
     ) -> Result<v1::FindMessagesResponse, Failure> {
-        if !request.key.is_empty() || request.header.is_some() {
+        let is_by_contents = !request.key.is_empty() || request.header.is_some();
+        if is_by_contents {
             self.require_reader()?;
         }
         let parameters = message_parameters(&request);
         let response = self.reader.found(request).await?;
-        self.release(response, SEARCH, parameters).await
+        let is_audited = is_by_contents || !self.withholds;
+        let action = if is_audited { SEARCH } else { LIST };
+        self.release(response, action, parameters).await
     }
 
     pub(super) async fn dead_letters(
@@ -113,7 +127,7 @@ impl Disclosure {
         self.letters(response, search, |it| &it.dead_letters).await
     }
 
-    /// Checks that the caller may use a filter. Returns its parameters for the audit row, unless it is empty.
+    /// Checks that the caller may use a filter. Returns its parameters for the audit row, if it needs one.
     pub(super) fn letter_search(
         &self,
         filter: Option<&v1::DeadLetterFilter>,
@@ -121,8 +135,21 @@ impl Disclosure {
         if filter.is_some_and(|filter| !filter.key.is_empty()) {
             self.require_reader()?;
         }
-        let filter = filter.filter(|filter| **filter != v1::DeadLetterFilter::default());
-        Ok(filter.map(letter_parameters))
+        Ok(filter.and_then(|filter| self.audited_parameters(filter)))
+    }
+
+    /// A filter's parameters, unless it is empty, or neither the request nor the response has contents.
+    pub(super) fn audited_parameters(&self, filter: &v1::DeadLetterFilter) -> Option<String> {
+        let is_search = match self.withholds {
+            true => !filter.key.is_empty(),
+            false => *filter != v1::DeadLetterFilter::default(),
+        };
+        is_search.then(|| letter_parameters(filter))
+    }
+
+    /// Returns true if the caller may see the contents of an interface, and has not declined them.
+    pub(super) fn shows_contents_of(&self, interface: &str) -> bool {
+        !self.withholds && self.caller.may(Role::Reader, interface)
     }
 
     /// Releases a response with dead letters. `search` is the result of [`Self::letter_search`].
@@ -161,7 +188,10 @@ impl Disclosure {
         }
         let (scope, readable) = (
             Scope::seen_by(caller, &request.prefix),
-            Scope::readable_by(caller),
+            match self.withholds {
+                true => Scope::empty(),
+                false => Scope::readable_by(caller),
+            },
         );
         let mut response = self.reader.held(request, scope, readable.clone()).await?;
         for held in &mut response.held {
@@ -246,13 +276,13 @@ impl Disclosure {
     }
 
     /// Withholds what the caller may not see, and leaves a row for a search or for the contents that remain.
-    async fn release<T: Contents>(
+    pub(super) async fn release<T: Contents>(
         &self,
         mut response: T,
         action: &str,
         detail: String,
     ) -> Result<T, Failure> {
-        if !self.caller.may(Role::Reader, &self.interface) {
+        if !self.shows_contents_of(&self.interface) {
             response.withhold();
         }
         if action == SEARCH || response.has_contents() {
@@ -261,7 +291,7 @@ impl Disclosure {
         Ok(response)
     }
 
-    async fn record(
+    pub(super) async fn record(
         &self,
         action: &str,
         mut interface: &str,
@@ -329,7 +359,7 @@ fn message_parameters(request: &v1::FindMessagesRequest) -> String {
     listed("messages", parameters)
 }
 
-fn letter_parameters(filter: &v1::DeadLetterFilter) -> String {
+pub(super) fn letter_parameters(filter: &v1::DeadLetterFilter) -> String {
     let v1::DeadLetterFilter {
         stage,
         destination,
@@ -355,18 +385,18 @@ fn letter_parameters(filter: &v1::DeadLetterFilter) -> String {
     listed("dead letters", parameters)
 }
 
-fn number(name: &str, value: u64) -> Option<String> {
+pub(super) fn number(name: &str, value: u64) -> Option<String> {
     (value != 0).then(|| format!("{name} {value}"))
 }
 
-fn text(name: &str, value: &[u8]) -> Option<String> {
+pub(super) fn text(name: &str, value: &[u8]) -> Option<String> {
     (!value.is_empty()).then(|| match str::from_utf8(value) {
         Ok(value) => format!("{name} {value:?}"),
         Err(_) => format!("{name} \"{}\"", value.escape_ascii()),
     })
 }
 
-fn listed(what: &str, parameters: impl IntoIterator<Item = Option<String>>) -> String {
+pub(super) fn listed(what: &str, parameters: impl IntoIterator<Item = Option<String>>) -> String {
     let given: Vec<_> = parameters.into_iter().flatten().collect();
     match given.is_empty() {
         true => format!("all {what}"),

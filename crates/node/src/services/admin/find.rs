@@ -19,8 +19,8 @@ use prost::Message as _;
 use std::sync::Arc;
 
 /// Length of a list when the request does not set one, and the greatest one.
-const FOUND_DEFAULT: usize = 100;
-const FOUND_MAX: usize = 1_000;
+pub(super) const FOUND_DEFAULT: usize = 100;
+pub(super) const FOUND_MAX: usize = 1_000;
 
 /// What a request looks for.
 #[derive(Clone, Debug)]
@@ -145,7 +145,7 @@ impl Reader {
     }
 
     /// The messages of these sequences, without those that are no longer kept.
-    async fn messages(
+    pub(super) async fn messages(
         &self,
         name: &str,
         sequences: Vec<Sequence>,
@@ -276,7 +276,7 @@ impl By {
 }
 
 /// When a message was accepted, in milliseconds since 1970: the first event of its history.
-fn accepted_ms(message: &v1::Message) -> u64 {
+pub(super) fn accepted_ms(message: &v1::Message) -> u64 {
     message.events.first().map_or(0, |event| event.at_ms)
 }
 

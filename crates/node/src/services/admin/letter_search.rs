@@ -9,7 +9,8 @@ use crate::leader::LeaderView;
 use ordo_core::limits::REASON_BYTES_MAX;
 use ordo_core::{
     DeadLetter, DeadLetterKey, DestinationNumber, Interface, InterfaceConfig, InterfaceId,
-    LetterSummary, MessageKey, Sequence, StageNumber,
+    LetterGroup, LetterGroupId, LetterGroupKey, LetterPlace, LetterSummary, MessageKey, Sequence,
+    StageNumber,
 };
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::request::{check_bytes, message_key_of, quoted};
@@ -61,6 +62,9 @@ pub(super) struct LetterFilter {
     key: Option<MessageKey>,
     /// In lower case; empty for any reason.
     reason: String,
+    /// A group, and the keys that it can have in this interface.
+    group: Option<(LetterGroupId, Vec<LetterGroupKey>)>,
+    through: Option<Sequence>,
 }
 
 impl<T> Default for Letters<T> {
@@ -121,6 +125,16 @@ impl LetterFilter {
             return Err(Failure::field("filter.failed_before_ms", text));
         }
         check_bytes("filter.reason", &filter.reason, REASON_BYTES_MAX)?;
+        let group = match filter.group.as_str() {
+            "" => None,
+            group => Some(LetterGroupId::parse(group).ok_or_else(|| {
+                let text = format!(
+                    "filter.group is {}; the id of a group has 12 hexadecimal digits",
+                    quoted(group)
+                );
+                Failure::field("filter.group", text)
+            })?),
+        };
         Ok(Self {
             stage,
             destination,
@@ -129,11 +143,49 @@ impl LetterFilter {
             failed_before_ms: (before_ms != 0).then_some(before_ms),
             key: message_key_of(&filter.key)?,
             reason: filter.reason.to_lowercase(),
+            group: group.map(|id| (id, id.keys(config).collect())),
+            through: (filter.through_sequence != 0).then_some(Sequence(filter.through_sequence)),
         })
     }
 
+    /// The group that it names.
+    pub(super) fn group(&self) -> Option<LetterGroupId> {
+        self.group.as_ref().map(|(id, _)| *id)
+    }
+
+    /// True if it names a stage, a destination or a cause.
+    pub(super) const fn has_place_or_cause(&self) -> bool {
+        self.stage.is_some() || self.destination.is_some() || self.cause.is_some()
+    }
+
+    /// True if either all dead letters of a group fit it, or none.
+    pub(super) fn selects_whole_groups(&self) -> bool {
+        self.failed_from_ms == 0
+            && self.failed_before_ms.is_none()
+            && self.key.is_none()
+            && self.reason.is_empty()
+            && self.through.is_none()
+    }
+
+    /// True if a group has the stage, destination and cause that the filter names.
+    pub(super) fn fits_group(&self, group: &LetterGroup) -> bool {
+        self.stage
+            .is_none_or(|stage| group.place == LetterPlace::Stage(stage))
+            && self
+                .destination
+                .is_none_or(|number| group.place == LetterPlace::Destination(number))
+            && self
+                .cause
+                .is_none_or(|cause| cause == cause_of(group.cause))
+    }
+
+    /// False if neither this sequence nor a later one can fit.
+    pub(super) fn reaches(&self, sequence: Sequence) -> bool {
+        self.through.is_none_or(|through| sequence <= through)
+    }
+
     /// True if a dead letter has what the filter names, as far as its summary says.
-    fn may_fit(&self, letter: &LetterSummary) -> bool {
+    pub(super) fn may_fit(&self, letter: &LetterSummary) -> bool {
         let destination = letter.at().destination;
         (self.stage.is_none() || destination.is_none())
             && self
@@ -142,10 +194,14 @@ impl LetterFilter {
             && self
                 .cause
                 .is_none_or(|cause| cause == cause_of(letter.cause))
+            && self
+                .group
+                .as_ref()
+                .is_none_or(|(_, keys)| keys.contains(&letter.group()))
     }
 
     /// True if it also has the rest.
-    fn fits(&self, letter: &DeadLetter) -> bool {
+    pub(super) fn fits(&self, letter: &DeadLetter) -> bool {
         let failed_at_ms = letter.failed_at.0;
         self.stage.is_none_or(|stage| stage == letter.stage)
             && self.failed_from_ms <= failed_at_ms
@@ -172,6 +228,7 @@ impl Search {
         let all = all.take_while(|letter| {
             self.through
                 .is_none_or(|through| letter.sequence <= through)
+                && self.filter.reaches(letter.sequence)
         });
         for (looked_at, letter) in all.enumerate() {
             let is_enough = looked_at >= LOOKED_AT_ONCE || candidates.len() >= wanted;
@@ -314,7 +371,7 @@ impl Reader {
 mod tests {
     use super::*;
     use crate::test_state::{TestState, id, one_stage};
-    use ordo_core::{Command, RedriveDeadLetter};
+    use ordo_core::{Command, DiscardDeadLetter, RedriveDeadLetter};
 
     const LAB: &str = "lab";
 
@@ -425,6 +482,46 @@ mod tests {
         };
         assert_eq!(found(&state, cause(DeadLetterCause::Rejected)).len(), 4);
         assert_eq!(found(&state, cause(DeadLetterCause::Losses)), [0; 0]);
+    }
+
+    #[test]
+    fn groups_follow_their_dead_letters_and_select_them() {
+        let reasons = [
+            "bad 1",
+            "no patient 17",
+            "bad 22",
+            "no patient A9",
+            "no patient 3",
+        ];
+        let mut state = state(reasons.map(|reason| ("", reason)));
+        let groups = |state: &TestState| -> Vec<LetterGroup> {
+            let interface = state.state.interface(id(LAB)).expect("it was created");
+            interface.dead_letter_groups().collect()
+        };
+        let counts = |state: &TestState| Vec::from_iter(groups(state).iter().map(|it| it.count));
+        assert_eq!(counts(&state), [3, 2]);
+        let patients = groups(&state)[0].id;
+        let of_group = |through_sequence| v1::DeadLetterFilter {
+            group: patients.to_string(),
+            through_sequence,
+            ..Default::default()
+        };
+        assert_eq!(found(&state, of_group(0)), [2, 4, 5]);
+        assert_eq!(found(&state, of_group(4)), [2, 4]);
+
+        for sequence in [2, 5, 1, 3] {
+            state.done(Command::DiscardDeadLetter(DiscardDeadLetter {
+                interface: id(LAB),
+                key: DeadLetterKey::of(Sequence(sequence)),
+                turn: None,
+            }));
+        }
+        assert_eq!(counts(&state), [1]);
+        let interface = state.state.interface(id(LAB)).expect("it was created");
+        assert_eq!(
+            interface.dead_letter_example(patients),
+            Some(DeadLetterKey::of(Sequence(4)))
+        );
     }
 
     #[test]

@@ -25,6 +25,16 @@ impl Scope {
         Self::of(caller, "", |prefix| caller.may(Role::Reader, prefix))
     }
 
+    /// No interface.
+    pub(super) fn empty() -> Self {
+        Self(Arc::new([]))
+    }
+
+    /// Its prefixes.
+    pub(super) fn prefixes(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(String::as_str)
+    }
+
     fn of(caller: &Caller, prefix: &str, is_allowed: impl Fn(&str) -> bool) -> Self {
         let granted = caller.grants().iter().map(|grant| grant.prefix.as_str());
         let within = granted.chain([prefix]).filter(|it| it.starts_with(prefix));

@@ -24,6 +24,11 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
     (&[Consumer, Operator], "ResumeDelivery"),
     (&[Producer, Operator], "SetProducerSequence"),
     (&[Producer, Reader], "ListItems"),
+    (&[Reader], "ReadMessage"),
+    (
+        &[Viewer, Reader, Operator],
+        "SummarizeDeadLetters SearchDeadLetters SearchMessages AccountForInterfaces",
+    ),
     (
         &[Producer, Viewer, Reader, Operator],
         "Watch ListOrders GetProducerSequence",
@@ -239,6 +244,11 @@ async fn no_role_reaches_or_learns_of_an_interface_outside_its_scope() {
                         .unwrap()
                         .interfaces
                         .len(),
+                    // An empty response has no bytes.
+                    "SummarizeDeadLetters"
+                    | "SearchDeadLetters"
+                    | "SearchMessages"
+                    | "AccountForInterfaces" => response.len(),
                     "ListHeld" => v1::ListHeldResponse::decode(response).unwrap().held.len(),
                     "ListAuditRows" => v1::ListAuditRowsResponse::decode(response)
                         .unwrap()

@@ -1,0 +1,225 @@
+//! The Search service: queries across interfaces, and the contents of a message. It decides what the caller may ask, and
+//! withholds or audits contents; the modules below only read.
+
+mod accounts;
+mod body;
+mod letters;
+mod messages;
+mod query;
+mod summary;
+mod walk;
+
+use super::audit::SEARCH;
+use super::contents::Contents;
+use super::disclosure::{Disclosure, LIST, READ, letter_parameters, listed, number, text};
+use super::reader::Reader;
+use super::scope::Scope;
+use super::{Answer, limit_of, respond};
+use crate::access::Caller;
+use crate::context::Context;
+use ordo_core::access::Role;
+use ordo_wire::request::quoted;
+use ordo_wire::status::Failure;
+use ordo_wire::v1;
+use ordo_wire::v1::search_service_server::SearchService;
+use std::sync::Arc;
+use tonic::Request;
+use uuid::Uuid;
+use walk::Walk;
+
+/// Implements [`SearchService`].
+pub(in crate::services) struct Searches {
+    reader: Reader,
+}
+
+/// One call about the interfaces with a prefix, or about a single one.
+struct Call {
+    caller: Caller,
+    disclosure: Disclosure,
+    walk: Walk,
+    prefix: String,
+    interface: String,
+}
+
+impl Searches {
+    pub(in crate::services) fn new(context: Arc<Context>) -> Self {
+        Self {
+            reader: Reader { context },
+        }
+    }
+
+    async fn begin<T: Sync>(
+        &self,
+        request: &Request<T>,
+        prefix: &str,
+        interface: &str,
+        cursor: &str,
+    ) -> Result<Call, Failure> {
+        let caller = Caller::of(request);
+        let disclosure = match interface {
+            "" => Disclosure::across_interfaces(&self.reader, request)?,
+            name => Disclosure::on(&self.reader, request, name)?,
+        };
+        let walk = Walk::begin(&self.reader, &caller, prefix, interface, cursor).await?;
+        Ok(Call {
+            caller,
+            disclosure,
+            walk,
+            prefix: prefix.to_owned(),
+            interface: interface.to_owned(),
+        })
+    }
+}
+
+impl Call {
+    /// The answer to a request with contents would tell whether a message has them.
+    fn require_reader(&self) -> Result<(), Failure> {
+        let mut prefixes = self.walk.scope().prefixes();
+        prefixes.try_for_each(|prefix| self.caller.require(Role::Reader, prefix, ""))
+    }
+
+    /// Withholds the contents of items on interfaces where the caller does not get them. Returns true if there are any.
+    fn withhold<T: Contents>(&self, items: &mut [T], interface_of: fn(&T) -> &str) -> bool {
+        let mut withheld = false;
+        for item in items {
+            if !self.disclosure.shows_contents_of(interface_of(item)) {
+                item.withhold();
+                withheld = true;
+            }
+        }
+        withheld
+    }
+
+    /// Leaves the call's one audit row.
+    async fn record(&self, action: &str, detail: String) -> Result<(), Failure> {
+        let detail = match (self.interface.as_str(), self.prefix.as_str()) {
+            ("", "") => format!("all interfaces: {detail}"),
+            ("", prefix) => format!("prefix {}: {detail}", quoted(prefix)),
+            _ => detail,
+        };
+        self.disclosure
+            .record(action, &self.interface, detail)
+            .await
+    }
+}
+
+#[tonic::async_trait]
+impl SearchService for Searches {
+    async fn summarize_dead_letters(
+        &self,
+        request: Request<v1::SummarizeDeadLettersRequest>,
+    ) -> Answer<v1::SummarizeDeadLettersResponse> {
+        let asked = request.get_ref();
+        let mut call = self
+            .begin(&request, &asked.prefix, &asked.interface, &asked.cursor)
+            .await?;
+        let filter = asked.filter.clone().unwrap_or_default();
+        if !filter.key.is_empty() {
+            call.require_reader()?;
+        }
+        let response = summary::summarize(&mut call.walk, &filter).await?;
+        if !filter.key.is_empty() {
+            call.record(SEARCH, letter_parameters(&filter)).await?;
+        }
+        respond(Ok(response))
+    }
+
+    async fn search_dead_letters(
+        &self,
+        request: Request<v1::SearchDeadLettersRequest>,
+    ) -> Answer<v1::SearchDeadLettersResponse> {
+        let asked = request.get_ref();
+        let mut call = self
+            .begin(&request, &asked.prefix, &asked.interface, &asked.cursor)
+            .await?;
+        let filter = asked.filter.clone().unwrap_or_default();
+        if !filter.key.is_empty() {
+            call.require_reader()?;
+        }
+        let mut response = letters::list(&mut call.walk, &filter, limit_of(asked.limit)).await?;
+        response.withheld = call.withhold(&mut response.dead_letters, |it| &it.interface);
+        if let Some(parameters) = call.disclosure.audited_parameters(&filter) {
+            call.record(SEARCH, parameters).await?;
+        } else if response.has_contents() {
+            let keyed = response.dead_letters.iter().filter(|it| it.has_contents());
+            let mut names: Vec<_> = keyed.map(|it| it.interface.as_str()).collect();
+            let count = names.len();
+            names.dedup();
+            let detail = format!("keys of {count} dead letters of {}", names.join(", "));
+            call.record(LIST, detail).await?;
+        }
+        respond(Ok(response))
+    }
+
+    async fn search_messages(
+        &self,
+        request: Request<v1::SearchMessagesRequest>,
+    ) -> Answer<v1::SearchMessagesResponse> {
+        let asked = request.get_ref();
+        let mut call = self
+            .begin(&request, &asked.prefix, &asked.interface, &asked.cursor)
+            .await?;
+        if !asked.key.is_empty() || asked.header.is_some() {
+            call.require_reader()?;
+        }
+        let readable = Scope::readable_by(&call.caller);
+        let mut response = messages::search(&mut call.walk, asked, readable).await?;
+        response.withheld = call.withhold(&mut response.hits, |hit| {
+            hit.message.as_ref().map_or("", |it| &it.interface)
+        });
+        call.record(SEARCH, message_parameters(asked)).await?;
+        respond(Ok(response))
+    }
+
+    async fn read_message(
+        &self,
+        request: Request<v1::ReadMessageRequest>,
+    ) -> Answer<v1::ReadMessageResponse> {
+        let asked = request.get_ref();
+        let disclosure = Disclosure::on(&self.reader, &request, &asked.interface)?;
+        let response = body::read(&self.reader, asked).await?;
+        let mut detail = format!("payload, key and headers of sequence {}", asked.sequence);
+        if !asked.destination.is_empty() {
+            detail += &format!(" for {}", quoted(&asked.destination));
+        }
+        respond(disclosure.release(response, READ, detail).await)
+    }
+
+    async fn account_for_interfaces(
+        &self,
+        request: Request<v1::AccountForInterfacesRequest>,
+    ) -> Answer<v1::AccountForInterfacesResponse> {
+        let (caller, asked) = (Caller::of(&request), request.get_ref());
+        let mut walk = Walk::begin(&self.reader, &caller, &asked.prefix, "", &asked.cursor).await?;
+        respond(accounts::account(&mut walk, asked.cursor.is_empty()).await)
+    }
+}
+
+/// The longest parameters come last, where the detail may be cut.
+fn message_parameters(request: &v1::SearchMessagesRequest) -> String {
+    let v1::SearchMessagesRequest {
+        prefix: _,
+        interface: _,
+        text: searched,
+        message_id,
+        key,
+        header,
+        accepted_from_ms,
+        accepted_before_ms,
+        limit,
+        cursor,
+    } = request;
+    let id = Uuid::from_slice(message_id).ok();
+    let header = header.as_ref();
+    let parameters = [
+        number("accepted_from_ms", *accepted_from_ms),
+        number("accepted_before_ms", *accepted_before_ms),
+        number("limit", (*limit).into()),
+        text("cursor", cursor.as_bytes()),
+        id.map(|id| format!("message_id {id}")),
+        text("key", key),
+        text("text", searched.as_bytes()),
+        header.map(|it| format!("header {} = {:?}", quoted(&it.name), it.value)),
+    ];
+    listed("messages", parameters)
+}
