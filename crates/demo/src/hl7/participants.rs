@@ -121,6 +121,9 @@ pub async fn create_interfaces(admin: &Admin, has_story: bool) -> Result<()> {
     Ok(())
 }
 
+/// The field by which `ordo message find` and the console find an order.
+const CONTROL_ID_FIELD: &str = "MSH-10";
+
 /// With a story, one interface waits for a person if an order fails, and on another only the orders of its patient do.
 fn interface_config(index: usize, has_story: bool) -> proto::InterfaceConfig {
     let stages = DEMO_STAGES.map(|stage| proto::StageConfig {
@@ -140,6 +143,7 @@ fn interface_config(index: usize, has_story: bool) -> proto::InterfaceConfig {
         destinations: destinations.into(),
         on_failure: (has_story && index == SURGERY).then_some(hold),
         hold_key: has_story && index == WARDS,
+        indexed_headers: vec![CONTROL_ID_FIELD.to_owned()],
         ..Default::default()
     }
 }
@@ -173,6 +177,12 @@ fn gateway_config(labs: &[Vec<Lab>], has_story: bool, mllp: Option<&MllpTls>) ->
         tls: mllp.map(|mllp| mllp.listen.clone()).unwrap_or_default(),
         ..ListenConfig::new(free, name)
     });
+    for listen in &mut listen {
+        listen
+            .messages
+            .headers
+            .extend(KeyField::parse(CONTROL_ID_FIELD));
+    }
     if has_story {
         listen[WARDS].messages.key = KeyField::parse(PATIENT_FIELD);
     }
