@@ -3,9 +3,12 @@
 use anyhow::Result;
 use chrono::{DateTime, SecondsFormat};
 use ordo_cli_support::output::Row;
-use ordo_client::proto::{AccountForMessagesRequest, DestinationAccount};
+use ordo_client::proto::{
+    AccountForInterfacesRequest, AccountForMessagesRequest, DestinationAccount,
+};
 use ordo_client::{Admin, proto};
 use serde::Serialize;
+use tonic::Code;
 use utoipa::ToSchema;
 
 use super::{AuditCursor, time};
@@ -164,27 +167,100 @@ impl Account {
                 stale_ok: false,
             };
             let part = admin.account_for_messages(request).await?;
-            if account.from == 0 {
-                account.from = part.from_sequence;
-            }
-            if account.missing == 0 {
-                account.missing = part.missing_sequence;
-            }
-            account.looked_at += (part.through_sequence + 1).saturating_sub(part.from_sequence);
-            account.last = part.through_sequence;
-            account.add(part.destinations);
             // What comes meanwhile is not followed for ever.
-            if part.through_sequence >= part.last_sequence.min(before.last_sequence) {
+            let is_last = part.through_sequence >= part.last_sequence.min(before.last_sequence);
+            account.add_part(part);
+            if is_last {
                 break;
             }
         }
-        let after = admin.get_interface(name).await?;
+        account.set_counters(&before, &admin.get_interface(name).await?);
+        Ok(account)
+    }
+
+    /// Accounts for all interfaces with a prefix, by name. `progress` gets the number that are done, and the total.
+    pub async fn of_all(
+        admin: &Admin,
+        prefix: &str,
+        mut progress: impl FnMut(u64, u64),
+    ) -> Result<Vec<Self>> {
+        let before = admin.all_interfaces(prefix).await?;
+        let (mut accounts, total) = (Vec::<Self>::new(), before.len() as u64);
+        let mut request = AccountForInterfacesRequest {
+            prefix: prefix.to_owned(),
+            cursor: String::new(),
+        };
+        loop {
+            progress(accounts.len() as u64, total);
+            let page = match admin.account_for_interfaces(request.clone()).await {
+                // Nodes of version 0.1 account for one interface at a time.
+                Err(error) if error.refusal().code == Code::Unimplemented => {
+                    accounts.clear();
+                    for interface in &before {
+                        accounts.push(Self::of(admin, &interface.name).await?);
+                        progress(accounts.len() as u64, total);
+                    }
+                    return Ok(accounts);
+                }
+                page => page?,
+            };
+            for proto::InterfaceAccount { interface, part } in page.accounts {
+                if accounts
+                    .last()
+                    .is_none_or(|last| last.interface != interface)
+                {
+                    accounts.push(Self {
+                        interface,
+                        ..Self::default()
+                    });
+                }
+                if let (Some(account), Some(part)) = (accounts.last_mut(), part) {
+                    account.add_part(part);
+                }
+            }
+            if page.next_cursor.is_empty() {
+                break;
+            }
+            request.cursor = page.next_cursor;
+        }
+        let after = admin.all_interfaces(prefix).await?;
+        for account in &mut accounts {
+            let find = |all: &[proto::Interface]| {
+                all.binary_search_by(|it| it.name.cmp(&account.interface))
+                    .ok()
+            };
+            if let (Some(first), Some(second)) = (find(&before), find(&after))
+                && before[first].interface_id == after[second].interface_id
+            {
+                account.set_counters(&before[first], &after[second]);
+            }
+        }
+        Ok(accounts)
+    }
+
+    /// Number of sequences that it accounts for.
+    pub fn sequences(&self) -> u64 {
+        self.looked_at
+    }
+
+    fn add_part(&mut self, part: proto::AccountForMessagesResponse) {
+        if self.from == 0 {
+            self.from = part.from_sequence;
+        }
+        if self.missing == 0 {
+            self.missing = part.missing_sequence;
+        }
+        self.looked_at += (part.through_sequence + 1).saturating_sub(part.from_sequence);
+        self.last = part.through_sequence;
+        self.add(part.destinations);
+    }
+
+    fn set_counters(&mut self, before: &proto::Interface, after: &proto::Interface) {
         let counts = |there: &proto::DestinationState| (there.delivered, there.skipped);
         let counters = before.destinations.iter().zip(&after.destinations);
-        account.counters = counters
+        self.counters = counters
             .map(|(before, after)| [counts(before), counts(after)])
             .collect();
-        Ok(account)
     }
 
     fn add(&mut self, part: Vec<DestinationAccount>) {

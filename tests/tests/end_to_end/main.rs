@@ -8,6 +8,7 @@ mod cli;
 mod cli_decisions;
 mod cli_exec;
 mod cli_input;
+mod cli_search;
 mod cli_update;
 mod corruption;
 mod damage;

@@ -1,6 +1,7 @@
 //! `ordo audit`: what operators did, and whether every message is accounted for.
 
 mod export;
+mod verify;
 
 use anyhow::{Result, bail};
 use ordo_client::Admin;
@@ -8,7 +9,6 @@ use ordo_client::proto::{ListAuditRowsRequest, ListAuditRowsResponse};
 use serde_json::json;
 
 use crate::args::{self, Global};
-use crate::exit::NotFound;
 use crate::output::{self, Output};
 use crate::views::{Account, AuditRow};
 
@@ -21,8 +21,9 @@ pub enum Command {
     List(List),
     /// Verify the audit trail's hash chain, and that every retained sequence is accounted for.
     ///
-    /// Exits with status 1 if a check fails. Where roles are required, this needs the role reader on all interfaces.
-    Verify(Verify),
+    /// Prints the problems and one verdict, and exits with status 1 if a check fails.
+    /// Where roles are required, this needs the role reader on all interfaces.
+    Verify(verify::Args),
     /// Print audit rows as JSON, one per line, for a SIEM or an archive.
     Export(export::Args),
     /// Show or set the time for which audit rows are kept.
@@ -47,13 +48,6 @@ pub struct List {
     after: u64,
 }
 
-#[derive(Debug, clap::Args)]
-pub struct Verify {
-    /// Check only interfaces whose names start with this prefix.
-    #[arg(default_value = "")]
-    prefix: String,
-}
-
 pub async fn run(global: &Global, command: Command) -> Result<()> {
     let (admin, output) = (global.admin()?, Output::new(global.output));
     match command {
@@ -63,30 +57,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
         }
         Command::Export(args) => export::run(&admin, args).await,
         Command::Retention(Retention { days }) => retention(&admin, output, days).await,
-        Command::Verify(verify) => {
-            let checked = admin.verify_audit_rows().await?;
-            let interfaces = admin.all_interfaces(&verify.prefix).await?;
-            if interfaces.is_empty() && !verify.prefix.is_empty() {
-                bail!(NotFound(format!(
-                    "no interface name starts with {:?}",
-                    verify.prefix
-                )));
-            }
-            let mut accounts = Vec::new();
-            for interface in interfaces {
-                accounts.push(Account::of(&admin, &interface.name).await?);
-            }
-            if let Some(number) = checked.broken {
-                bail!(
-                    "the audit trail is broken at row {number}: rows were modified or are missing"
-                );
-            }
-            tell(output, &accounts)?;
-            if output.is_json() {
-                return Ok(());
-            }
-            output::line(&format!("\n{} audit rows verified", checked.rows))
-        }
+        Command::Verify(args) => verify::run(&admin, output, args).await,
     }
 }
 

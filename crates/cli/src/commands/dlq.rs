@@ -1,25 +1,31 @@
 //! `ordo dlq`.
 
+mod across;
 mod filter;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
+use clap::ArgGroup;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::proto::{
     DeadLetterFilter, DiscardDeadLetterRequest, DiscardDeadLettersRequest,
     RedriveDeadLetterRequest, RedriveDeadLettersRequest, RedriveDeadLettersResponse,
 };
 use ordo_client::{Admin, CallError, Reason, proto};
+use ordo_model::dead_letters::Action;
 use serde_json::json;
 
-use self::filter::{Filter, Name, OF_MANY, Selection, all};
-use super::needs_reader;
+use self::filter::{Filter, Interfaces, Name, OF_MANY, Selection, all};
 use super::resolve::{Edit, edited_dead_letter};
+use super::{needs_reader, require_interfaces};
 use crate::args::Global;
+use crate::exit::UsageError;
 use crate::output::{self, Output};
 use crate::views::{DeadLetter, DeadLetterRow, RedriveRow, overtaken};
 
 /// Dead letters fetched at once for an export.
 const FETCHED_AT_ONCE: usize = 8;
+/// Dead letters listed at once for an export of many interfaces.
+const LISTED_AT_ONCE: u32 = 1_000;
 
 /// For commands that may be about another failure than the one that a person has seen.
 const OF_ANY_TURN: &str = "An unreleased message may have been redriven and failed again since you inspected it. \
@@ -28,7 +34,9 @@ const OF_ANY_TURN: &str = "An unreleased message may have been redriven and fail
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// List an interface's dead letters.
+    /// Count dead letters by stage or destination, cause and reason. Default: those of all interfaces.
+    Summary(Summary),
+    /// List the dead letters of one interface or many.
     List(List),
     /// Show a dead letter and its history.
     Show(Show),
@@ -43,13 +51,22 @@ pub enum Command {
 }
 
 #[derive(Debug, clap::Args)]
+pub struct Summary {
+    #[command(flatten)]
+    interfaces: Interfaces,
+    #[command(flatten)]
+    filter: Filter,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(group(ArgGroup::new("where").required(true).args(["interface", "prefix", "all"])))]
 pub struct List {
-    /// The interface's name.
-    interface: String,
+    #[command(flatten)]
+    interfaces: Interfaces,
     #[command(flatten)]
     filter: Filter,
     /// List only sequences after this one.
-    #[arg(long, value_name = "SEQUENCE", default_value_t = 0)]
+    #[arg(long, value_name = "SEQUENCE", default_value_t = 0, conflicts_with_all = ["prefix", "all"])]
     after: u64,
     /// Maximum number of dead letters to list. Default: all.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
@@ -76,7 +93,8 @@ pub struct Redrive {
     /// Show how the redrive would affect message order, without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Maximum number of dead letters to redrive, oldest first. Default and maximum: 10,000.
+    /// With an interface's name: maximum number of dead letters to redrive, oldest first. Default and
+    /// maximum: 10,000.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=10_000), conflicts_with = "sequence")]
     limit: Option<u32>,
 }
@@ -101,12 +119,16 @@ pub struct Discard {
     /// List what would be discarded, without changing anything.
     #[arg(long)]
     dry_run: bool,
+    /// Confirm that --all without an interface's name and without a filter discards every dead letter of the cluster.
+    #[arg(long)]
+    yes: bool,
 }
 
 #[derive(Debug, clap::Args)]
+#[command(group(ArgGroup::new("where").required(true).args(["interface", "prefix", "all"])))]
 pub struct Export {
-    /// The interface's name.
-    interface: String,
+    #[command(flatten)]
+    interfaces: Interfaces,
     #[command(flatten)]
     filter: Filter,
 }
@@ -115,17 +137,22 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
     let admin = global.admin()?;
     let output = Output::new(global.output);
     match command {
+        Command::Summary(Summary { interfaces, filter }) => {
+            across::summary(&admin, output, interfaces.with(for_reading(&filter))).await
+        }
         Command::List(list) => {
             let limit = list.limit.map_or(usize::MAX, |limit| limit as usize);
             let filter = for_reading(&list.filter);
+            let Some(interface) = &list.interfaces.interface else {
+                return across::list(&admin, output, list.interfaces.with(filter), list.limit)
+                    .await;
+            };
             let one_more = limit.saturating_add(1);
             let (mut dead_letters, withheld) =
-                all(&admin, &list.interface, &filter, list.after, one_more).await?;
+                all(&admin, interface, &filter, list.after, one_more).await?;
             if dead_letters.len() > limit {
                 dead_letters.truncate(limit);
-                output::note(&format!(
-                    "more dead letters match; the list was cut off at --limit {limit}"
-                ));
+                note_cut_off(limit);
             }
             rows(output, dead_letters, withheld)
         }
@@ -151,6 +178,14 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             redrive.selection.check()?;
             match redrive.selection.sequence {
                 Some(sequence) => redrive_one(&admin, output, redrive, sequence).await,
+                None if redrive.selection.interface.is_none() => {
+                    if redrive.limit.is_some() {
+                        bail!(UsageError("--limit needs an interface's name".to_owned()));
+                    }
+                    let selection = redrive.selection.across();
+                    across::change(&admin, output, Action::Redrive, selection, redrive.dry_run)
+                        .await
+                }
                 None => redrive_many(&admin, output, redrive).await,
             }
         }
@@ -176,6 +211,12 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
     }
 }
 
+fn note_cut_off(limit: usize) {
+    output::note(&format!(
+        "more dead letters match; the list was cut off at --limit {limit}"
+    ));
+}
+
 /// Converts the filter of a command that changes nothing.
 fn for_reading(filter: &Filter) -> DeadLetterFilter {
     if let Some(option) = filter.blank_option() {
@@ -195,7 +236,7 @@ fn rows(output: Output, dead_letters: Vec<proto::DeadLetter>, withheld: bool) ->
 /// Names the dead letter of a selection that has a sequence.
 fn name_of(selection: Selection, sequence: u64) -> Name {
     Name {
-        interface: selection.interface,
+        interface: selection.interface.unwrap_or_default(),
         sequence,
         destination: selection.filter.destination,
     }
@@ -279,7 +320,7 @@ async fn dry_run_of_one(
 
 async fn redrive_many(admin: &Admin, output: Output, redrive: Redrive) -> Result<()> {
     let request = RedriveDeadLettersRequest {
-        interface: redrive.selection.interface,
+        interface: redrive.selection.interface.unwrap_or_default(),
         filter: Some(redrive.selection.filter.to_proto()),
         limit: redrive.limit.unwrap_or(0),
         dry_run: redrive.dry_run,
@@ -326,6 +367,22 @@ fn note_left(more: bool, being_redriven: u64, key_held: u64) {
 
 async fn discard(admin: &Admin, output: Output, discard: Discard) -> Result<()> {
     let selection = discard.selection;
+    // An unset shell variable in place of the interface's name looks the same.
+    if selection.is_everything() && !discard.dry_run && !discard.yes {
+        let text = "--all without an interface's name discards every dead letter of the cluster; name an interface, \
+                    give --prefix or a filter, or confirm with --yes";
+        bail!(UsageError(text.to_owned()));
+    }
+    if selection.interface.is_none() {
+        return across::change(
+            admin,
+            output,
+            Action::Discard,
+            selection.across(),
+            discard.dry_run,
+        )
+        .await;
+    }
     let Some(sequence) = selection.sequence else {
         return discard_many(admin, output, selection, discard.dry_run).await;
     };
@@ -361,8 +418,9 @@ async fn discard_many(
     selection: Selection,
     dry_run: bool,
 ) -> Result<()> {
+    let interface = selection.interface.unwrap_or_default();
     let request = DiscardDeadLettersRequest {
-        interface: selection.interface.clone(),
+        interface: interface.clone(),
         filter: Some(selection.filter.to_proto()),
         limit: 0,
         dry_run,
@@ -380,7 +438,6 @@ async fn discard_many(
             more.with_context(|| format!("failed after discarding {discarded} dead letters"))?;
         discarded += answer.dead_letters.len();
     }
-    let interface = selection.interface;
     let object = json!({ "interface": interface, "discarded": discarded });
     output.done(
         &format!("discarded {discarded} dead letters of {interface}"),
@@ -391,15 +448,45 @@ async fn discard_many(
 }
 
 async fn export(admin: &Admin, output: Output, export: Export) -> Result<()> {
-    let interface = export.interface.as_str();
-    let filter = for_reading(&export.filter);
-    let (found, withheld) = all(admin, interface, &filter, 0, usize::MAX).await?;
-    let denied = || needs_reader("exporting dead letters");
-    if withheld {
-        return Err(denied());
+    let selection = export.interfaces.with(for_reading(&export.filter));
+    if !selection.interface.is_empty() {
+        let (found, withheld) = all(
+            admin,
+            &selection.interface,
+            &selection.filter,
+            0,
+            usize::MAX,
+        )
+        .await?;
+        if withheld {
+            return Err(denied());
+        }
+        let found = found.into_iter().map(|it| DeadLetterRow::new(it, false));
+        return export_each(admin, output, found).await;
     }
+    require_interfaces(admin, &selection.prefix).await?;
+    let mut cursor = String::new();
+    loop {
+        let page = selection.page(admin, &cursor, LISTED_AT_ONCE, 1).await?;
+        export_each(admin, output, page.dead_letters).await?;
+        if page.next_cursor.is_empty() {
+            return Ok(());
+        }
+        cursor = page.next_cursor;
+    }
+}
+
+fn denied() -> anyhow::Error {
+    needs_reader("exporting dead letters")
+}
+
+async fn export_each(
+    admin: &Admin,
+    output: Output,
+    found: impl IntoIterator<Item = DeadLetterRow>,
+) -> Result<()> {
     let fetched = stream::iter(found).map(async |found| {
-        let fetched = admin.get_dead_letter(interface, found.sequence, &found.destination);
+        let fetched = admin.get_dead_letter(&found.interface, found.sequence, &found.destination);
         match fetched.await {
             Ok(dead_letter) if dead_letter.withheld => Err(denied()),
             Ok(dead_letter) => Ok(Some(dead_letter)),
@@ -453,6 +540,9 @@ mod tests {
             "redrive RAD --all --dry-run",
             "discard RAD --cause delivery_rejected --older-than 7d",
             "discard RAD --key hex:ff --reason PID-3",
+            "redrive RAD --group 0123456789ab",
+            "redrive --prefix lab/",
+            "discard --all --group 0123456789ab --dry-run",
         ] {
             assert!(is_enough(line), "{line}");
         }
@@ -471,6 +561,12 @@ mod tests {
             "redrive RAD --cause bad_luck",
             "discard RAD --older-than long",
             "edit RAD 7",
+            "redrive --group 0123456789ab",
+            "redrive RAD --prefix lab/",
+            "discard --prefix=",
+            "discard  --all",
+            "list",
+            "list --all --after 3",
         ] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }

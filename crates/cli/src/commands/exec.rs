@@ -46,13 +46,16 @@ const BACKGROUND_CHECK_EVERY: Duration = Duration::from_millis(200);
 /// Makes the shell wait for a line feed, which is sent once the guard knows its process group.
 const GATE: &str = "read -r _ || exit; ";
 const HEADER_PREFIX: &str = "ORDO_HEADER_";
+/// Headers of the W3C trace context, and the variables in which OpenTelemetry expects them.
+const TRACE_VARIABLES: [&str; 2] = ["TRACEPARENT", "TRACESTATE"];
 /// Characters of a `defer` line that a reason quotes.
 const QUOTED_MAX: usize = 40;
 
 /// What the help of `--exec` says for workers and consumers alike.
 pub const HELP: &str = "Each header is passed as ORDO_HEADER_<NAME>, with the name in upper case and every \
                         character other than a letter or digit replaced by _. ORDO_HEADERS contains all headers as \
-                        a JSON object. To split an order into its items, pipe the payload to `ordo order \
+                        a JSON object. The headers traceparent and tracestate are also passed as TRACEPARENT and \
+                        TRACESTATE. To split an order into its items, pipe the payload to `ordo order \
                         unpack`. The program does not inherit ORDO_TOKEN; if it calls the cluster, give it a \
                         token file or a context.\n\n\
                         The exit status takes effect when the program exits, even if a background process keeps \
@@ -190,6 +193,15 @@ impl Exec {
         }
         command.env_remove(TOKEN_VARIABLE);
         command.envs(header_variables(headers));
+        for variable in TRACE_VARIABLES {
+            let is_it =
+                |it: &&Header| it.name.eq_ignore_ascii_case(variable) && !it.value.contains('\0');
+            // This process's own context is not that of the message.
+            match headers.iter().find(is_it) {
+                Some(header) => command.env(variable, &header.value),
+                None => command.env_remove(variable),
+            };
+        }
         command.envs(variables.iter().map(|(name, value)| (name, value)));
         command
             .stdin(Stdio::piped())

@@ -1,14 +1,18 @@
 //! `ordo message`.
 
+mod search;
+
 use std::time::Duration;
 
-use anyhow::Result;
-use ordo_client::proto::{self, FindMessagesRequest};
+use anyhow::{Result, bail};
+use ordo_client::proto::{self, FindMessagesRequest, ReadMessageRequest, SearchMessagesRequest};
 use ordo_client::{Admin, Bytes, MessageSelector, Uuid};
+use ordo_model::search::MessageContents;
 
 use super::needs_reader;
 use crate::args::{self, Global};
-use crate::output::Output;
+use crate::exit::UsageError;
+use crate::output::{self, Output};
 use crate::values;
 use crate::views::{HistoryRow, Message, MessageRow};
 
@@ -16,16 +20,48 @@ use crate::views::{HistoryRow, Message, MessageRow};
 pub enum Command {
     /// Show a message's status and history: stages, attempts, reasons and times.
     Show(Show),
-    /// Find messages by id, key, header or time.
+    /// Find messages by control id, key, header, id, sequence or time, in one interface or many.
     Find(Find),
+    /// Print the payload of a message that is unfinished, a dead letter, or kept after its delivery.
+    ///
+    /// Needs the role reader, and is audited. With table output it prints only the payload, byte for byte unless the
+    /// output is a terminal; JSON output also has the key and the headers.
+    Read(Read),
     /// Show the combined history of a message and its copies, created by redrives, resends and resolved key holds.
     History(Show),
 }
 
 #[derive(Debug, clap::Args)]
-pub struct Find {
+pub struct Read {
     /// The interface's name.
     interface: String,
+    /// The message's sequence.
+    #[arg(value_parser = clap::value_parser!(u64).range(1..))]
+    sequence: u64,
+    /// Print the version for this destination, if the message was edited for it alone.
+    #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
+    destination: Option<String>,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(
+    override_usage = "ordo message find [OPTIONS] <INTERFACE> [TEXT]\n       \
+                            ordo message find [OPTIONS] <--prefix <PREFIX>|--all> [TEXT]"
+)]
+pub struct Find {
+    /// The interface's name. Omit it with --prefix or --all.
+    #[arg(value_parser = args::not_blank, required_unless_present_any = ["prefix", "all"])]
+    interface: Option<String>,
+    /// Match this text as control id (MSH-10), key, value of an indexed header, message id or sequence. Without the
+    /// role reader, only ids and sequences are searched.
+    #[arg(value_parser = args::not_blank, conflicts_with_all = ["prefix", "all"])]
+    text: Option<String>,
+    /// Search the interfaces whose names start with this prefix.
+    #[arg(long, value_parser = args::not_blank, conflicts_with = "all")]
+    prefix: Option<String>,
+    /// Search all interfaces.
+    #[arg(long)]
+    all: bool,
     /// Match this message id. Older messages are found only if the interface has --index-ids.
     #[arg(long, value_name = "UUID", conflicts_with_all = ["key", "header"])]
     id: Option<Uuid>,
@@ -42,8 +78,11 @@ pub struct Find {
     #[arg(long, value_name = "TIME", value_parser = values::span)]
     older_than: Option<Duration>,
     /// List only sequences after this one.
-    #[arg(long, value_name = "SEQUENCE", default_value_t = 0)]
+    #[arg(long, value_name = "SEQUENCE", default_value_t = 0, conflicts_with_all = ["text", "prefix", "all", "cursor"])]
     after: u64,
+    /// Continue a search for a text, or of many interfaces, where it was cut off.
+    #[arg(long, value_parser = args::not_blank)]
+    cursor: Option<String>,
     /// Maximum number of messages to list, up to 1,000.
     #[arg(long, value_name = "COUNT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1_000))]
     limit: u32,
@@ -82,6 +121,22 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 answer.message.unwrap_or_default(),
                 answer.withheld,
             ))
+        }
+        Command::Read(read) => {
+            let request = ReadMessageRequest {
+                interface: read.interface,
+                sequence: read.sequence,
+                destination: read.destination.unwrap_or_default(),
+                payload_bytes_max: 0,
+            };
+            let contents = admin.read_message(request).await?;
+            match output.is_json() {
+                true => output.done("", &MessageContents::from(contents)),
+                false => output::payload(&contents.payload),
+            }
+        }
+        Command::Find(find) if find.is_search() => {
+            search::run(&admin, output, find.search()?).await
         }
         Command::Find(find) => {
             let (messages, more) = found(&admin, find.request()).await?;
@@ -142,11 +197,47 @@ pub async fn found(
 }
 
 impl Find {
+    /// Returns true if it needs the search of version 0.2.
+    fn is_search(&self) -> bool {
+        self.is_across() || self.text.is_some() || self.cursor.is_some()
+    }
+
+    fn is_across(&self) -> bool {
+        self.all || self.prefix.is_some()
+    }
+
+    fn search(mut self) -> Result<SearchMessagesRequest> {
+        // Without an interface's name, the text is the first argument.
+        let text = match self.is_across() {
+            true => self.interface.take(),
+            false => self.text.take(),
+        };
+        if text.is_some() && (self.id.is_some() || self.key.is_some() || self.header.is_some()) {
+            bail!(UsageError(
+                "give only one of TEXT, --id, --key and --header".to_owned()
+            ));
+        }
+        let (prefix, cursor) = (self.prefix.take(), self.cursor.take());
+        let request = self.request();
+        Ok(SearchMessagesRequest {
+            prefix: prefix.unwrap_or_default(),
+            interface: request.interface,
+            text: text.unwrap_or_default(),
+            message_id: request.message_id,
+            key: request.key,
+            header: request.header,
+            accepted_from_ms: request.accepted_from_ms,
+            accepted_before_ms: request.accepted_before_ms,
+            limit: request.limit,
+            cursor: cursor.unwrap_or_default(),
+        })
+    }
+
     fn request(self) -> FindMessagesRequest {
         let now = super::now();
         let id = self.id.map(|id| Bytes::copy_from_slice(id.as_bytes()));
         FindMessagesRequest {
-            interface: self.interface,
+            interface: self.interface.unwrap_or_default(),
             message_id: id.unwrap_or_default(),
             key: self.key.unwrap_or_default(),
             header: self.header,

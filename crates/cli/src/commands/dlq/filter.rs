@@ -7,7 +7,9 @@ use bytes::Bytes;
 use clap::ValueEnum;
 use ordo_client::proto::{DeadLetter, DeadLetterCause, DeadLetterFilter, ListDeadLettersRequest};
 use ordo_client::{Admin, proto};
+use ordo_model::dead_letters;
 
+use crate::args;
 use crate::commands::{needs_reader, now};
 use crate::exit::UsageError;
 use crate::values;
@@ -36,6 +38,34 @@ pub struct Filter {
     /// Match reasons that contain this text, ignoring case.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
+    /// Match this group of dead letters with the same reason, as shown by `ordo dlq summary` and `ordo status`.
+    #[arg(long, value_name = "ID", value_parser = args::not_blank)]
+    group: Option<String>,
+}
+
+/// One interface, or many.
+#[derive(Debug, clap::Args)]
+pub struct Interfaces {
+    /// The interface's name.
+    #[arg(value_parser = args::not_blank, conflicts_with_all = ["prefix", "all"])]
+    pub interface: Option<String>,
+    /// Select the interfaces whose names start with this prefix.
+    #[arg(long, value_parser = args::not_blank, conflicts_with = "all")]
+    prefix: Option<String>,
+    /// Select all interfaces.
+    #[arg(long)]
+    all: bool,
+}
+
+impl Interfaces {
+    /// Their dead letters that fit a filter.
+    pub fn with(self, filter: DeadLetterFilter) -> dead_letters::Selection {
+        dead_letters::Selection {
+            prefix: self.prefix.unwrap_or_default(),
+            interface: self.interface.unwrap_or_default(),
+            filter,
+        }
+    }
 }
 
 /// Causes of a failure.
@@ -104,27 +134,31 @@ impl Filter {
             failed_before_ms: values::ago(now, self.older_than),
             key: self.key.clone().unwrap_or_default(),
             reason: self.reason.clone().unwrap_or_default(),
-            ..DeadLetterFilter::default()
+            group: self.group.clone().unwrap_or_default(),
+            through_sequence: 0,
         }
     }
 }
 
 /// Options that select many dead letters.
-pub const OF_MANY: [&str; 7] = [
+pub const OF_MANY: [&str; 9] = [
     "stage",
     "cause",
     "older_than",
     "newer_than",
     "key",
     "reason",
+    "group",
+    "prefix",
     "all",
 ];
 
 /// One dead letter, or all that fit.
 #[derive(Debug, clap::Args)]
 pub struct Selection {
-    /// The interface's name.
-    pub interface: String,
+    /// The interface's name. Without it, --prefix or --all selects many interfaces.
+    #[arg(value_parser = args::not_blank, required_unless_present_any = ["prefix", "all"])]
+    pub interface: Option<String>,
     /// The message's sequence. If omitted, the command applies to every dead letter that matches all given filters.
     /// With a sequence, --destination is needed only if several destinations rejected the message.
     #[arg(
@@ -143,7 +177,10 @@ pub struct Selection {
     pub turn: Option<u32>,
     #[command(flatten)]
     pub filter: Filter,
-    /// Select all dead letters of the interface.
+    /// Select the interfaces whose names start with this prefix.
+    #[arg(long, value_parser = args::not_blank, conflicts_with = "interface")]
+    prefix: Option<String>,
+    /// Select all dead letters of the interface, or, without an interface's name, all interfaces.
     #[arg(long)]
     all: bool,
 }
@@ -156,13 +193,28 @@ impl Selection {
                 "{option} is empty; give it a value, or use --all alone for all dead letters of the interface"
             )));
         }
-        let none = self.sequence.is_none() && self.filter == Filter::default();
+        let none =
+            self.sequence.is_none() && self.prefix.is_none() && self.filter == Filter::default();
         match none && !self.all {
             true => Err(UsageError(
                 "specify a sequence, a filter, or --all for all dead letters of the interface"
                     .to_owned(),
             )),
             false => Ok(()),
+        }
+    }
+
+    /// Returns true if it is every dead letter of every interface.
+    pub fn is_everything(&self) -> bool {
+        self.interface.is_none() && self.prefix.is_none() && self.filter == Filter::default()
+    }
+
+    /// What it selects without an interface's name.
+    pub fn across(&self) -> dead_letters::Selection {
+        dead_letters::Selection {
+            prefix: self.prefix.clone().unwrap_or_default(),
+            interface: String::new(),
+            filter: self.filter.to_proto(),
         }
     }
 }
