@@ -189,6 +189,9 @@ impl InterfaceContext<'_> {
         let id = self.interface.id;
         let terms = self.terms_of(&command);
         self.index(sequence, terms);
+        if self.level >= FeatureLevel::V3 {
+            self.interface.activity.accepted_at = self.clock.wall_time;
+        }
         let (count, bytes) = (command.headers.len(), header_bytes(&command.headers));
         let payload_bytes = command.payload.len();
         let payload = PayloadRow {
@@ -285,6 +288,7 @@ impl InterfaceContext<'_> {
         }
         interface.slots.push_back(slot);
         interface.last_sequence = sequence;
+        self.timings.accepted += 1;
         interface.index_id(message_id, sequence);
         interface.dirty.appended += 1;
         interface.dirty.touched = sequence;

@@ -55,6 +55,7 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AdminService/ListInterfaces", ANY_ROLE),
     ("/ordo.v1.AdminService/CreateInterface", OPERATOR),
     ("/ordo.v1.AdminService/UpdateInterface", OPERATOR),
+    ("/ordo.v1.AdminService/ChangeInterfaces", OPERATOR),
     ("/ordo.v1.AdminService/RepairInterface", OPERATOR),
     ("/ordo.v1.AdminService/ReleaseInterfaces", OPERATOR),
     ("/ordo.v1.AdminService/DeleteInterface", Permission::Interfaces(&[Admin])),
@@ -88,6 +89,12 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AdminService/MarkReceived", OPERATOR),
     ("/ordo.v1.AdminService/ResumeDelivery", Permission::Interfaces(&[Operator, Consumer])),
     ("/ordo.v1.AdminService/NoteDelivery", Permission::Interfaces(&[Consumer])),
+
+    ("/ordo.v1.StatusService/ListProblems", VIEWER),
+    ("/ordo.v1.StatusService/QueryInterfaces", VIEWER),
+    ("/ordo.v1.StatusService/ListClients", VIEWER),
+    ("/ordo.v1.StatusService/GetPipeline", VIEWER),
+    ("/ordo.v1.StatusService/GetActivity", Permission::Cluster(Viewer)),
 
     (STATUS, ANY_ROLE),
     ("/ordo.v1.AdminService/TransferLeadership", Permission::Cluster(Operator)),

@@ -23,6 +23,7 @@ mod search;
 mod secure;
 mod secure_streams;
 mod slow_reader;
+mod status;
 mod watch;
 mod work;
 

@@ -33,6 +33,10 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
         &[Producer, Viewer, Reader, Operator],
         "Watch ListOrders GetProducerSequence",
     ),
+    (
+        &[Viewer, Reader, Operator],
+        "ListProblems QueryInterfaces ListClients GetPipeline GetActivity",
+    ),
     (&ROLES, "GetInterface ListInterfaces GetClusterStatus"),
     (
         &[Viewer, Reader, Operator],
@@ -43,7 +47,7 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
         &[Operator],
         "CreateInterface UpdateInterface RepairInterface DiscardDeadLetter DiscardDeadLetters RedriveDeadLetter \
          RedriveDeadLetters ResolveMessage ResolveKey CancelMessage ResendMessages SkipDelivery TransferLeadership \
-         ReclaimDisk ReleaseInterfaces MarkReceived",
+         ReclaimDisk ReleaseInterfaces MarkReceived ChangeInterfaces",
     ),
     (
         &[],
@@ -240,6 +244,8 @@ async fn no_role_reaches_or_learns_of_an_interface_outside_its_scope() {
                     }
                 };
                 let listed = match method.name.as_str() {
+                    // It names interfaces in its items, which its own tests cover.
+                    "ChangeInterfaces" => response.len(),
                     "ListInterfaces" => v1::ListInterfacesResponse::decode(response)
                         .unwrap()
                         .interfaces
@@ -254,6 +260,17 @@ async fn no_role_reaches_or_learns_of_an_interface_outside_its_scope() {
                         .unwrap()
                         .rows
                         .len(),
+                    "ListProblems" => {
+                        let response = v1::ListProblemsResponse::decode(response).unwrap();
+                        (response.total + response.totals.unwrap().interfaces) as usize
+                    }
+                    "QueryInterfaces" => {
+                        v1::QueryInterfacesResponse::decode(response).unwrap().total as usize
+                    }
+                    // Consumers are counted by their subscriptions within the scope.
+                    "ListClients" => {
+                        v1::ListClientsResponse::decode(response).unwrap().consumers as usize
+                    }
                     // Any role needs it to find the leader.
                     "GetClusterStatus" => 0,
                     _ => panic!("{call} was served"),
