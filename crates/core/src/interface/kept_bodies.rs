@@ -58,7 +58,8 @@ impl KeptBodies {
 
 impl Interface {
     /// True while a body is stored, if it ever was: something needs it, or it is kept for a while.
-    pub(crate) fn has_body(&self, body: BodyId) -> bool {
+    #[must_use]
+    pub fn has_body(&self, body: BodyId) -> bool {
         let origin = body.origin();
         origin > self.bodies_forgotten_through
             || self.kept_bodies.get(origin).is_some()

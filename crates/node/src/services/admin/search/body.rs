@@ -46,7 +46,15 @@ pub(super) async fn read(
         Ok::<_, StoreError>(body.map(|body| (location, body)))
     };
     let read = reader.read_store(read).await?;
-    let (location, mut body) = read.map_err(|error| store_failed(&error))?.ok_or_else(|| {
+    let mut read = read.map_err(|error| store_failed(&error))?;
+    if let Some(body) = read.as_ref().map(|(location, _)| location.body) {
+        // The cache may still have a body that is no longer kept.
+        let is_kept = reader.read_interface(name, true, move |there, _| there.has_body(body));
+        if !is_kept.await? {
+            read = None;
+        }
+    }
+    let (location, mut body) = read.ok_or_else(|| {
         let kept = match hours {
             0 => "keeps no payloads of finished messages".to_owned(),
             hours => format!("keeps those of finished messages for {hours} h"),
