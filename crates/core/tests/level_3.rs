@@ -1,7 +1,8 @@
 //! What feature level 3 corrects about order, ids and payloads (see `state_machine::scenario` for the language).
 
-use ordo_core::{DestinationNumber, Sequence};
-use ordo_test_support::state_machine::scenario::{play, run};
+use ordo_core::{Activity, DestinationNumber, Sequence, WallTime};
+use ordo_test_support::state_machine::scenario::{play, play_on, run};
+use std::time::Duration;
 
 #[test]
 fn a_bulk_redrive_is_in_order_of_origin() {
@@ -187,4 +188,64 @@ fn a_checkpoint_moves_at_once_and_what_follows_from_it_continues() {
         continue                        -> done
         slot 3                          -> finished
     ");
+}
+
+#[test]
+fn the_last_activity_is_kept_from_level_3_and_ignores_duplicates_and_skips() {
+    let mut scenario = play(
+        "
+        interface lab                   -> version 1
+        grant default                   -> epoch 1 after 0
+        ingest a                        -> 1
+        ack default 1                   -> checkpoint 1
+    ",
+    );
+    assert_eq!(scenario.interface().activity, Activity::default());
+    play_on(
+        &mut scenario,
+        "
+        raise                           -> done
+        ingest b                        -> 2
+        ingest c                        -> 3
+    ",
+    );
+    let accepted_at = scenario.bench.state.wall_time();
+    play_on(
+        &mut scenario,
+        "
+        time +1000
+        ack default 2                   -> checkpoint 2
+        time +1000
+        ingest c                        -> 3 again
+        refused default 3               -> checkpoint 3
+    ",
+    );
+    let expected = Activity {
+        accepted_at,
+        delivered_at: WallTime(accepted_at.0 + 1_000),
+        ..Activity::default()
+    };
+    assert_eq!(scenario.interface().activity, expected);
+}
+
+#[test]
+fn silence_counts_from_the_last_message_or_from_when_messages_became_possible() {
+    let mut scenario = play("raise -> done\ninterface lab -> version 1");
+    // Each command comes 10 s after the one before it, and the alarm is read 5 s after it.
+    for (line, silent_seconds) in [
+        ("ingest a -> 1", None),
+        ("update version=1 silence=5000 -> version 2", Some(5)),
+        ("update version=2 silence=16000 -> version 3", None),
+        ("update version=3 silence=5000 -> version 4", Some(25)),
+        ("ingest b -> 2", Some(5)),
+        ("update version=4 silence=5000 paused -> version 5", None),
+        ("update version=5 silence=5000 -> version 6", Some(5)),
+        ("restore 2 -> done", None),
+        ("release ingest delivery -> released 1", Some(5)),
+    ] {
+        play_on(&mut scenario, &format!("time +10000\n{line}"));
+        let now = WallTime(scenario.bench.state.wall_time().0 + 5_000);
+        let expected = silent_seconds.map(Duration::from_secs);
+        assert_eq!(scenario.interface().silent_for(now), expected, "{line}");
+    }
 }

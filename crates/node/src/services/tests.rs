@@ -6,6 +6,7 @@ mod access;
 mod admin;
 mod all_the_way;
 mod backup;
+mod change_interfaces;
 mod damage;
 mod delivery;
 mod disclosure;

@@ -6,7 +6,7 @@
 //!                                               backoff_max= delivery_attempts= dedup= letters= letter_bytes= as=
 //!                                               on_failure= delivery_on_failure= (skip, halt, hold:MS, hold:MS:halt)
 //!                                               halt_after= keep_payload= backlog= deadline= pause_max= hold_key paused
-//!                                               keep_records= index=header,.. index_ids
+//!                                               keep_records= index=header,.. index_ids silence=
 //! ingest a [payload=..] [by=producer:number] [session=number:heard] [headers=k:v,..] [key=..]
 //! refuse a by=producer:number                   renumber PRODUCER FROM TO
 //! complete|retry|reject|filter|lose SEQUENCE STAGE [turn=..] [payload=..] [headers=k:v,..] [for=his] [jitter=..] [key=..]

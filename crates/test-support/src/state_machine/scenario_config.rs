@@ -49,6 +49,7 @@ pub fn config(words: &Words<'_>) -> InterfaceConfig {
         .unwrap_or(config.keep_record_hours);
     config.indexed_headers = words.list("index").into_iter().map(str::to_owned).collect();
     config.index_message_ids = words.has("index_ids");
+    config.silence_ms = words.value_number("silence").unwrap_or(0);
     config.backlog = words.value_number("backlog").unwrap_or(config.backlog);
     config.hold_key = words.has("hold_key");
     config.paused = words.has("paused");

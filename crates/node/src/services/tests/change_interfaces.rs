@@ -1,0 +1,138 @@
+//! Many changes of interfaces in one call, and the silence alarm.
+
+use super::secure::{SecureNode, User, failure, grant};
+use super::*;
+use v1::interface_change::Change;
+
+fn create(name: &str, window: u32) -> Change {
+    Change::Create(v1::CreateInterfaceRequest {
+        name: name.to_owned(),
+        config: Some(v1::InterfaceConfig {
+            window,
+            ..Default::default()
+        }),
+    })
+}
+
+fn update(name: &str, config_version: u64) -> Change {
+    Change::Update(v1::UpdateInterfaceRequest {
+        name: name.to_owned(),
+        config_version,
+        ..Default::default()
+    })
+}
+
+fn delete(name: &str) -> Change {
+    Change::Delete(v1::DeleteInterfaceRequest {
+        name: name.to_owned(),
+        discard: false,
+    })
+}
+
+async fn call(
+    user: &User,
+    changes: Vec<Change>,
+    dry_run: bool,
+) -> Result<Vec<(Reason, u64)>, tonic::Status> {
+    let changes = changes
+        .into_iter()
+        .map(|it| v1::InterfaceChange { change: Some(it) });
+    let request = v1::ChangeInterfacesRequest {
+        changes: changes.collect(),
+        dry_run,
+    };
+    let response = user.admin().change_interfaces(request).await?.into_inner();
+    Ok(response
+        .results
+        .iter()
+        .map(|it| (it.reason(), it.config_version))
+        .collect())
+}
+
+#[tokio::test]
+async fn each_change_has_its_own_result_and_audit_row_as_a_dry_run_predicts() {
+    let secure = SecureNode::start().await;
+    for name in ["taken", "changed", "stale", "old"] {
+        secure.create(name, v1::InterfaceConfig::default()).await;
+    }
+    let changes = vec![
+        create("new", 5),
+        create("taken", 5),
+        create("invalid", u32::MAX),
+        update("changed", 1),
+        update("stale", 9),
+        update("missing", 1),
+        delete("old"),
+    ];
+    let expected = [
+        (Reason::Unspecified, 1),
+        (Reason::InterfaceExists, 0),
+        (Reason::InvalidField, 0),
+        (Reason::Unspecified, 2),
+        (Reason::ConfigVersion, 0),
+        (Reason::UnknownInterface, 0),
+        (Reason::Unspecified, 0),
+    ];
+    let predicted = call(&secure.root, changes.clone(), true).await.unwrap();
+    assert_eq!(predicted, expected.map(|(reason, _)| (reason, 0)));
+    assert_eq!(call(&secure.root, changes, false).await.unwrap(), expected);
+    for (action, count, name) in [
+        ("create", 5, "new"),
+        ("update", 1, "changed"),
+        ("delete", 1, "old"),
+    ] {
+        let rows = secure.audit_rows(action).await;
+        assert_eq!((rows.len(), &*rows[count - 1].interface), (count, name));
+    }
+    secure.stop().await;
+}
+
+#[tokio::test]
+async fn a_call_with_a_missing_role_or_an_invalid_list_changes_nothing() {
+    let secure = SecureNode::start().await;
+    let user = secure
+        .user("lab", &[grant(v1::Role::Operator, "lab/")])
+        .await;
+    let numbered = |count| {
+        (0..count)
+            .map(|number| create(&format!("lab/{number}"), 0))
+            .collect::<Vec<_>>()
+    };
+    for (others, reason) in [
+        (vec![create("rad/a", 0)], Reason::PermissionDenied),
+        (vec![delete("lab/b")], Reason::PermissionDenied),
+        (vec![update("lab/a", 1)], Reason::InvalidField),
+        (numbered(1_000), Reason::InvalidField),
+    ] {
+        let changes = [vec![create("lab/a", 0)], others].concat();
+        assert_eq!(failure(call(&user, changes, false).await).reason, reason);
+    }
+    assert!(secure.audit_rows("create").await.is_empty());
+    let created = call(&user, numbered(300), false).await.unwrap();
+    assert_eq!(created, [(Reason::Unspecified, 1); 300]);
+    secure.stop().await;
+}
+
+#[tokio::test]
+async fn an_idle_interface_becomes_silent_by_the_clock_of_the_node() {
+    let secure = SecureNode::start().await;
+    let config = v1::InterfaceConfig {
+        silence_ms: Some(60_000),
+        ..Default::default()
+    };
+    secure.create("lab", config).await;
+    secure.advance(Duration::from_secs(90));
+    let request = v1::ExplainInterfaceRequest {
+        interface: "lab".to_owned(),
+    };
+    let explained = secure.root.admin().explain_interface(request).await;
+    let explained = explained.unwrap().into_inner();
+    assert!(explained.interface.unwrap().silent_for_ms >= 60_000);
+    let is_told = |it: &String| it.starts_with("the interface is silent");
+    assert!(
+        explained.sentences.iter().any(is_told),
+        "{:?}",
+        explained.sentences
+    );
+    secure.stop().await;
+}
