@@ -68,6 +68,14 @@ pub struct Interface {
     pub indexed_headers: Vec<String>,
     /// True if messages can be found by id for as long as their records are kept.
     pub index_message_ids: bool,
+    /// It expects a message at least this often; 0 if it has no silence alarm.
+    pub silence_ms: u64,
+    /// While its silence alarm is raised, the time for which it has waited for a message; otherwise 0.
+    pub silent_for_ms: u64,
+    /// When it last accepted a new message, in milliseconds since 1970; 0 if that is not known.
+    pub last_accepted_ms: u64,
+    /// When a destination last acknowledged a message, in milliseconds since 1970; 0 if that is not known.
+    pub last_delivered_ms: u64,
     /// The last sequence that was assigned.
     pub last_sequence: u64,
     /// All sequences through this one are released.
@@ -173,6 +181,10 @@ impl From<proto::Interface> for Interface {
             keep_record_hours: config.keep_record_hours,
             indexed_headers: config.indexed_headers,
             index_message_ids: config.index_message_ids,
+            silence_ms: config.silence_ms.unwrap_or(0),
+            silent_for_ms: wire.silent_for_ms,
+            last_accepted_ms: wire.last_accepted_ms,
+            last_delivered_ms: wire.last_delivered_ms,
             last_sequence: wire.last_sequence,
             watermark: wire.watermark,
             failed: wire.failed,
@@ -280,6 +292,21 @@ pub(super) fn lines<T>(list: &[T], sentence: impl Fn(&T) -> String) -> String {
     lines.collect::<Vec<_>>().join("\n")
 }
 
+/// How long ago a time was; empty for 0.
+fn age(unix_ms: u64) -> String {
+    match unix_ms {
+        0 => String::new(),
+        _ => format!("{} ago", span(super::now_ms().saturating_sub(unix_ms))),
+    }
+}
+
+fn time_and_age(unix_ms: u64) -> String {
+    match unix_ms {
+        0 => String::new(),
+        _ => format!("{} ({})", time(unix_ms), age(unix_ms)),
+    }
+}
+
 impl Card for Interface {
     fn properties(&self) -> Vec<(&'static str, String)> {
         vec![
@@ -326,6 +353,9 @@ impl Card for Interface {
             ("keys held", unless_zero(self.held_keys)),
             ("sequences", self.sequences()),
             ("released", format!("through {}", self.watermark)),
+            ("last accepted", time_and_age(self.last_accepted_ms)),
+            ("last delivered", time_and_age(self.last_delivered_ms)),
+            ("silence alarm", self.silence_alarm()),
             ("failed", unless_zero(self.failed)),
             ("filtered", unless_zero(self.filtered)),
             ("dead letters", unless_zero(self.dead_letters)),
@@ -372,6 +402,8 @@ impl Row for InterfaceRow {
         ">released",
         ">delivered through",
         ">dead letters",
+        ">last accepted",
+        ">last delivered",
         "state",
     ];
 
@@ -394,6 +426,8 @@ impl Row for InterfaceRow {
             interface.watermark.to_string(),
             slowest.unwrap_or(0).to_string(),
             interface.dead_letters.to_string(),
+            age(interface.last_accepted_ms),
+            age(interface.last_delivered_ms),
             interface.state(),
         ]
     }
@@ -440,6 +474,16 @@ impl Interface {
         }
     }
 
+    /// Describes the silence alarm; empty if there is none.
+    pub fn silence_alarm(&self) -> String {
+        let expects = format!("expects a message every {}", span_text(self.silence_ms));
+        match (self.silence_ms, self.silent_for_ms) {
+            (0, _) => String::new(),
+            (_, 0) => expects,
+            (_, ms) => format!("raised: silent for {}, {expects}", span(ms)),
+        }
+    }
+
     /// Describes what a failure in a stage does.
     fn policy(&self) -> String {
         let mut text = self.on_failure.clone();
@@ -478,6 +522,9 @@ impl Interface {
         }
         if self.draining {
             states.push("draining".to_owned());
+        }
+        if self.silent_for_ms > 0 {
+            states.push(format!("silent for {}", span(self.silent_for_ms)));
         }
         let suspended = self.suspensions.iter();
         states.extend(suspended.map(|suspension| format!("{} suspended", suspension.stage)));
@@ -570,9 +617,32 @@ pub(super) mod tests {
         let cells = InterfaceRow(wire().into()).cells();
         assert_eq!(
             cells,
-            ["rad", "validate", "9", "8", "7", "0", "default suspended"]
+            [
+                "rad",
+                "validate",
+                "9",
+                "8",
+                "7",
+                "0",
+                "",
+                "",
+                "default suspended"
+            ]
         );
         assert_eq!(cells.len(), InterfaceRow::HEADINGS.len());
+    }
+
+    #[test]
+    fn a_silent_interface_says_for_how_long() {
+        let mut wire = wire();
+        wire.config.as_mut().unwrap().silence_ms = Some(1_800_000);
+        wire.silent_for_ms = 7_500_000;
+        let interface = Interface::from(wire);
+        assert_eq!(interface.state(), "silent for 2 h 5 min, default suspended");
+        assert_eq!(
+            interface.silence_alarm(),
+            "raised: silent for 2 h 5 min, expects a message every 30m"
+        );
     }
 
     #[test]

@@ -4,8 +4,10 @@
 pub mod access;
 pub mod audit;
 pub mod audit_cursor;
+pub mod changes;
 pub mod cluster;
 pub mod dead_letter;
+pub mod declarations;
 pub mod destination;
 pub mod explanation;
 pub mod held;
@@ -13,6 +15,7 @@ pub mod interface;
 pub mod message;
 pub mod order;
 pub mod restored;
+pub mod settings;
 mod text;
 pub mod watch;
 

@@ -1,0 +1,331 @@
+//! Changes to many interfaces: plans them from a file or an edit, checks them against the cluster, and makes them.
+
+mod report;
+
+pub use report::{Action, ChangeFailure, ChangeGroup, Report};
+
+use std::collections::BTreeMap;
+
+use ordo_client::proto::interface_change::Change;
+use ordo_client::proto::{
+    CreateInterfaceRequest, DeleteInterfaceRequest, Interface, InterfaceChange, InterfaceConfig,
+    UpdateInterfaceRequest,
+};
+use ordo_client::{Admin, CallError, Reason};
+use ordo_wire::limits::INTERFACE_CHANGES_MAX;
+
+use crate::declarations::Declaration;
+use crate::settings;
+
+/// Whether an interface accepts and processes messages.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// It does both.
+    Open,
+    /// It does neither.
+    Paused,
+    /// It only finishes those that it has.
+    Draining,
+}
+
+impl State {
+    /// Puts a configuration into this state.
+    pub fn set(self, config: &mut InterfaceConfig) {
+        config.paused = self == Self::Paused;
+        config.draining = self == Self::Draining;
+    }
+}
+
+/// What a plan may do beyond creating and updating interfaces.
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    /// Only interfaces whose names start with this are changed.
+    pub prefix: String,
+    /// Delete the interfaces that the file does not declare.
+    pub prune: bool,
+    /// Delete interfaces and remove destinations even if they have messages or dead letters.
+    pub discard: bool,
+    /// Allow updates that release messages which are held for an operator.
+    pub release_held: bool,
+}
+
+/// Changes that are yet to be made. Each update names the configuration version that it is based on, so it fails if
+/// someone else has changed the interface since.
+#[derive(Debug, Default)]
+pub struct Plan {
+    steps: Vec<Step>,
+    /// The interfaces that need no change, and the changes that are known to fail.
+    settled: Report,
+}
+
+#[derive(Debug)]
+struct Step {
+    name: String,
+    /// The line of the file that declares the interface.
+    line: Option<usize>,
+    change: Change,
+    /// What differs, for people.
+    differences: Vec<String>,
+}
+
+impl Plan {
+    /// Plans what makes the `current` interfaces those that a file declares.
+    pub fn declared(
+        declarations: Vec<Declaration>,
+        current: Vec<Interface>,
+        options: &Options,
+    ) -> Self {
+        let mut plan = Self::default();
+        let mut left: BTreeMap<_, _> = current
+            .into_iter()
+            .map(|it| (it.name.clone(), it))
+            .collect();
+        for declared in declarations {
+            let Declaration {
+                name,
+                line,
+                mut config,
+                ..
+            } = declared;
+            let Some(interface) = left.remove(&name) else {
+                plan.create(name, line, config);
+                continue;
+            };
+            if let Some(before) = &interface.config {
+                config.paused |= before.paused && !declared.names_paused;
+                config.draining |= before.draining && !declared.names_draining;
+            }
+            plan.update(interface, Some(line), config, options);
+        }
+        left.retain(|name, _| name.starts_with(&options.prefix));
+        match options.prune {
+            true => left
+                .into_values()
+                .for_each(|it| plan.delete(it, options.discard)),
+            false => plan.settled.undeclared = left.len() as u64,
+        }
+        plan
+    }
+
+    /// Plans the same edit for each of the `current` interfaces. An error of `edit` is a failure of that interface.
+    pub fn edited(
+        current: Vec<Interface>,
+        options: &Options,
+        edit: impl Fn(&mut InterfaceConfig) -> Result<(), String>,
+    ) -> Self {
+        let mut plan = Self::default();
+        for interface in current
+            .into_iter()
+            .filter(|it| it.name.starts_with(&options.prefix))
+        {
+            let mut config = interface.config.clone().unwrap_or_default();
+            let edited = edit(&mut config)
+                .and_then(|()| settings::completed(config).map_err(|error| error.to_string()));
+            match edited {
+                Ok(config) => plan.update(interface, None, config, options),
+                Err(text) => plan.settled.fail(
+                    &interface.name,
+                    None,
+                    Action::Update,
+                    Reason::InvalidField,
+                    text,
+                ),
+            }
+        }
+        plan
+    }
+
+    /// The number of changes that it asks the cluster for.
+    pub fn changes(&self) -> usize {
+        self.steps.len()
+    }
+
+    /// Asks the leader which changes it would refuse now. Nothing changes.
+    ///
+    /// # Errors
+    /// If a call fails, also for lack of a role.
+    pub async fn check(&self, admin: &Admin) -> Result<Report, CallError> {
+        self.run(admin, true, &|_| {}).await
+    }
+
+    /// Makes the changes; one that fails does not stop the others. `progress` gets the number of changes in each call
+    /// that has ended.
+    ///
+    /// # Errors
+    /// If the first call fails. If a later one does, the report has its changes and the remaining ones as failures.
+    pub async fn execute(
+        &self,
+        admin: &Admin,
+        progress: &(dyn Fn(usize) + Sync),
+    ) -> Result<Report, CallError> {
+        self.run(admin, false, progress).await
+    }
+
+    async fn run(
+        &self,
+        admin: &Admin,
+        dry_run: bool,
+        progress: &(dyn Fn(usize) + Sync),
+    ) -> Result<Report, CallError> {
+        let mut outcomes = Vec::with_capacity(self.steps.len());
+        for steps in self.steps.chunks(INTERFACE_CHANGES_MAX) {
+            let changes: Vec<_> = steps.iter().map(Step::to_proto).collect();
+            match admin.change_interfaces(changes, dry_run).await {
+                Ok(results) => {
+                    let refusals = results.into_iter().map(Result::err);
+                    outcomes.extend(refusals.map(|refusal| refusal.map(|it| (it.reason, it.text))));
+                }
+                Err(error) if dry_run || outcomes.is_empty() => return Err(error),
+                Err(error) => {
+                    let reason = error.refusal().reason;
+                    outcomes.extend(steps.iter().map(|_| Some((reason, error.to_string()))));
+                    let text = "not attempted, because an earlier call failed";
+                    outcomes.resize(self.steps.len(), Some((reason, text.to_owned())));
+                    break;
+                }
+            }
+            progress(steps.len());
+        }
+        Ok(self.report(dry_run, outcomes))
+    }
+
+    /// The report for one outcome of each step: `None`, or why it failed.
+    fn report(&self, dry_run: bool, outcomes: Vec<Option<(Reason, String)>>) -> Report {
+        let mut report = Report {
+            dry_run,
+            ..self.settled.clone()
+        };
+        let mut groups: BTreeMap<_, Vec<String>> = BTreeMap::new();
+        for (step, outcome) in self.steps.iter().zip(outcomes) {
+            let action = match step.change {
+                Change::Create(_) => Action::Create,
+                Change::Update(_) => Action::Update,
+                Change::Delete(_) => Action::Delete,
+            };
+            match outcome {
+                None => groups
+                    .entry((action, &step.differences))
+                    .or_default()
+                    .push(step.name.clone()),
+                Some((reason, text)) => report.fail(&step.name, step.line, action, reason, text),
+            }
+        }
+        for ((action, changes), interfaces) in groups {
+            report.add(ChangeGroup {
+                action,
+                changes: changes.clone(),
+                interfaces,
+            });
+        }
+        report
+            .groups
+            .sort_by_key(|it| (it.action, std::cmp::Reverse(it.interfaces.len())));
+        report
+    }
+
+    fn create(&mut self, name: String, line: usize, config: InterfaceConfig) {
+        let settings = settings::non_defaults(&config).into_iter();
+        self.steps.push(Step {
+            name: name.clone(),
+            line: Some(line),
+            differences: settings
+                .map(|(key, text)| format!("{key}: {text}"))
+                .collect(),
+            change: Change::Create(CreateInterfaceRequest {
+                name,
+                config: Some(config),
+            }),
+        });
+    }
+
+    fn update(
+        &mut self,
+        interface: Interface,
+        line: Option<usize>,
+        mut config: InterfaceConfig,
+        options: &Options,
+    ) {
+        let before = interface.config.unwrap_or_default();
+        if config == before {
+            self.settled.unchanged += 1;
+            return;
+        }
+        let mut differences = settings::differences(&before, &config);
+        let is_kept = |name: &String| config.destinations.iter().any(|it| it.name == *name);
+        if options.discard && !before.destinations.iter().all(|it| is_kept(&it.name)) {
+            differences
+                .push("discards the backlog and dead letters of removed destinations".to_owned());
+        }
+        // A node keeps the current value of an optional field that is absent.
+        config.silence_ms.get_or_insert(0);
+        for destination in &mut config.destinations {
+            destination.max_losses.get_or_insert(0);
+            destination.halt_after_failures.get_or_insert(0);
+        }
+        self.steps.push(Step {
+            name: interface.name.clone(),
+            line,
+            differences,
+            change: Change::Update(UpdateInterfaceRequest {
+                name: interface.name,
+                config_version: interface.config_version,
+                config: Some(config),
+                release_held: options.release_held,
+                discard: options.discard,
+            }),
+        });
+    }
+
+    fn delete(&mut self, interface: Interface, discard: bool) {
+        if !discard && is_in_use(&interface) {
+            let text = "it has had messages and still accepts them; drain it first".to_owned();
+            return self.settled.fail(
+                &interface.name,
+                None,
+                Action::Delete,
+                Reason::NotDrained,
+                text,
+            );
+        }
+        let is_lossy = discard && undelivered(&interface) + interface.dead_letters > 0;
+        let loss = is_lossy.then(|| "discards undelivered messages or dead letters".to_owned());
+        self.steps.push(Step {
+            name: interface.name.clone(),
+            line: None,
+            differences: loss.into_iter().collect(),
+            change: Change::Delete(DeleteInterfaceRequest {
+                name: interface.name,
+                discard,
+            }),
+        });
+    }
+}
+
+impl Step {
+    fn to_proto(&self) -> InterfaceChange {
+        InterfaceChange {
+            change: Some(self.change.clone()),
+        }
+    }
+}
+
+/// True if an interface has had messages and still accepts them. It may be empty at the moment, but deleting it would
+/// take its history away while its clients are at work.
+pub fn is_in_use(interface: &Interface) -> bool {
+    let is_closed = interface
+        .config
+        .as_ref()
+        .is_some_and(|it| it.paused || it.draining);
+    !is_closed && interface.last_sequence > 0
+}
+
+/// The number of sequences that the slowest destination has not acknowledged.
+pub fn undelivered(interface: &Interface) -> u64 {
+    let checkpoints = interface.destinations.iter().map(|it| it.checkpoint);
+    interface
+        .last_sequence
+        .saturating_sub(checkpoints.min().unwrap_or(0))
+}
+
+#[cfg(test)]
+mod tests;

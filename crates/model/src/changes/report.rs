@@ -1,0 +1,207 @@
+//! What a plan has changed, or would change.
+
+use ordo_cli_support::escape::one_line;
+use ordo_client::Reason;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::counted;
+
+/// Most groups of one action, names of a group, and failures in the text for people.
+const GROUPS_SHOWN: usize = 20;
+const NAMES_SHOWN: usize = 5;
+const FAILURES_SHOWN: usize = 20;
+
+/// The outcome of changes to many interfaces.
+#[derive(Clone, Debug, Default, Serialize, ToSchema)]
+#[schema(as = ChangeReport)]
+pub struct Report {
+    /// True if nothing was changed, and the other fields say what would happen.
+    pub dry_run: bool,
+    /// Number of created interfaces.
+    pub created: u64,
+    /// Number of updated interfaces.
+    pub updated: u64,
+    /// Number of deleted interfaces.
+    pub deleted: u64,
+    /// Number of interfaces that already had their settings.
+    pub unchanged: u64,
+    /// Number of interfaces that the file does not declare, and that were left as they are.
+    pub undeclared: u64,
+    /// Number of changes that failed.
+    pub failed: u64,
+    /// The successful changes, with equal ones together: deletions, then updates, then creations.
+    pub groups: Vec<ChangeGroup>,
+    /// The changes that failed.
+    pub failures: Vec<ChangeFailure>,
+}
+
+/// What happens to an interface.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+#[schema(as = ChangeAction)]
+pub enum Action {
+    /// It is deleted.
+    Delete,
+    /// Its settings change.
+    Update,
+    /// It is created.
+    Create,
+}
+
+/// Interfaces with the same change.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct ChangeGroup {
+    /// What happens to them.
+    pub action: Action,
+    /// The settings that differ from the previous ones, or from the defaults for new interfaces.
+    pub changes: Vec<String>,
+    /// Their names.
+    pub interfaces: Vec<String>,
+}
+
+/// A change that failed, or would fail.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct ChangeFailure {
+    /// Name of the interface.
+    pub interface: String,
+    /// The line of the file that declares it, if there is one.
+    pub line: Option<usize>,
+    /// What was to happen to it.
+    pub action: Action,
+    /// The protocol's reason, such as `REASON_NOT_DRAINED`.
+    pub reason: String,
+    /// Explanation for people.
+    pub error: String,
+}
+
+impl Report {
+    pub(super) fn add(&mut self, group: ChangeGroup) {
+        let count = match group.action {
+            Action::Delete => &mut self.deleted,
+            Action::Update => &mut self.updated,
+            Action::Create => &mut self.created,
+        };
+        *count += group.interfaces.len() as u64;
+        self.groups.push(group);
+    }
+
+    pub(super) fn fail(
+        &mut self,
+        interface: &str,
+        line: Option<usize>,
+        action: Action,
+        reason: Reason,
+        error: String,
+    ) {
+        self.failed += 1;
+        self.failures.push(ChangeFailure {
+            interface: interface.to_owned(),
+            line,
+            action,
+            reason: reason.as_str_name().to_owned(),
+            error,
+        });
+    }
+
+    /// The differences, the failures and a summary, for people. Its length does not grow with the number of interfaces.
+    pub fn text(&self) -> String {
+        let mut lines = Vec::new();
+        for groups in self.groups.chunk_by(|a, b| a.action == b.action) {
+            let (shown, others) = groups.split_at(groups.len().min(GROUPS_SHOWN));
+            for group in shown {
+                lines.push(group.heading());
+                lines.extend(group.changes.iter().map(|change| format!("    {change}")));
+            }
+            if let Some(first) = others.first() {
+                let count: usize = others.iter().map(|it| it.interfaces.len()).sum();
+                let (sign, verb) = first.action.words();
+                lines.push(format!(
+                    "{sign} {verb} {count} more with other settings; `-o json` lists all"
+                ));
+            }
+        }
+        lines.extend(
+            self.failures
+                .iter()
+                .take(FAILURES_SHOWN)
+                .map(ChangeFailure::sentence),
+        );
+        if self.failures.len() > FAILURES_SHOWN {
+            let more = self.failures.len() - FAILURES_SHOWN;
+            lines.push(format!("! and {more} more; `-o json` lists all"));
+        }
+        if !lines.is_empty() {
+            lines.push(String::new());
+        }
+        lines.push(self.summary());
+        lines
+            .iter()
+            .map(|line| one_line(line))
+            .collect::<Vec<_>>()
+            .join("\n")
+    }
+
+    /// The numbers, in one line.
+    pub fn summary(&self) -> String {
+        let counts = [
+            (self.created, "created", "to create"),
+            (self.updated, "updated", "to update"),
+            (self.deleted, "deleted", "to delete"),
+            (self.failed, "failed", "refused"),
+            (self.unchanged, "unchanged", "unchanged"),
+        ];
+        let counts = counts.into_iter().filter(|(count, ..)| *count > 0);
+        let counts = counts.map(|(count, done, planned)| {
+            format!("{count} {}", if self.dry_run { planned } else { done })
+        });
+        let counts = counts.collect::<Vec<_>>().join(", ");
+        match (self.groups.is_empty() && self.failed == 0, self.dry_run) {
+            (true, _) if counts.is_empty() => "nothing to change".to_owned(),
+            (true, _) => format!("nothing to change: {counts}"),
+            (false, true) => format!("{counts}; nothing was changed"),
+            (false, false) => counts,
+        }
+    }
+}
+
+impl Action {
+    /// Its sign in a diff, and its verb.
+    const fn words(self) -> (char, &'static str) {
+        match self {
+            Self::Delete => ('-', "delete"),
+            Self::Update => ('~', "update"),
+            Self::Create => ('+', "create"),
+        }
+    }
+}
+
+impl ChangeGroup {
+    fn heading(&self) -> String {
+        let (sign, verb) = self.action.words();
+        let count = self.interfaces.len();
+        let names = self.interfaces[..count.min(NAMES_SHOWN)].join(", ");
+        let more = match count.saturating_sub(NAMES_SHOWN) {
+            0 => String::new(),
+            more => format!(" and {more} more"),
+        };
+        format!(
+            "{sign} {verb} {}: {names}{more}",
+            counted(count as u64, "interface")
+        )
+    }
+}
+
+impl ChangeFailure {
+    fn sentence(&self) -> String {
+        let line = self
+            .line
+            .map_or_else(String::new, |line| format!(" (line {line})"));
+        format!(
+            "! cannot {} {}{line}: {}",
+            self.action.words().1,
+            self.interface,
+            self.error
+        )
+    }
+}

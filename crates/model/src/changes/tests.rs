@@ -1,0 +1,119 @@
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+use super::*;
+use crate::declarations::{Format, read};
+
+fn declarations(csv: &str) -> Vec<Declaration> {
+    read(csv.as_bytes(), Format::Csv, "").unwrap().interfaces
+}
+
+fn cluster(csv: &str) -> Vec<Interface> {
+    let interface = |it: Declaration| Interface {
+        name: it.name,
+        config: Some(it.config),
+        config_version: 7,
+        ..Default::default()
+    };
+    declarations(csv).into_iter().map(interface).collect()
+}
+
+fn text(plan: &Plan) -> String {
+    plan.report(true, vec![None; plan.changes()]).text()
+}
+
+#[test]
+fn equal_changes_are_shown_once_and_deletions_first() {
+    let current = cluster("name,stages,paused\na,check,\nb,check,true\nc,,\nold,,\n");
+    let file = declarations(
+        "name,stages,window\na,\"check,lease_ms=1m\",5\nb,\"check,lease_ms=1m\",5\nc,,\nnew,route,\n",
+    );
+    let kept = Plan::declared(file.clone(), current.clone(), &Options::default());
+    assert_eq!((kept.changes(), kept.settled.undeclared), (3, 1));
+    let options = Options {
+        prune: true,
+        ..Options::default()
+    };
+    let expected = [
+        "- delete 1 interface: old",
+        "~ update 2 interfaces: a, b",
+        "    window: 100000 → 5",
+        "    stage.check.lease_ms: 30s → 1m",
+        "+ create 1 interface: new",
+        "    stages: route",
+        "",
+        "1 to create, 2 to update, 1 to delete, 1 unchanged; nothing was changed",
+    ];
+    assert_eq!(
+        text(&Plan::declared(file, current, &options)),
+        expected.join("\n")
+    );
+}
+
+#[test]
+fn a_pause_ends_only_if_the_file_says_so() {
+    let plan = |csv| {
+        Plan::declared(
+            declarations(csv),
+            cluster("name,paused\na,true"),
+            &Options::default(),
+        )
+    };
+    assert_eq!(text(&plan("name\na")), "nothing to change: 1 unchanged");
+    assert!(text(&plan("name,paused\na,false")).contains("paused: true → false"));
+}
+
+#[test]
+fn an_omitted_optional_setting_is_switched_off_explicitly() {
+    let current = cluster("name,expect_every,destination.default.max_losses\na,1h,2");
+    let plan = Plan::declared(declarations("name\na"), current, &Options::default());
+    let Change::Update(update) = &plan.steps[0].change else {
+        panic!("not an update")
+    };
+    let config = update.config.as_ref().unwrap();
+    assert_eq!(
+        (
+            update.config_version,
+            config.silence_ms,
+            config.destinations[0].max_losses
+        ),
+        (7, Some(0), Some(0))
+    );
+}
+
+#[test]
+fn an_interface_in_use_is_pruned_only_with_discard_and_only_within_the_prefix() {
+    let mut current = cluster("name\nlab/a\nlab/used\nrad/other");
+    current[1].last_sequence = 3;
+    let plan = |discard| {
+        let options = Options {
+            prefix: "lab/".to_owned(),
+            prune: true,
+            discard,
+            ..Options::default()
+        };
+        text(&Plan::declared(
+            declarations("name\nlab/a"),
+            current.clone(),
+            &options,
+        ))
+    };
+    assert!(plan(false).starts_with("! cannot delete lab/used"));
+    assert!(plan(true).starts_with("- delete 1 interface: lab/used\n    discards"));
+}
+
+#[test]
+fn the_text_of_many_different_changes_and_failures_is_bounded() {
+    let rows: Vec<_> = (1..=200)
+        .map(|number| format!("i{number},{number}"))
+        .collect();
+    let current = cluster(&format!("name,window\n{}", rows.join("\n")));
+    let plan = Plan::edited(current, &Options::default(), |config| {
+        // Half of them exceed the limit.
+        config.window *= 100_000;
+        Ok(())
+    });
+    let report = plan.report(false, vec![None; plan.changes()]);
+    assert_eq!((report.groups.len(), report.failures.len()), (100, 100));
+    assert_eq!(report.text().lines().count(), 41 + 21 + 2);
+    assert_eq!(report.summary(), "100 updated, 100 failed");
+}

@@ -1,0 +1,270 @@
+//! Files that declare interfaces, in TOML or CSV. Both formats are read into the same entries of key and text, which
+//! are then checked as a node would check them.
+
+mod csv_file;
+mod errors;
+mod export;
+mod toml_file;
+
+pub use errors::FileErrors;
+pub use export::export;
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry as MapEntry;
+use std::rc::Rc;
+
+use ordo_cli_support::output::Row;
+use ordo_client::proto::InterfaceConfig;
+use serde::Serialize;
+use serde::ser::SerializeMap;
+
+use crate::settings::{self, Key};
+
+/// Most interfaces in one file.
+const INTERFACES_MAX: usize = 250_000;
+
+/// The format of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// `[template.NAME]` and `[[interface]]` tables.
+    Toml,
+    /// A `name` column and one column for each setting.
+    Csv,
+}
+
+/// The contents of a valid file.
+#[derive(Debug)]
+pub struct Declarations {
+    /// The interfaces, in the order of the file.
+    pub interfaces: Vec<Declaration>,
+    /// Rows with text above the header of a CSV file, which are ignored.
+    pub ignored_rows: usize,
+}
+
+/// One interface of a file.
+#[derive(Clone, Debug)]
+pub struct Declaration {
+    /// Its name.
+    pub name: String,
+    /// The line that names it.
+    pub line: usize,
+    /// Its settings, with the defaults filled in.
+    pub config: InterfaceConfig,
+    /// False if the file leaves `paused` as it is.
+    pub names_paused: bool,
+    /// False if the file leaves `draining` as it is.
+    pub names_draining: bool,
+}
+
+/// Reads and checks a whole file. Every name in it must start with `prefix`.
+///
+/// # Errors
+/// All that is wrong with it, by line.
+pub fn read(bytes: &[u8], format: Format, prefix: &str) -> Result<Declarations, FileErrors> {
+    let mut reader = Reader {
+        prefix,
+        lines: BTreeMap::new(),
+        interfaces: Vec::new(),
+        errors: FileErrors::default(),
+    };
+    let mut ignored_rows = 0;
+    match (decode(bytes, format), format) {
+        (Err(text), _) => reader.errors.add(0, "", &text),
+        (Ok(text), Format::Toml) => toml_file::read(&text, &mut reader),
+        (Ok(text), Format::Csv) => ignored_rows = csv_file::read(&text, &mut reader),
+    }
+    match reader.errors.is_empty() {
+        true => Ok(Declarations {
+            interfaces: reader.interfaces,
+            ignored_rows,
+        }),
+        false => Err(reader.errors),
+    }
+}
+
+fn decode(bytes: &[u8], format: Format) -> Result<String, String> {
+    if bytes.starts_with(b"PK\x03\x04") || bytes.starts_with(b"\xd0\xcf\x11\xe0") {
+        return Err("the file is a workbook or an archive; save the sheet as CSV".to_owned());
+    }
+    let text = match ordo_wire::text::decode(bytes) {
+        // Excel's plain "CSV" has the code page of Windows. UTF-16 and UTF-32 have zero bytes.
+        Err(_) if format == Format::Csv && !bytes.contains(&0) => {
+            let (text, ..) = encoding_rs::WINDOWS_1252.decode(bytes);
+            ordo_wire::text::decode(text.as_bytes())
+        }
+        text => text,
+    };
+    match text {
+        Ok(text) if text.trim().is_empty() => Err("the file is empty".to_owned()),
+        text => text.map_err(|error| error.to_string()),
+    }
+}
+
+/// One setting, as a file gives it.
+#[derive(Debug)]
+struct Entry {
+    key: Key,
+    text: String,
+    line: usize,
+    /// The column or key, for errors.
+    place: String,
+}
+
+/// Collects the interfaces and the errors of a file.
+struct Reader<'a> {
+    prefix: &'a str,
+    /// The line of each name so far.
+    lines: BTreeMap<String, usize>,
+    interfaces: Vec<Declaration>,
+    errors: FileErrors,
+}
+
+impl Reader<'_> {
+    /// True once reading on is of no use.
+    fn is_finished(&self) -> bool {
+        self.errors.is_full() || self.lines.len() > INTERFACES_MAX
+    }
+
+    /// Adds an interface, or its errors. Later entries override earlier ones.
+    fn declare(&mut self, name: &str, line: usize, entries: Vec<Rc<Entry>>) {
+        if let Err(text) = self.check_name(name, line) {
+            self.errors.add(line, "", &text);
+        }
+        let names = |field| entries.iter().any(|entry| entry.key.field() == Some(field));
+        let (names_paused, names_draining) = (names("paused"), names("draining"));
+        if let Some(config) = self.resolve(line, entries) {
+            self.interfaces.push(Declaration {
+                name: name.to_owned(),
+                line,
+                config,
+                names_paused,
+                names_draining,
+            });
+        }
+    }
+
+    fn check_name(&mut self, name: &str, line: usize) -> Result<(), String> {
+        if name.is_empty() {
+            return Err("the interface has no name".to_owned());
+        }
+        ordo_core::validate_interface_name(name).map_err(|error| error.to_string())?;
+        if !name.starts_with(self.prefix) {
+            return Err(format!(
+                "name {name:?} does not start with the prefix {:?}",
+                self.prefix
+            ));
+        }
+        match self.lines.entry(name.to_owned()) {
+            MapEntry::Occupied(first) => {
+                return Err(format!(
+                    "interface {name:?} is already declared in line {}",
+                    first.get()
+                ));
+            }
+            MapEntry::Vacant(free) => free.insert(line),
+        };
+        match self.lines.len() > INTERFACES_MAX {
+            true => Err(format!(
+                "the file has more than {INTERFACES_MAX} interfaces; split it"
+            )),
+            false => Ok(()),
+        }
+    }
+
+    /// The complete configuration that the entries describe. Validation stops at the first error, so it is repeated
+    /// without the entry that caused it, to report all.
+    fn resolve(&mut self, line: usize, mut entries: Vec<Rc<Entry>>) -> Option<InterfaceConfig> {
+        loop {
+            let mut config = InterfaceConfig {
+                destinations: settings::defaults().destinations,
+                ..Default::default()
+            };
+            let mut is_list_invalid = false;
+            for entry in &entries {
+                let field = entry.key.field();
+                // A setting of a stage or a destination would only repeat the error of its list.
+                if field.is_none() && is_list_invalid {
+                    continue;
+                }
+                if let Err(text) = entry.key.set(&mut config, &entry.text) {
+                    self.errors.add(entry.line, &entry.place, &text);
+                    is_list_invalid |= matches!(field, Some("stages" | "destinations"));
+                }
+            }
+            let error = match settings::completed(config.clone()) {
+                Ok(config) => return Some(config),
+                Err(error) => error,
+            };
+            let Some(at) = entries
+                .iter()
+                .rposition(|entry| entry.key.causes(&error, &config))
+            else {
+                self.errors.add(line, "", &error.to_string());
+                return None;
+            };
+            let cause = entries.remove(at);
+            self.errors
+                .add(cause.line, &cause.place, &error.to_string());
+            if matches!(cause.key.field(), Some("stages" | "destinations")) {
+                entries.retain(|entry| entry.key.field().is_some());
+            }
+        }
+    }
+}
+
+/// Appends the entries of one table or row. Its lists come before the settings of their items.
+fn extend(entries: &mut Vec<Rc<Entry>>, mut own: Vec<Entry>) {
+    own.sort_by_key(|entry| entry.key.field().is_none());
+    entries.extend(own.into_iter().map(Rc::new));
+}
+
+/// Finds the lines of offsets in a text.
+struct Lines(Vec<usize>);
+
+impl Lines {
+    fn of(text: &str) -> Self {
+        Self(text.match_indices('\n').map(|(offset, _)| offset).collect())
+    }
+
+    fn at(&self, offset: usize) -> usize {
+        1 + self.0.partition_point(|end| *end < offset)
+    }
+}
+
+impl Declaration {
+    /// The settings that differ from their defaults, and `paused` and `draining` where the file names them.
+    fn settings(&self) -> Vec<(&'static str, String)> {
+        let mut all = settings::non_defaults(&self.config);
+        let states = [
+            ("paused", self.names_paused && !self.config.paused),
+            ("draining", self.names_draining && !self.config.draining),
+        ];
+        let ended = states.into_iter().filter(|(_, is_ended)| *is_ended);
+        all.extend(ended.map(|(key, _)| (key, false.to_string())));
+        all
+    }
+}
+
+impl Serialize for Declaration {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(Some(2))?;
+        map.serialize_entry("name", &self.name)?;
+        map.serialize_entry("settings", &BTreeMap::from_iter(self.settings()))?;
+        map.end()
+    }
+}
+
+impl Row for Declaration {
+    const HEADINGS: &'static [&'static str] = &["interface", "settings other than defaults"];
+
+    fn cells(&self) -> Vec<String> {
+        let settings = self.settings().into_iter();
+        let settings: Vec<_> = settings
+            .map(|(key, text)| format!("{key} = {text}"))
+            .collect();
+        vec![self.name.clone(), settings.join(" | ")]
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,144 @@
+//! Writes interfaces as a file that declares them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ordo_client::proto::{Interface, InterfaceConfig};
+
+use super::Format;
+use super::csv_file::needs_apostrophe;
+use crate::settings::{self, Part, literal, literals};
+
+/// Writes the settings that differ from their defaults. In TOML, interfaces with equal settings share a template.
+pub fn export(interfaces: &[Interface], format: Format) -> String {
+    let default = settings::defaults();
+    let configs = interfaces
+        .iter()
+        .map(|it| (it.name.as_str(), it.config.as_ref().unwrap_or(&default)));
+    let configs: Vec<_> = configs.collect();
+    match format {
+        Format::Toml => to_toml(&configs),
+        Format::Csv => to_csv(&configs),
+    }
+}
+
+fn to_csv(interfaces: &[(&str, &InterfaceConfig)]) -> String {
+    let rows: Vec<_> = interfaces
+        .iter()
+        .map(|(_, config)| settings::non_defaults(config))
+        .collect();
+    let used: BTreeSet<&str> = rows.iter().flatten().map(|(key, _)| *key).collect();
+    let keys: Vec<&str> = settings::keys().filter(|key| used.contains(key)).collect();
+    let mut writer = csv::Writer::from_writer(Vec::new());
+    let mut write = |first: &str, others: Vec<&str>| {
+        let cells = [first]
+            .into_iter()
+            .chain(others)
+            .map(|text| match needs_apostrophe(text) {
+                true => format!("'{text}"),
+                false => text.to_owned(),
+            });
+        writer
+            .write_record(cells)
+            .expect("all rows have the same length, and memory takes them");
+    };
+    write("name", keys.clone());
+    for ((name, _), row) in interfaces.iter().zip(&rows) {
+        let cell = |key: &&str| {
+            row.iter()
+                .find(|(it, _)| it == key)
+                .map_or("", |(_, text)| text.as_str())
+        };
+        write(name, keys.iter().map(cell).collect());
+    }
+    let bytes = writer.into_inner().expect("memory takes all of it");
+    String::from_utf8(bytes).expect("all cells are text")
+}
+
+fn to_toml(interfaces: &[(&str, &InterfaceConfig)]) -> String {
+    let bodies: Vec<String> = interfaces.iter().map(|(_, config)| body(config)).collect();
+    let mut users: BTreeMap<&str, usize> = BTreeMap::new();
+    for body in &bodies {
+        *users.entry(body).or_default() += 1;
+    }
+    let mut head =
+        "# Interfaces for `ordo apply`. Settings that are not named have their defaults.\n"
+            .to_owned();
+    let mut tables = String::new();
+    let mut templates: BTreeMap<&str, String> = BTreeMap::new();
+    let mut stems: BTreeMap<String, usize> = BTreeMap::new();
+    for ((name, config), body) in interfaces.iter().zip(&bodies) {
+        tables += &format!("\n[[interface]]\nname = {}\n", literal(name));
+        if body.is_empty() || users[body.as_str()] == 1 {
+            tables += body;
+        } else {
+            let template = templates.entry(body).or_insert_with(|| {
+                let template = template_name(name, &mut stems);
+                head += &format!("\n[template.{template}]\n{body}");
+                template
+            });
+            tables += &format!("template = \"{template}\"\n");
+        }
+        for (key, is_set) in [("paused", config.paused), ("draining", config.draining)] {
+            if is_set {
+                tables += &format!("{key} = true\n");
+            }
+        }
+    }
+    head + &tables
+}
+
+/// Names a template after the first word of its first interface, with a number from its second use on.
+fn template_name(interface: &str, stems: &mut BTreeMap<String, usize>) -> String {
+    let mut words = interface.split(|c: char| !c.is_ascii_alphabetic());
+    let stem = words.find(|word| !word.is_empty()).unwrap_or("shared");
+    let uses = stems.entry(stem.to_owned()).or_default();
+    *uses += 1;
+    match *uses {
+        1 => stem.to_owned(),
+        number => format!("{stem}-{number}"),
+    }
+}
+
+/// The lines of a configuration, without `paused` and `draining`.
+fn body(config: &InterfaceConfig) -> String {
+    let mut lines = String::new();
+    for (key, text) in settings::non_defaults(config) {
+        let value = match key {
+            "paused" | "draining" => continue,
+            "stages" => parts(&config.stages, settings::stage_non_defaults),
+            "destinations" => parts(&config.destinations, settings::destination_non_defaults),
+            "index_headers" => literals(&config.indexed_headers),
+            _ => scalar(&text),
+        };
+        lines += &format!("{key} = {value}\n");
+    }
+    lines
+}
+
+fn parts<T: Part>(parts: &[T], settings: fn(&T) -> Vec<(&'static str, String)>) -> String {
+    let items = parts.iter().map(|part| {
+        let (name, settings) = (literal(part.name()), settings(part));
+        let pairs = settings
+            .iter()
+            .map(|(key, text)| format!("{key} = {}", scalar(text)));
+        match settings.is_empty() {
+            true => name,
+            false => format!(
+                "{{ name = {name}, {} }}",
+                pairs.collect::<Vec<_>>().join(", ")
+            ),
+        }
+    });
+    let items: Vec<String> = items.collect();
+    match items.iter().any(|item| item.starts_with('{')) {
+        true => format!("[\n    {},\n]", items.join(",\n    ")),
+        false => format!("[{}]", items.join(", ")),
+    }
+}
+
+fn scalar(text: &str) -> String {
+    match text.parse::<i64>().is_ok() || text.parse::<bool>().is_ok() {
+        true => text.to_owned(),
+        false => literal(text),
+    }
+}

@@ -1,0 +1,317 @@
+//! An interface's settings as text: their keys, and how their values are read and written.
+
+mod part;
+mod value;
+
+pub use part::Part;
+
+use std::sync::LazyLock;
+
+use ordo_cli_support::values::{on_failure, on_failure_text, span_text};
+use ordo_client::proto::{DestinationConfig, InterfaceConfig, StageConfig};
+use ordo_core::ConfigError;
+use ordo_wire::convert::{interface_config_from_proto, interface_config_to_proto};
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// Each setting's key, which follows its command line option, and its field in the protocol and in JSON. Files may use
+/// either.
+const SETTINGS: [(&str, &str); 18] = [
+    ("stages", "stages"),
+    ("destinations", "destinations"),
+    ("expect_every", "silence_ms"),
+    ("on_failure", "on_failure"),
+    ("halt_after_failures", "halt_after_failures"),
+    ("hold_key", "hold_key"),
+    ("window", "window"),
+    ("backlog", "backlog"),
+    ("dedup_messages", "dedup_messages"),
+    ("payload_max", "payload_bytes_max"),
+    ("dead_letters_max", "dead_letters_max"),
+    ("dead_letter_bytes_max", "dead_letter_bytes_max"),
+    ("keep_payload", "keep_payload_hours"),
+    ("keep_records", "keep_record_hours"),
+    ("index_headers", "indexed_headers"),
+    ("index_ids", "index_message_ids"),
+    ("paused", "paused"),
+    ("draining", "draining"),
+];
+
+/// The default of every setting, with one stage.
+static DEFAULTS: LazyLock<InterfaceConfig> = LazyLock::new(|| {
+    let stages = vec![StageConfig::named("default".to_owned())];
+    let config = InterfaceConfig {
+        stages,
+        ..Default::default()
+    };
+    completed(config).expect("the defaults are valid")
+});
+
+/// Names one setting.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Key {
+    /// A setting of the interface itself.
+    Interface {
+        /// The spelling that was used. One that ends in a unit allows a number without a unit.
+        spelling: &'static str,
+        field: &'static str,
+    },
+    /// `stage.NAME.KEY`.
+    Stage(String, String),
+    /// `destination.NAME.KEY`.
+    Destination(String, String),
+}
+
+impl Key {
+    /// Reads a key. Case matters only in the names of stages and destinations.
+    pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        if let Some((kind, rest)) = text.split_once('.')
+            && let Some((name, key)) = rest.rsplit_once('.')
+        {
+            let (name, key) = (name.trim().to_owned(), identifier(key));
+            match identifier(kind).as_str() {
+                "stage" => return check_key::<StageConfig>(&key).map(|()| Self::Stage(name, key)),
+                "destination" => {
+                    return check_key::<DestinationConfig>(&key)
+                        .map(|()| Self::Destination(name, key));
+                }
+                _ => {}
+            }
+        }
+        let wanted = identifier(text);
+        let found = SETTINGS.into_iter().find_map(|(key, field)| {
+            let spelling = [key, field].into_iter().find(|it| *it == wanted)?;
+            Some(Self::Interface { spelling, field })
+        });
+        found.ok_or_else(|| {
+            format!(
+                "unknown setting; allowed: {}, stage.NAME.KEY, destination.NAME.KEY",
+                keys().collect::<Vec<_>>().join(", ")
+            )
+        })
+    }
+
+    /// The protocol's field, unless it is a setting of a stage or a destination.
+    pub(crate) const fn field(&self) -> Option<&'static str> {
+        match self {
+            Self::Interface { field, .. } => Some(*field),
+            _ => None,
+        }
+    }
+
+    /// True if both name the same setting.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self == other || self.field().is_some() && self.field() == other.field()
+    }
+
+    /// True if a value for this key may have caused an error about `config`.
+    pub(crate) fn causes(&self, error: &ConfigError, config: &InterfaceConfig) -> bool {
+        match self {
+            Self::Interface { field, .. } => error.field.split(['.', '[']).next() == Some(*field),
+            Self::Stage(name, key) => is_field_of(&error.field, &config.stages, name, key),
+            Self::Destination(name, key) => {
+                is_field_of(&error.field, &config.destinations, name, key)
+            }
+        }
+    }
+
+    /// Sets the value.
+    pub(crate) fn set(&self, config: &mut InterfaceConfig, text: &str) -> Result<(), String> {
+        let (spelling, field) = match self {
+            Self::Stage(name, key) => return set_in(&mut config.stages, name, key, text),
+            Self::Destination(name, key) => {
+                return set_in(&mut config.destinations, name, key, text);
+            }
+            Self::Interface { spelling, field } => (*spelling, *field),
+        };
+        let unit = |ms| (spelling == field).then_some(ms);
+        match field {
+            "stages" => config.stages = value::parts(text)?,
+            "destinations" => config.destinations = value::parts(text)?,
+            "silence_ms" => config.silence_ms = Some(value::milliseconds(text, unit(1))?),
+            "on_failure" => config.on_failure = Some(on_failure(&value::lowercase_words(text))?),
+            "halt_after_failures" => config.halt_after_failures = value::count(text, 0)?,
+            "hold_key" => config.hold_key = value::boolean(text)?,
+            "window" => config.window = value::count(text, 1)?,
+            "backlog" => config.backlog = value::count(text, 1)?,
+            "dedup_messages" => config.dedup_messages = value::count(text, 1)?,
+            "payload_bytes_max" => config.payload_bytes_max = value::size(text)?,
+            "dead_letters_max" => config.dead_letters_max = value::count(text, 1)?,
+            "dead_letter_bytes_max" => config.dead_letter_bytes_max = value::size(text)?,
+            "keep_payload_hours" => {
+                config.keep_payload_hours = value::hours(text, unit(HOUR_MS), 0)?
+            }
+            "keep_record_hours" => config.keep_record_hours = value::hours(text, unit(HOUR_MS), 1)?,
+            "indexed_headers" => config.indexed_headers = value::names(text)?,
+            "index_message_ids" => config.index_message_ids = value::boolean(text)?,
+            "paused" => config.paused = value::boolean(text)?,
+            "draining" => config.draining = value::boolean(text)?,
+            _ => unreachable!("every field of SETTINGS has an arm"),
+        }
+        Ok(())
+    }
+}
+
+/// The keys of an interface's own settings.
+pub(crate) fn keys() -> impl Iterator<Item = &'static str> {
+    SETTINGS.into_iter().map(|(key, _)| key)
+}
+
+/// A key as people write it in a heading, in its usual form: `Hold Key` is `hold_key`.
+pub(crate) fn identifier(text: &str) -> String {
+    let words = text.split(|c: char| c.is_whitespace() || c == '-');
+    let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
+    words.join("_").to_lowercase()
+}
+
+/// Fills in the defaults and checks every value, as a node does.
+pub(crate) fn completed(config: InterfaceConfig) -> Result<InterfaceConfig, ConfigError> {
+    interface_config_from_proto(config).map(|config| interface_config_to_proto(&config))
+}
+
+/// The configuration of an interface that is created without settings.
+pub(crate) fn defaults() -> InterfaceConfig {
+    InterfaceConfig {
+        stages: Vec::new(),
+        ..DEFAULTS.clone()
+    }
+}
+
+/// The settings of a complete configuration that differ from their defaults, as [`Key::set`] reads them.
+pub(crate) fn non_defaults(config: &InterfaceConfig) -> Vec<(&'static str, String)> {
+    static TEXTS: LazyLock<[String; SETTINGS.len()]> = LazyLock::new(|| texts(&defaults()));
+    let all = keys().zip(texts(config)).zip(TEXTS.iter());
+    all.filter(|((_, text), default)| text != *default)
+        .map(|(setting, _)| setting)
+        .collect()
+}
+
+/// The settings of a stage that differ from their defaults.
+pub(crate) fn stage_non_defaults(stage: &StageConfig) -> Vec<(&'static str, String)> {
+    differing(stage, &DEFAULTS.stages[0])
+}
+
+/// The settings of a destination that differ from their defaults.
+pub(crate) fn destination_non_defaults(
+    destination: &DestinationConfig,
+) -> Vec<(&'static str, String)> {
+    differing(destination, &DEFAULTS.destinations[0])
+}
+
+/// Describes what differs between two complete configurations, such as `window: 100000 → 500`.
+pub(crate) fn differences(old: &InterfaceConfig, new: &InterfaceConfig) -> Vec<String> {
+    let with_names = |config: &InterfaceConfig| {
+        let mut texts = texts(config);
+        texts[0] = names(&config.stages);
+        texts[1] = names(&config.destinations);
+        texts
+    };
+    let mut lines = changed("", keys(), with_names(old), with_names(new));
+    lines.extend(changed_parts(&old.stages, &new.stages, &DEFAULTS.stages[0]));
+    lines.extend(changed_parts(
+        &old.destinations,
+        &new.destinations,
+        &DEFAULTS.destinations[0],
+    ));
+    lines
+}
+
+/// A string literal of both JSON and TOML, without characters that a terminal acts on.
+pub(crate) fn literal(text: &str) -> String {
+    let json = serde_json::Value::from(text).to_string();
+    ordo_cli_support::escape::json(&json).into_owned()
+}
+
+/// A list of [`literal`]s.
+pub(crate) fn literals(texts: &[String]) -> String {
+    let items: Vec<String> = texts.iter().map(|text| literal(text)).collect();
+    format!("[{}]", items.join(", "))
+}
+
+/// The values in the order of [`SETTINGS`].
+fn texts(config: &InterfaceConfig) -> [String; SETTINGS.len()] {
+    let hours = |hours: u32| span_text(u64::from(hours) * HOUR_MS);
+    [
+        value::parts_text(&config.stages, stage_non_defaults),
+        value::parts_text(&config.destinations, destination_non_defaults),
+        span_text(config.silence_ms()),
+        on_failure_text(config.on_failure.as_ref()),
+        config.halt_after_failures.to_string(),
+        config.hold_key.to_string(),
+        config.window.to_string(),
+        config.backlog.to_string(),
+        config.dedup_messages.to_string(),
+        value::size_text(config.payload_bytes_max.into()),
+        config.dead_letters_max.to_string(),
+        value::size_text(config.dead_letter_bytes_max),
+        hours(config.keep_payload_hours),
+        hours(config.keep_record_hours),
+        value::names_text(&config.indexed_headers),
+        config.index_message_ids.to_string(),
+        config.paused.to_string(),
+        config.draining.to_string(),
+    ]
+}
+
+fn names<T: Part>(parts: &[T]) -> String {
+    parts.iter().map(Part::name).collect::<Vec<_>>().join(", ")
+}
+
+fn differing<T: Part>(part: &T, default: &T) -> Vec<(&'static str, String)> {
+    let both = part.settings().into_iter().zip(default.settings());
+    both.filter(|(setting, default)| setting != default)
+        .map(|(setting, _)| setting)
+        .collect()
+}
+
+fn changed(
+    prefix: &str,
+    keys: impl IntoIterator<Item = &'static str>,
+    old: impl IntoIterator<Item = String>,
+    new: impl IntoIterator<Item = String>,
+) -> Vec<String> {
+    let shown = |text: String| {
+        if text.is_empty() {
+            "(none)".to_owned()
+        } else {
+            text
+        }
+    };
+    let all = keys.into_iter().zip(old.into_iter().zip(new));
+    all.filter(|(_, (old, new))| old != new)
+        .map(|(key, (old, new))| format!("{prefix}{key}: {} → {}", shown(old), shown(new)))
+        .collect()
+}
+
+/// A part that is new is compared with the default.
+fn changed_parts<T: Part>(old: &[T], new: &[T], default: &T) -> Vec<String> {
+    let mut lines = Vec::new();
+    for part in new {
+        let before = old.iter().find(|it| it.name() == part.name());
+        let before = before.unwrap_or(default).settings().into_iter();
+        let (keys, after): (Vec<_>, Vec<_>) = part.settings().into_iter().unzip();
+        let prefix = format!("{}.{}.", T::KIND, part.name());
+        lines.extend(changed(&prefix, keys, before.map(|(_, text)| text), after));
+    }
+    lines
+}
+
+fn check_key<T: Part>(key: &str) -> Result<(), String> {
+    T::default().set(key, "default")
+}
+
+fn is_field_of<T: Part>(field: &str, parts: &[T], name: &str, key: &str) -> bool {
+    let at = parts.iter().position(|part| part.name() == name);
+    let own = at.map(|at| format!("{}s[{at}].{key}", T::KIND));
+    own.is_some_and(|own| field == own || field.starts_with(&format!("{own}.")))
+}
+
+fn set_in<T: Part>(parts: &mut [T], name: &str, key: &str, text: &str) -> Result<(), String> {
+    match parts.iter_mut().find(|part| part.name() == name) {
+        Some(part) => value::set(part, key, text),
+        None => Err(format!(
+            "there is no {0} {name:?}; add it to `{0}s`",
+            T::KIND
+        )),
+    }
+}

@@ -1,0 +1,152 @@
+//! The settings of stages and destinations, for the command line and for files.
+
+use ordo_cli_support::values::{self, on_failure_text, span_text};
+use ordo_client::proto::{DestinationConfig, StageConfig};
+use ordo_wire::units;
+
+/// The value that gives a setting its default again.
+const DEFAULT: &str = "default";
+
+/// A stage or a destination.
+pub trait Part: Clone + Default {
+    /// Its noun.
+    const KIND: &'static str;
+    /// Creates one with default settings.
+    fn named(name: String) -> Self;
+    /// Its name.
+    fn name(&self) -> &str;
+    /// Its settings with their values, as [`Part::set`] reads them.
+    fn settings(&self) -> Vec<(&'static str, String)>;
+    /// Changes one setting.
+    ///
+    /// # Errors
+    /// If the key is unknown or the value is invalid.
+    fn set(&mut self, key: &str, value: &str) -> Result<(), String>;
+}
+
+impl Part for StageConfig {
+    const KIND: &'static str = "stage";
+
+    fn named(name: String) -> Self {
+        Self {
+            name,
+            ..Self::default()
+        }
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn settings(&self) -> Vec<(&'static str, String)> {
+        vec![
+            ("max_attempts", self.max_attempts.to_string()),
+            ("max_losses", self.max_losses.to_string()),
+            ("lease_ms", span_text(self.lease_ms.into())),
+            ("backoff_ms", span_text(self.backoff_ms.into())),
+            ("backoff_ms_max", span_text(self.backoff_ms_max.into())),
+            ("work_ms_max", span_text(self.work_ms_max.into())),
+            ("deadline_ms", span_text(self.deadline_ms)),
+            ("pause_ms_max", span_text(self.pause_ms_max.into())),
+        ]
+    }
+
+    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+        match key {
+            "max_attempts" => self.max_attempts = number(key, value, 1)?,
+            "max_losses" => self.max_losses = number(key, value, 1)?,
+            "lease_ms" => self.lease_ms = milliseconds(key, value, 1)?,
+            "backoff_ms" => self.backoff_ms = milliseconds(key, value, 1)?,
+            "backoff_ms_max" => self.backoff_ms_max = milliseconds(key, value, 1)?,
+            "work_ms_max" => self.work_ms_max = milliseconds(key, value, 0)?,
+            "deadline_ms" => self.deadline_ms = milliseconds(key, value, 1)?,
+            "pause_ms_max" => self.pause_ms_max = milliseconds(key, value, 1)?,
+            _ => {
+                return Err(unknown_key(
+                    key,
+                    "max_attempts, max_losses, lease_ms, backoff_ms, backoff_ms_max, work_ms_max, deadline_ms, \
+                     pause_ms_max",
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Part for DestinationConfig {
+    const KIND: &'static str = "destination";
+
+    fn named(name: String) -> Self {
+        Self {
+            name,
+            ..Self::default()
+        }
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn settings(&self) -> Vec<(&'static str, String)> {
+        vec![
+            ("max_attempts", self.max_attempts.to_string()),
+            ("max_in_flight", self.max_in_flight.to_string()),
+            ("on_failure", on_failure_text(self.on_failure.as_ref())),
+            ("max_losses", self.max_losses().to_string()),
+            (
+                "halt_after_failures",
+                self.halt_after_failures().to_string(),
+            ),
+        ]
+    }
+
+    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+        match key {
+            "max_attempts" => self.max_attempts = number(key, value, 1)?,
+            "max_in_flight" => self.max_in_flight = number(key, value, 1)?,
+            "on_failure" if value == DEFAULT => self.on_failure = Some(values::on_failure("skip")?),
+            "on_failure" => self.on_failure = Some(values::on_failure(value)?),
+            "max_losses" => self.max_losses = Some(number(key, value, 0)?),
+            "halt_after_failures" => self.halt_after_failures = Some(number(key, value, 0)?),
+            _ => {
+                return Err(unknown_key(
+                    key,
+                    "max_attempts, max_in_flight, on_failure, max_losses, halt_after_failures",
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A node reads 0 as the default.
+fn number(key: &str, value: &str, least: u32) -> Result<u32, String> {
+    match value.parse() {
+        Ok(number) if number >= least => Ok(number),
+        _ if value == DEFAULT => Ok(0),
+        _ => Err(format!(
+            "{key} is {value:?}; allowed: a number from {least} to {}",
+            u32::MAX
+        )),
+    }
+}
+
+/// Parses a number of milliseconds, or a time span with its unit.
+fn milliseconds<T: TryFrom<u64> + Default>(
+    key: &str,
+    value: &str,
+    least: u64,
+) -> Result<T, String> {
+    if value == DEFAULT {
+        return Ok(T::default());
+    }
+    match units::milliseconds(value).map_err(|error| format!("{key}: {error}"))? {
+        ms if ms < least => Err(format!("{key} is {value:?}; allowed: at least {least} ms")),
+        ms => T::try_from(ms)
+            .map_err(|_| format!("{key} is {value:?}; allowed: at most {} ms", u32::MAX)),
+    }
+}
+
+fn unknown_key(key: &str, allowed: &str) -> String {
+    format!("unknown setting {key:?}; allowed: {allowed}")
+}
