@@ -293,7 +293,7 @@ pub(super) fn lines<T>(list: &[T], sentence: impl Fn(&T) -> String) -> String {
 }
 
 /// How long ago a time was; empty for 0.
-fn age(unix_ms: u64) -> String {
+pub(super) fn age(unix_ms: u64) -> String {
     match unix_ms {
         0 => String::new(),
         _ => format!("{} ago", span(super::now_ms().saturating_sub(unix_ms))),

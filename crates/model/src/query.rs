@@ -9,7 +9,8 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::attention::Problem;
-use crate::{Interface, now_ms, span};
+use crate::interface::age;
+use crate::{Interface, now_ms};
 
 /// Most interfaces that a node returns at once.
 const PAGE_MAX: u32 = 1_000;
@@ -112,7 +113,9 @@ impl Row for InterfaceStatus {
         ">unreleased",
         ">backlog",
         ">dead letters",
-        ">oldest waiting",
+        ">oldest message",
+        ">last accepted",
+        ">last delivered",
         "problem",
         "state",
     ];
@@ -131,17 +134,11 @@ impl Row for InterfaceStatus {
             self.undelivered.to_string(),
             self.interface.dead_letters.to_string(),
             age(self.oldest_waiting_at_ms),
+            age(self.interface.last_accepted_ms),
+            age(self.interface.last_delivered_ms),
             problem.unwrap_or_default(),
             self.interface.state(),
         ]
-    }
-}
-
-/// Formats the time since then; empty for 0.
-fn age(at_ms: u64) -> String {
-    match at_ms {
-        0 => String::new(),
-        at_ms => span(now_ms().saturating_sub(at_ms)),
     }
 }
 
