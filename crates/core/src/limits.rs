@@ -48,6 +48,10 @@ pub const PAUSE_MS_MAX_DEFAULT: u32 = 5 * 60 * 1_000;
 pub const PAUSE_MS_MAX: u32 = 24 * 60 * 60 * 1_000;
 /// The longest time for which a failed message may be held before it is skipped, in milliseconds.
 pub const HOLD_MS_MAX: u64 = 90 * 24 * 60 * 60 * 1_000;
+/// Shortest time of a silence alarm, in milliseconds.
+pub const SILENCE_MS_MIN: u64 = 1_000;
+/// Longest time of a silence alarm, in milliseconds.
+pub const SILENCE_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1_000;
 /// Edits of one message.
 pub const EDITS_MAX: u16 = 1_000;
 /// Headers by whose values an interface's messages can be found.
@@ -167,6 +171,8 @@ pub const IN_FLIGHT_DEFAULT: u32 = 1_000;
 pub const IN_FLIGHT_MAX: u32 = 100_000;
 /// Dead letters of one interface, by default.
 pub const DEAD_LETTERS_DEFAULT: u32 = 100_000;
+/// Largest groups of an interface's dead letters that a summary takes. The rest are counted together.
+pub const LETTER_GROUPS_LISTED: usize = 32;
 /// Bytes of one interface's dead letters, by default.
 pub const DEAD_LETTER_BYTES_DEFAULT: u64 = 1024 * 1024 * 1024;
 

@@ -5,9 +5,12 @@
 mod bad_input;
 mod bench;
 mod cli;
+mod cli_apply;
 mod cli_decisions;
 mod cli_exec;
 mod cli_input;
+mod cli_search;
+mod cli_status;
 mod cli_update;
 mod corruption;
 mod damage;

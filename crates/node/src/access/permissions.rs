@@ -55,6 +55,7 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AdminService/ListInterfaces", ANY_ROLE),
     ("/ordo.v1.AdminService/CreateInterface", OPERATOR),
     ("/ordo.v1.AdminService/UpdateInterface", OPERATOR),
+    ("/ordo.v1.AdminService/ChangeInterfaces", OPERATOR),
     ("/ordo.v1.AdminService/RepairInterface", OPERATOR),
     ("/ordo.v1.AdminService/ReleaseInterfaces", OPERATOR),
     ("/ordo.v1.AdminService/DeleteInterface", Permission::Interfaces(&[Admin])),
@@ -70,6 +71,12 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AdminService/ListHeld", VIEWER),
     ("/ordo.v1.AdminService/ListAuditRows", VIEWER),
 
+    ("/ordo.v1.SearchService/SummarizeDeadLetters", VIEWER),
+    ("/ordo.v1.SearchService/SearchDeadLetters", VIEWER),
+    ("/ordo.v1.SearchService/SearchMessages", VIEWER),
+    ("/ordo.v1.SearchService/AccountForInterfaces", VIEWER),
+    ("/ordo.v1.SearchService/ReadMessage", Permission::Interfaces(&[Reader])),
+
     ("/ordo.v1.AdminService/DiscardDeadLetter", OPERATOR),
     ("/ordo.v1.AdminService/DiscardDeadLetters", OPERATOR),
     ("/ordo.v1.AdminService/RedriveDeadLetter", OPERATOR),
@@ -82,6 +89,12 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AdminService/MarkReceived", OPERATOR),
     ("/ordo.v1.AdminService/ResumeDelivery", Permission::Interfaces(&[Operator, Consumer])),
     ("/ordo.v1.AdminService/NoteDelivery", Permission::Interfaces(&[Consumer])),
+
+    ("/ordo.v1.StatusService/ListProblems", VIEWER),
+    ("/ordo.v1.StatusService/QueryInterfaces", VIEWER),
+    ("/ordo.v1.StatusService/ListClients", VIEWER),
+    ("/ordo.v1.StatusService/GetPipeline", VIEWER),
+    ("/ordo.v1.StatusService/GetActivity", Permission::Cluster(Viewer)),
 
     (STATUS, ANY_ROLE),
     ("/ordo.v1.AdminService/TransferLeadership", Permission::Cluster(Operator)),

@@ -5,7 +5,7 @@ use super::events::HeldAssignment;
 use super::releaser::Releaser;
 use crate::ids::{DestinationKey, MessageRef};
 use ordo_core::{
-    ClusterTime, DeadLetter, DeadLetterKey, DeadLetterStore, InterfaceId, Sequence, State,
+    ClusterTime, DeadLetter, DeadLetterKey, DeadLetterStore, InterfaceId, Sequence, State, WallTime,
 };
 
 /// A read-only view of the state and of the leader's work in flight, at one applied index.
@@ -14,6 +14,8 @@ pub struct LeaderView<'a> {
     pub state: &'a State,
     /// The last applied log index.
     pub applied_index: u64,
+    /// This node's wall clock.
+    pub wall_time: WallTime,
     pub(crate) now: Now,
     pub(crate) store: &'a dyn DeadLetterStore,
     /// The leader's loops; `None` where this node does not lead.
@@ -38,6 +40,7 @@ impl<'a> LeaderView<'a> {
         Self {
             state,
             applied_index: 0,
+            wall_time: WallTime(cluster.0),
             store: &ordo_core::NoStore,
             now: Now {
                 instant: tokio::time::Instant::now(),
@@ -90,18 +93,7 @@ impl LeaderView<'_> {
     /// have sent nothing since.
     #[must_use]
     pub fn workers_for(&self, stage: &str, interface: &str) -> usize {
-        let Some((dispatcher, _)) = self.loops else {
-            return 0;
-        };
-        let Some(queue) = dispatcher.stages.get(stage) else {
-            return 0;
-        };
-        let pools = dispatcher.queues[*queue].pools.serving(interface);
-        let workers = pools.flat_map(|(_, pool)| &pool.workers);
-        workers
-            .filter_map(|session| dispatcher.workers.get(session))
-            .filter(|worker| worker.is_there())
-            .count()
+        self.available_workers(stage, interface).count()
     }
 
     /// The interface of each message that a worker holds. Counting them takes longer, and is for another thread.

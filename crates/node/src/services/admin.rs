@@ -6,6 +6,7 @@ mod account;
 mod audit;
 mod backup;
 mod change;
+mod change_interfaces;
 mod cluster;
 mod consumer;
 mod contents;
@@ -29,6 +30,8 @@ mod renumber;
 mod repairs;
 mod restored;
 mod scope;
+mod search;
+mod status;
 mod update;
 
 pub(super) use backup::Backups;
@@ -38,6 +41,8 @@ pub(super) use operator::Operator;
 pub(super) use producer::Producer;
 pub(super) use reader::Reader;
 pub(super) use scope::Scope;
+pub(super) use search::Searches;
+pub(super) use status::Statuses;
 
 use crate::access::Caller;
 use crate::context::Context;
@@ -133,6 +138,14 @@ impl AdminService for Admin {
     ) -> Answer<v1::UpdateInterfaceResponse> {
         let operator = self.operator(&request, &request.get_ref().name)?;
         respond(operator.update(request.into_inner()).await)
+    }
+
+    async fn change_interfaces(
+        &self,
+        request: Request<v1::ChangeInterfacesRequest>,
+    ) -> Answer<v1::ChangeInterfacesResponse> {
+        let operator = Operator::of(&self.reader, &request)?;
+        respond(operator.change_interfaces(request.into_inner()).await)
     }
 
     async fn get_interface(

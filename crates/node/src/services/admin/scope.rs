@@ -25,6 +25,16 @@ impl Scope {
         Self::of(caller, "", |prefix| caller.may(Role::Reader, prefix))
     }
 
+    /// No interface.
+    pub(super) fn empty() -> Self {
+        Self(Arc::new([]))
+    }
+
+    /// Its prefixes.
+    pub(super) fn prefixes(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(String::as_str)
+    }
+
     fn of(caller: &Caller, prefix: &str, is_allowed: impl Fn(&str) -> bool) -> Self {
         let granted = caller.grants().iter().map(|grant| grant.prefix.as_str());
         let within = granted.chain([prefix]).filter(|it| it.starts_with(prefix));
@@ -37,6 +47,11 @@ impl Scope {
     /// Returns true if an interface of this name belongs to it.
     pub(super) fn contains(&self, name: &str) -> bool {
         self.0.iter().any(|prefix| name.starts_with(prefix))
+    }
+
+    /// Returns true if an interface with this prefix may belong to it.
+    pub(super) fn overlaps(&self, prefix: &str) -> bool {
+        self.contains(prefix) || self.0.iter().any(|own| own.starts_with(prefix))
     }
 
     /// Its interfaces in order of their names, from the name `from` on.

@@ -1,0 +1,454 @@
+//! What operators did, and the account of an interface's messages.
+
+use anyhow::Result;
+use chrono::{DateTime, SecondsFormat};
+use ordo_cli_support::output::Row;
+use ordo_client::proto::{
+    AccountForInterfacesRequest, AccountForMessagesRequest, DestinationAccount,
+};
+use ordo_client::{Admin, proto};
+use serde::Serialize;
+use tonic::Code;
+use utoipa::ToSchema;
+
+use super::{AuditCursor, time};
+
+/// An operator's action, in a list.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct AuditRow {
+    /// Position in the audit log.
+    pub number: u64,
+    /// When it happened, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// The caller's identity, a part of Ordo (`system:`), or the name that a caller without credentials gave.
+    pub actor: String,
+    /// What was done, in a word.
+    pub action: String,
+    /// Name of the interface; empty for an action on the cluster.
+    pub interface: String,
+    /// Details of the action.
+    pub detail: String,
+    /// The reason that the caller gave.
+    pub why: String,
+}
+
+impl From<proto::AuditRow> for AuditRow {
+    fn from(wire: proto::AuditRow) -> Self {
+        Self {
+            number: wire.number,
+            at_ms: wire.at_ms,
+            actor: wire.actor,
+            action: wire.action,
+            interface: wire.interface,
+            detail: wire.detail,
+            why: wire.why,
+        }
+    }
+}
+
+impl Row for AuditRow {
+    const HEADINGS: &'static [&'static str] = &[
+        ">row",
+        "time",
+        "actor",
+        "action",
+        "interface",
+        "detail",
+        "reason",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        let is_verified = ["token:", "cert:", "system:"]
+            .iter()
+            .any(|prefix| self.actor.starts_with(prefix));
+        let remark = if is_verified || self.actor.is_empty() {
+            ""
+        } else {
+            " (unverified)"
+        };
+        vec![
+            self.number.to_string(),
+            time(self.at_ms),
+            format!("{}{remark}", self.actor),
+            self.action.clone(),
+            self.interface.clone(),
+            self.detail.clone(),
+            self.why.clone(),
+        ]
+    }
+}
+
+/// An audit row for other systems.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ExportedAuditRow {
+    /// Where an export continues after this row.
+    pub cursor: AuditCursor,
+    /// The time in RFC 3339 format.
+    pub time: String,
+    /// The fields that a list shows.
+    #[serde(flatten)]
+    pub row: AuditRow,
+    /// The row's SHA-256 in the hash chain, in hexadecimal.
+    pub hash: String,
+}
+
+impl ExportedAuditRow {
+    /// Converts a row that was read from a cluster of this incarnation.
+    pub fn new(wire: proto::AuditRow, incarnation: u32) -> Self {
+        let time = DateTime::from_timestamp_millis(wire.at_ms.cast_signed()).unwrap_or_default();
+        Self {
+            cursor: AuditCursor::new(incarnation, wire.number),
+            time: time.to_rfc3339_opts(SecondsFormat::Millis, true),
+            hash: wire.hash.iter().map(|byte| format!("{byte:02x}")).collect(),
+            row: wire.into(),
+        }
+    }
+}
+
+/// What became of all sequences of an interface that are kept.
+#[derive(Debug, Default)]
+pub struct Account {
+    interface: String,
+    from: u64,
+    last: u64,
+    /// How many sequences that is: some may be forgotten while the account is made.
+    looked_at: u64,
+    missing: u64,
+    destinations: Vec<DestinationAccount>,
+    /// Each destination's counters of delivered and skipped messages before and after, where they count the same.
+    counters: Vec<[(u64, u64); 2]>,
+}
+
+/// The account of one destination, in a list.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct AccountRow {
+    /// Name of the interface.
+    pub interface: String,
+    /// Name of the destination.
+    pub destination: String,
+    /// The first sequence that is accounted for.
+    pub from_sequence: u64,
+    /// The last sequence that is accounted for.
+    pub last_sequence: u64,
+    /// Number of delivered messages.
+    pub delivered: u64,
+    /// Number of messages that failed in a stage.
+    pub failed: u64,
+    /// Number of messages that the receiver refused.
+    pub refused: u64,
+    /// Number of messages that a stage filtered out.
+    pub filtered: u64,
+    /// Number of canceled messages.
+    pub cancelled: u64,
+    /// Number of messages that were parked behind a held key.
+    pub parked: u64,
+    /// Number of messages that were meant for other destinations only.
+    pub passed: u64,
+    /// Number of messages that are released and not acknowledged.
+    pub undelivered: u64,
+    /// Number of messages that are not released.
+    pub unreleased: u64,
+    /// The first sequence without a record; 0 for none.
+    pub missing_sequence: u64,
+}
+
+impl Account {
+    /// Asks for everything that is kept of an interface, a part at a time.
+    pub async fn of(admin: &Admin, name: &str) -> Result<Self> {
+        let before = admin.get_interface(name).await?;
+        let mut account = Self {
+            interface: name.to_owned(),
+            ..Self::default()
+        };
+        loop {
+            let request = AccountForMessagesRequest {
+                interface: name.to_owned(),
+                after_sequence: account.last,
+                stale_ok: false,
+            };
+            let part = admin.account_for_messages(request).await?;
+            // What comes meanwhile is not followed for ever.
+            let is_last = part.through_sequence >= part.last_sequence.min(before.last_sequence);
+            account.add_part(part);
+            if is_last {
+                break;
+            }
+        }
+        account.set_counters(&before, &admin.get_interface(name).await?);
+        Ok(account)
+    }
+
+    /// Accounts for all interfaces with a prefix, by name. `progress` gets the number that are done, and the total.
+    pub async fn of_all(
+        admin: &Admin,
+        prefix: &str,
+        mut progress: impl FnMut(u64, u64),
+    ) -> Result<Vec<Self>> {
+        let before = admin.all_interfaces(prefix).await?;
+        let (mut accounts, total) = (Vec::<Self>::new(), before.len() as u64);
+        let mut request = AccountForInterfacesRequest {
+            prefix: prefix.to_owned(),
+            cursor: String::new(),
+        };
+        loop {
+            progress(accounts.len() as u64, total);
+            let page = match admin.account_for_interfaces(request.clone()).await {
+                // Nodes of version 0.1 account for one interface at a time.
+                Err(error) if error.refusal().code == Code::Unimplemented => {
+                    accounts.clear();
+                    for interface in &before {
+                        accounts.push(Self::of(admin, &interface.name).await?);
+                        progress(accounts.len() as u64, total);
+                    }
+                    return Ok(accounts);
+                }
+                page => page?,
+            };
+            for proto::InterfaceAccount { interface, part } in page.accounts {
+                if accounts
+                    .last()
+                    .is_none_or(|last| last.interface != interface)
+                {
+                    accounts.push(Self {
+                        interface,
+                        ..Self::default()
+                    });
+                }
+                if let (Some(account), Some(part)) = (accounts.last_mut(), part) {
+                    account.add_part(part);
+                }
+            }
+            if page.next_cursor.is_empty() {
+                break;
+            }
+            request.cursor = page.next_cursor;
+        }
+        let after = admin.all_interfaces(prefix).await?;
+        for account in &mut accounts {
+            let find = |all: &[proto::Interface]| {
+                all.binary_search_by(|it| it.name.cmp(&account.interface))
+                    .ok()
+            };
+            if let (Some(first), Some(second)) = (find(&before), find(&after))
+                && before[first].interface_id == after[second].interface_id
+            {
+                account.set_counters(&before[first], &after[second]);
+            }
+        }
+        Ok(accounts)
+    }
+
+    /// Number of sequences that it accounts for.
+    pub fn sequences(&self) -> u64 {
+        self.looked_at
+    }
+
+    fn add_part(&mut self, part: proto::AccountForMessagesResponse) {
+        if self.from == 0 {
+            self.from = part.from_sequence;
+        }
+        if self.missing == 0 {
+            self.missing = part.missing_sequence;
+        }
+        self.looked_at += (part.through_sequence + 1).saturating_sub(part.from_sequence);
+        self.last = part.through_sequence;
+        self.add(part.destinations);
+    }
+
+    fn set_counters(&mut self, before: &proto::Interface, after: &proto::Interface) {
+        let counts = |there: &proto::DestinationState| (there.delivered, there.skipped);
+        let counters = before.destinations.iter().zip(&after.destinations);
+        self.counters = counters
+            .map(|(before, after)| [counts(before), counts(after)])
+            .collect();
+    }
+
+    fn add(&mut self, part: Vec<DestinationAccount>) {
+        if self.destinations.len() != part.len() {
+            self.destinations = part;
+            return;
+        }
+        for (sum, part) in self.destinations.iter_mut().zip(part) {
+            sum.delivered += part.delivered;
+            sum.failed += part.failed;
+            sum.refused += part.refused;
+            sum.filtered += part.filtered;
+            sum.cancelled += part.cancelled;
+            sum.parked += part.parked;
+            sum.passed += part.passed;
+            sum.undelivered += part.undelivered;
+            sum.unreleased += part.unreleased;
+        }
+    }
+
+    /// A row for each destination.
+    pub fn rows(&self) -> Vec<AccountRow> {
+        let row = |there: &DestinationAccount| AccountRow {
+            interface: self.interface.clone(),
+            destination: there.destination.clone(),
+            from_sequence: self.from,
+            last_sequence: self.last,
+            delivered: there.delivered,
+            failed: there.failed,
+            refused: there.refused,
+            filtered: there.filtered,
+            cancelled: there.cancelled,
+            parked: there.parked,
+            passed: there.passed,
+            undelivered: there.undelivered,
+            unreleased: there.unreleased,
+            missing_sequence: self.missing,
+        };
+        self.destinations.iter().map(row).collect()
+    }
+
+    /// What is wrong with it, if anything is.
+    pub fn problem(&self) -> Option<String> {
+        let name = &self.interface;
+        if self.missing > 0 {
+            let missing = self.missing;
+            return Some(format!("{name}: sequence {missing} is not accounted for"));
+        }
+        let kept = self.looked_at;
+        for (there, [before, after]) in self.destinations.iter().zip(&self.counters) {
+            let (destination, skipped) = (&there.destination, skipped(there));
+            let waiting = there.undelivered + there.unreleased;
+            let sum = there.delivered + skipped + there.passed + waiting;
+            if sum != kept {
+                return Some(format!(
+                    "{name}: {sum} of {kept} sequences are accounted for at {destination}"
+                ));
+            }
+            // Counters are those of all times, and so is the account only where nothing was forgotten.
+            let all = kept == self.last && there.since_sequence == 0;
+            let counted = [
+                (before.0, there.delivered, after.0),
+                (before.1, skipped, after.1),
+            ];
+            if all
+                && counted
+                    .iter()
+                    .any(|(least, sum, most)| sum < least || sum > most)
+            {
+                return Some(format!(
+                    "{name}: {destination} counted {} delivered and {} skipped messages, but the records show {} \
+                     and {skipped}",
+                    after.0, after.1, there.delivered
+                ));
+            }
+        }
+        None
+    }
+}
+
+fn skipped(there: &DestinationAccount) -> u64 {
+    there.failed + there.refused + there.filtered + there.cancelled + there.parked
+}
+
+impl Row for AccountRow {
+    const HEADINGS: &'static [&'static str] = &[
+        "interface",
+        "destination",
+        "sequences",
+        ">delivered",
+        ">failed",
+        ">refused",
+        ">filtered",
+        ">cancelled",
+        ">parked",
+        ">passed",
+        ">waiting",
+        "",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        let sequences = match self.from_sequence > self.last_sequence {
+            true => "none".to_owned(),
+            false => format!("{} to {}", self.from_sequence, self.last_sequence),
+        };
+        let all_there = match self.missing_sequence {
+            0 => "all accounted for".to_owned(),
+            missing => format!("#{missing} is missing"),
+        };
+        let counts = [
+            self.delivered,
+            self.failed,
+            self.refused,
+            self.filtered,
+            self.cancelled,
+            self.parked,
+            self.passed,
+            self.undelivered + self.unreleased,
+        ];
+        let texts = [self.interface.clone(), self.destination.clone(), sequences];
+        let counts = counts.iter().map(ToString::to_string);
+        texts.into_iter().chain(counts).chain([all_there]).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_exported_row_has_its_cursor_time_and_hash() {
+        let row = ExportedAuditRow::new(
+            proto::AuditRow {
+                number: 7,
+                at_ms: 1_767_600_000_123,
+                hash: vec![0x0a, 0xff].into(),
+                ..Default::default()
+            },
+            1,
+        );
+        assert_eq!((row.cursor.number, row.row.number), (7, 7));
+        assert_eq!([row.time, row.hash], ["2026-01-05T08:00:00.123Z", "0aff"]);
+    }
+
+    fn account(delivered: u64, failed: u64, counted: (u64, u64)) -> Account {
+        let destination = DestinationAccount {
+            destination: "lab".to_owned(),
+            delivered,
+            failed,
+            unreleased: 1,
+            ..DestinationAccount::default()
+        };
+        Account {
+            interface: "rad".to_owned(),
+            from: 1,
+            last: 10,
+            looked_at: 10,
+            missing: 0,
+            destinations: vec![destination],
+            counters: vec![[counted, counted]],
+        }
+    }
+
+    #[test]
+    fn sums_have_to_be_those_of_the_counters_and_of_the_sequences() {
+        assert_eq!(account(7, 2, (7, 2)).problem(), None);
+        let short = account(7, 1, (7, 1)).problem();
+        assert_eq!(
+            short.as_deref(),
+            Some("rad: 9 of 10 sequences are accounted for at lab")
+        );
+        let other = account(7, 2, (8, 1)).problem();
+        assert!(other.is_some_and(|problem| problem.contains("counted 8 delivered")));
+        let forgotten = Account {
+            from: 2,
+            last: 11,
+            ..account(7, 2, (8, 2))
+        };
+        assert_eq!(forgotten.problem(), None);
+        let missing = Account {
+            missing: 4,
+            ..account(7, 2, (7, 2))
+        };
+        assert!(
+            missing
+                .problem()
+                .is_some_and(|problem| problem.contains("sequence 4"))
+        );
+        assert_eq!(missing.rows().len(), 1);
+    }
+}

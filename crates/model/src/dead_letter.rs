@@ -1,0 +1,353 @@
+//! Dead letters.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use ordo_cli_support::escape::one_line;
+use ordo_cli_support::output::{Card, Row};
+use ordo_cli_support::values::key_text;
+use ordo_client::proto;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::message::{header_lines, history, origin, times};
+use super::{Event, bytes, contents, headers, time, unless_zero, uuid, word};
+
+/// A dead letter in a list.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct DeadLetterRow {
+    /// Name of the interface.
+    pub interface: String,
+    /// The message's position in its interface.
+    pub sequence: u64,
+    /// Name of the destination; empty for a failure in a stage.
+    pub destination: String,
+    /// The message's id, as a UUID.
+    pub message_id: String,
+    /// The message's key; empty if it has none, or if it is withheld.
+    pub key: String,
+    /// The stage in which it failed; empty if a receiver refused it.
+    pub stage: String,
+    /// The kind of failure.
+    pub cause: String,
+    /// Number of failed attempts.
+    pub attempts: u32,
+    /// Number of assignments that ended without an answer.
+    pub losses: u32,
+    /// Number of losses whose lease had expired.
+    pub timeouts: u32,
+    /// How often its stage deferred it.
+    pub deferrals: u32,
+    /// Number of outages of its stage that it waited through.
+    pub outages: u32,
+    /// The reason that was reported.
+    pub reason: String,
+    /// When it failed, in milliseconds since 1970.
+    pub failed_at_ms: u64,
+    /// Size of the payload.
+    pub payload_bytes: u64,
+    /// The sequence that redrives it; 0 for none.
+    pub redriven_as: u64,
+    /// The sequence that it redrives; 0 for none.
+    pub redrive_of: u64,
+    /// The first sequence of the message and of everything made from it.
+    pub origin: u64,
+    /// How often its contents were edited.
+    pub edits: u32,
+    /// True if it waits for the decision about its key.
+    pub parked: bool,
+    /// The turn that a decision names, so that it is refused if the state has changed since.
+    pub turn: u32,
+    /// True if contents are empty because the caller lacks the role `reader`.
+    pub withheld: bool,
+}
+
+impl DeadLetterRow {
+    /// Converts a dead letter whose contents the node may have withheld.
+    pub fn new(wire: proto::DeadLetter, withheld: bool) -> Self {
+        Self {
+            cause: word(wire.cause().as_str_name(), "DEAD_LETTER_CAUSE_"),
+            message_id: uuid(&wire.message_id),
+            key: key_text(&wire.key),
+            interface: wire.interface,
+            sequence: wire.sequence,
+            destination: wire.destination,
+            stage: wire.stage,
+            attempts: wire.attempts,
+            losses: wire.losses,
+            timeouts: wire.timeouts,
+            deferrals: wire.deferrals,
+            outages: wire.outages,
+            reason: wire.reason,
+            failed_at_ms: wire.failed_at_ms,
+            payload_bytes: wire.payload_bytes,
+            redriven_as: wire.redriven_as,
+            redrive_of: wire.redrive_of,
+            origin: wire.origin,
+            edits: wire.edits,
+            parked: wire.parked,
+            turn: wire.turn,
+            withheld,
+        }
+    }
+
+    fn place(&self) -> String {
+        if self.destination.is_empty() {
+            self.stage.clone()
+        } else {
+            format!("→ {}", self.destination)
+        }
+    }
+
+    /// Describes the failure: "attempts in enrich", "delivery rejected at lab".
+    fn failed(&self) -> String {
+        let cause = self.cause.replace('_', " ");
+        if self.parked {
+            return "no: parked because its key is held".to_owned();
+        }
+        match self.destination.as_str() {
+            "" => format!("{cause} in {}", self.stage),
+            destination => format!("{cause} at {destination}"),
+        }
+    }
+}
+
+impl Row for DeadLetterRow {
+    const HEADINGS: &'static [&'static str] = &[
+        ">sequence",
+        "where",
+        "cause",
+        ">attempts",
+        ">losses",
+        "key",
+        "failed at",
+        "redriven as",
+        "reason",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.sequence.to_string(),
+            self.place(),
+            self.cause.replace('_', " "),
+            self.attempts.to_string(),
+            self.losses.to_string(),
+            contents(&self.key, self.withheld),
+            time(self.failed_at_ms),
+            unless_zero(self.redriven_as),
+            self.reason.clone(),
+        ]
+    }
+}
+
+/// What a redrive did, or would do, to a dead letter and to the order of messages.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct RedriveRow {
+    /// The message's position in its interface.
+    pub sequence: u64,
+    /// Name of the destination; empty for a failure in a stage.
+    pub destination: String,
+    /// True if it keeps its sequence; otherwise it goes to the tail.
+    pub in_place: bool,
+    /// The sequence that redrives it; 0 for none.
+    pub redriven_as: u64,
+    /// Number of later messages that were released before it.
+    pub overtaken_by: u64,
+    /// Number of later messages with the same key that are delivered before it.
+    pub overtaken_by_key: u64,
+}
+
+impl From<proto::Redrive> for RedriveRow {
+    fn from(wire: proto::Redrive) -> Self {
+        Self {
+            sequence: wire.sequence,
+            destination: wire.destination,
+            in_place: wire.in_place,
+            redriven_as: wire.redriven_as,
+            overtaken_by: wire.overtaken_by,
+            overtaken_by_key: wire.overtaken_by_key,
+        }
+    }
+}
+
+impl Row for RedriveRow {
+    const HEADINGS: &'static [&'static str] = &[
+        ">sequence",
+        "destination",
+        "position",
+        ">new sequence",
+        ">overtaken by",
+        ">with same key",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        let goes = match self.in_place {
+            true => "in place",
+            false => "tail",
+        };
+        vec![
+            self.sequence.to_string(),
+            self.destination.clone(),
+            goes.to_owned(),
+            unless_zero(self.redriven_as),
+            self.overtaken_by.to_string(),
+            self.overtaken_by_key.to_string(),
+        ]
+    }
+}
+
+/// A dead letter with its history, and its payload if requested.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct DeadLetter {
+    /// The fields that a list shows.
+    #[serde(flatten)]
+    pub row: DeadLetterRow,
+    /// Headers by name.
+    pub headers: BTreeMap<String, String>,
+    /// Its history, oldest first.
+    pub events: Vec<Event>,
+    /// The payload, if it was asked for and may be shown.
+    #[serde(flatten)]
+    #[schema(value_type = OptionalPayload)]
+    pub payload: Option<Payload>,
+}
+
+/// At most one of the two fields is present.
+#[derive(Debug, ToSchema)]
+pub struct OptionalPayload {
+    /// The payload, if it is UTF-8.
+    pub payload: Option<String>,
+    /// Any other payload, in base64.
+    pub payload_base64: Option<String>,
+}
+
+/// A payload for programs: as text if it is UTF-8, else in base64.
+#[derive(Serialize, ToSchema)]
+pub enum Payload {
+    /// UTF-8.
+    #[serde(rename = "payload")]
+    Text(String),
+    /// Anything else.
+    #[serde(rename = "payload_base64")]
+    Base64(String),
+}
+
+impl Payload {
+    /// Chooses the form for these bytes.
+    pub fn of(payload: &[u8]) -> Self {
+        match std::str::from_utf8(payload) {
+            Ok(text) => Self::Text(text.to_owned()),
+            Err(_) => Self::Base64(STANDARD.encode(payload)),
+        }
+    }
+}
+
+impl std::fmt::Debug for Payload {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Payload").finish_non_exhaustive()
+    }
+}
+
+impl DeadLetter {
+    /// Converts a node's answer.
+    pub fn new(wire: proto::GetDeadLetterResponse, with_payload: bool) -> Self {
+        Self {
+            row: DeadLetterRow::new(wire.dead_letter.unwrap_or_default(), wire.withheld),
+            headers: headers(&wire.headers),
+            events: wire.events.into_iter().map(Event::from).collect(),
+            payload: with_payload.then(|| Payload::of(&wire.payload)),
+        }
+    }
+}
+
+impl Card for DeadLetter {
+    fn properties(&self) -> Vec<(&'static str, String)> {
+        let row = &self.row;
+        vec![
+            ("interface", row.interface.clone()),
+            ("sequence", row.sequence.to_string()),
+            ("message id", row.message_id.clone()),
+            ("key", contents(&row.key, row.withheld)),
+            ("failed", row.failed()),
+            ("reason", one_line(&row.reason).into_owned()),
+            ("failed at", time(row.failed_at_ms)),
+            ("turn", unless_zero(row.turn.into())),
+            ("attempts", unless_zero(row.attempts.into())),
+            ("losses", unless_zero(row.losses.into())),
+            ("lease timeouts", unless_zero(row.timeouts.into())),
+            ("deferred", times(row.deferrals)),
+            ("outages", unless_zero(row.outages.into())),
+            ("payload", bytes(row.payload_bytes)),
+            ("redriven as", unless_zero(row.redriven_as)),
+            ("redrive of", unless_zero(row.redrive_of)),
+            ("origin", origin(row.origin, row.sequence)),
+            ("edited", times(row.edits)),
+            (
+                "headers",
+                contents(&header_lines(&self.headers), row.withheld),
+            ),
+        ]
+    }
+
+    fn below(&self) -> Option<String> {
+        history(&self.events)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    fn wire(payload: &'static [u8]) -> proto::GetDeadLetterResponse {
+        let dead_letter = proto::DeadLetter {
+            interface: "rad".into(),
+            sequence: 3,
+            stage: "validate".into(),
+            cause: proto::DeadLetterCause::Rejected.into(),
+            reason: "PID-3 patient identifier is missing".into(),
+            ..Default::default()
+        };
+        proto::GetDeadLetterResponse {
+            dead_letter: Some(dead_letter),
+            payload: payload.into(),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn a_dead_letter_has_the_fields_that_scripts_read() {
+        let json = serde_json::to_value(DeadLetter::new(wire(b"MSH|"), true)).unwrap();
+        assert_eq!(
+            (&json["sequence"], &json["cause"]),
+            (&3.into(), &"rejected".into())
+        );
+        assert_eq!(json["payload"], "MSH|");
+        let json = serde_json::to_value(DeadLetter::new(wire(b"\xff"), true)).unwrap();
+        assert_eq!(json["payload_base64"], "/w==");
+        assert!(json.get("payload").is_none());
+    }
+
+    #[test]
+    fn the_payload_is_shown_only_where_it_was_asked_for() {
+        let dead_letter = DeadLetter::new(wire(b"SECRET"), false);
+        assert!(
+            !serde_json::to_string(&dead_letter)
+                .unwrap()
+                .contains("SECRET")
+        );
+        let dead_letter = DeadLetter::new(wire(b"SECRET"), true);
+        assert!(!format!("{dead_letter:?} {:?}", dead_letter.properties()).contains("SECRET"));
+    }
+
+    #[test]
+    fn a_row_has_a_cell_per_heading() {
+        let row = DeadLetterRow::new(wire(b"").dead_letter.unwrap(), true);
+        assert_eq!(row.cells()[5], "withheld (needs the role reader)");
+        assert_eq!(row.cells().len(), DeadLetterRow::HEADINGS.len());
+        let redrive = RedriveRow::from(proto::Redrive::default());
+        assert_eq!(redrive.cells().len(), RedriveRow::HEADINGS.len());
+    }
+}

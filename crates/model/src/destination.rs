@@ -1,0 +1,281 @@
+//! Destinations of an interface, and what a person may decide there.
+
+use ordo_cli_support::output::{Row, table};
+use ordo_cli_support::values::on_failure_text;
+use ordo_client::proto;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::held::decide_message;
+use super::restored::{Ahead, RECEIVED_CAVEAT};
+use super::{span, time, word};
+
+/// A destination: its configuration and its state.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Destination {
+    /// Name of the destination.
+    pub name: String,
+    /// Most attempts for one message.
+    pub max_attempts: u32,
+    /// Most unacknowledged deliveries at once.
+    pub max_in_flight: u32,
+    /// What a failed message does to those behind it.
+    pub on_failure: String,
+    /// Most consumers that may vanish with one message in flight; 0 for no limit.
+    pub max_losses: u32,
+    /// Number of consecutive failures after which it is held; 0 for never.
+    pub halt_after_failures: u32,
+    /// All sequences through this one are acknowledged.
+    pub checkpoint: u64,
+    /// Number of delivered messages.
+    pub delivered: u64,
+    /// Number of skipped messages.
+    pub skipped: u64,
+    /// Number of messages that are sent and not yet acknowledged.
+    pub in_flight: u64,
+    /// Fencing number of the current grant.
+    pub epoch: u64,
+    /// The consumer that holds the grant; empty for none.
+    pub holder: String,
+    /// Time until it is tried again; 0 if it is not suspended, and while it is held.
+    pub suspended_ms: u64,
+    /// True if nothing is sent until an operator decides.
+    pub held: bool,
+    /// Set while the destination is held because its receiver is ahead.
+    pub ahead: Option<Ahead>,
+    /// Sequences through this one count as acknowledged once they are released; 0 for none.
+    pub received_through: u64,
+    /// Number of failed attempts to deliver the next message.
+    pub attempts: u32,
+    /// How often the next message may have reached the receiver and was sent again.
+    pub repeats: u32,
+    /// Number of consumers that vanished while the next message may have been in flight.
+    pub losses: u32,
+    /// Number of consecutive failed messages.
+    pub failures_in_a_row: u32,
+    /// Number of held keys.
+    pub held_keys: u64,
+    /// The turn that a decision names, so that it is refused if the state has changed since.
+    pub turn: u32,
+    /// The reason that was reported.
+    pub reason: String,
+    /// The last failed attempts to deliver the next message, oldest first.
+    pub tries: Vec<Try>,
+}
+
+/// Result of one try to deliver the head.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Try {
+    /// What happened.
+    pub kind: String,
+    /// When it happened, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// The reason that was reported.
+    pub reason: String,
+}
+
+impl From<proto::DeliveryTry> for Try {
+    fn from(wire: proto::DeliveryTry) -> Self {
+        Self {
+            kind: word(wire.kind().as_str_name(), "DELIVERY_TRY_KIND_"),
+            at_ms: wire.at_ms,
+            reason: wire.reason,
+        }
+    }
+}
+
+impl Row for Try {
+    const HEADINGS: &'static [&'static str] = &["time", "result", "reason"];
+
+    fn cells(&self) -> Vec<String> {
+        vec![time(self.at_ms), self.kind.clone(), self.reason.clone()]
+    }
+}
+
+impl From<proto::DestinationState> for Destination {
+    fn from(state: proto::DestinationState) -> Self {
+        Self {
+            max_attempts: 0,
+            max_in_flight: 0,
+            on_failure: String::new(),
+            max_losses: 0,
+            halt_after_failures: 0,
+            name: state.name,
+            checkpoint: state.checkpoint,
+            delivered: state.delivered,
+            skipped: state.skipped,
+            in_flight: state.in_flight,
+            epoch: state.epoch,
+            holder: state.holder,
+            suspended_ms: state.suspended_ms,
+            held: state.held,
+            ahead: state.ahead.map(Ahead::from),
+            received_through: state.received_through,
+            attempts: state.attempts,
+            repeats: state.repeats,
+            losses: state.losses,
+            failures_in_a_row: state.failures_in_a_row,
+            held_keys: state.held_keys,
+            turn: state.turn,
+            reason: state.reason,
+            tries: state.tries.into_iter().map(Try::from).collect(),
+        }
+    }
+}
+
+impl Destination {
+    /// Converts its state, and adds what its configuration says.
+    pub(super) fn configured(
+        state: proto::DestinationState,
+        configs: &[proto::DestinationConfig],
+    ) -> Self {
+        let config = configs.iter().find(|config| config.name == state.name);
+        Self {
+            max_attempts: config.map_or(0, |config| config.max_attempts),
+            max_in_flight: config.map_or(0, |config| config.max_in_flight),
+            on_failure: on_failure_text(config.and_then(|config| config.on_failure.as_ref())),
+            max_losses: config.map_or(0, proto::DestinationConfig::max_losses),
+            halt_after_failures: config.map_or(0, proto::DestinationConfig::halt_after_failures),
+            ..Self::from(state)
+        }
+    }
+
+    /// Describes it for people.
+    pub fn sentence(&self) -> String {
+        let holder = match self.holder.as_str() {
+            "" => "no consumer".to_owned(),
+            holder => format!("assigned to {holder} (epoch {})", self.epoch),
+        };
+        let mut text = format!(
+            "{}: through {}, {} delivered, {} skipped, {} in flight, {holder}",
+            self.name, self.checkpoint, self.delivered, self.skipped, self.in_flight
+        );
+        if !matches!(self.on_failure.as_str(), "" | "skip") {
+            text.push_str(&format!(", on failure {}", self.on_failure));
+        }
+        if self.halt_after_failures > 0 {
+            text.push_str(&format!(
+                ", halt after {} in a row ({} now)",
+                self.halt_after_failures, self.failures_in_a_row
+            ));
+        }
+        if self.max_losses > 0 {
+            text.push_str(&format!(", at most {} losses", self.max_losses));
+        }
+        if self.held_keys > 0 {
+            text.push_str(&format!(", {} keys held", self.held_keys));
+        }
+        if self.received_through > 0 {
+            text.push_str(&format!(
+                ", marked as received through {}",
+                self.received_through
+            ));
+        }
+        text.push_str(&self.pause());
+        text.push_str(&self.failures());
+        if !self.reason.is_empty() && (self.held || self.suspended_ms > 0 || self.attempts > 0) {
+            text.push_str(&format!(": {}", self.reason));
+        }
+        text
+    }
+
+    /// For how long nothing is sent, as the end of a sentence.
+    fn pause(&self) -> String {
+        match (self.held, self.suspended_ms) {
+            (true, _) => ", held until an operator resolves it".to_owned(),
+            (false, 0) => String::new(),
+            (false, ms) => format!(", suspended for another {}", span(ms)),
+        }
+    }
+
+    /// Describes the failed tries of its head, as the end of a sentence.
+    fn failures(&self) -> String {
+        let mut text = match (self.attempts, self.max_attempts) {
+            (0, _) => String::new(),
+            (failed, 0) => format!(", {failed} attempts failed"),
+            (failed, most) => format!(", {failed} of {most} attempts failed"),
+        };
+        if self.repeats > 0 {
+            text.push_str(&format!(", sent again {} times", self.repeats));
+        }
+        if self.losses > 0 {
+            text.push_str(&format!(", {} consumers lost", self.losses));
+        }
+        text
+    }
+
+    /// Describes the state of its head for people: the name, the suspension, the failed tries and the turn.
+    pub fn at_head(&self) -> String {
+        let mut text = self.name.clone();
+        text.push_str(&self.pause());
+        text.push_str(&self.failures());
+        text.push_str(&format!(" (turn {})", self.turn));
+        text
+    }
+
+    /// Formats the last answers to its head as a table.
+    fn tries(&self) -> Option<String> {
+        let head = self.checkpoint + 1;
+        let title = format!(
+            "delivery history of #{head} at {} (turn {})",
+            self.name, self.turn
+        );
+        (!self.tries.is_empty()).then(|| format!("{title}\n{}", table(&self.tries)))
+    }
+
+    /// The commands by which a person decides, while it is held.
+    fn decision(&self, interface: &str) -> Option<String> {
+        let (name, head, turn) = (&self.name, self.checkpoint + 1, self.turn);
+        if let Some(ahead) = &self.ahead {
+            let [received, resume] = ahead.commands(interface, name);
+            return Some(format!(
+                "{name} is held because {}\nto leave out what the receiver has:\n  {received}\n\
+                 to send everything from #{head} on:\n  {resume}\n{RECEIVED_CAVEAT}",
+                ahead.sentence()
+            ));
+        }
+        let held = self.held.then(|| {
+            let commands = decisions_about(interface, head, name, turn);
+            format!("{name} is held until an operator resolves #{head}; {commands}")
+        });
+        held.or_else(|| {
+            (self.held_keys > 0).then(|| {
+                format!("keys are held for {name}; to list them:\n  ordo held {interface}")
+            })
+        })
+    }
+}
+
+/// The commands that try a message again, or give it up.
+pub(super) fn decisions_about(
+    interface: &str,
+    sequence: u64,
+    destination: &str,
+    turn: u32,
+) -> String {
+    let command = |decision| decide_message(decision, interface, sequence, destination, turn);
+    format!(
+        "to retry or skip it:\n  {}\n  {}",
+        command("retry"),
+        command("skip")
+    )
+}
+
+/// The tables of what was tried at the heads of destinations, and what a person may decide there, below `text`.
+pub(super) fn with_tries(
+    text: Option<String>,
+    interface: &str,
+    destinations: &[Destination],
+) -> Option<String> {
+    let tries = destinations.iter().filter_map(Destination::tries);
+    let decisions = decisions(interface, destinations);
+    let parts: Vec<String> = text.into_iter().chain(tries).chain(decisions).collect();
+    (!parts.is_empty()).then(|| parts.join("\n\n"))
+}
+
+/// What a person may decide at destinations that are held.
+pub(super) fn decisions(interface: &str, destinations: &[Destination]) -> Option<String> {
+    let decisions = destinations.iter().filter_map(|at| at.decision(interface));
+    let decisions: Vec<String> = decisions.collect();
+    (!decisions.is_empty()).then(|| decisions.join("\n"))
+}

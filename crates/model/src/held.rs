@@ -1,0 +1,361 @@
+//! What waits for a person, and the commands by which a person decides.
+
+use ordo_cli_support::output::Row;
+use ordo_cli_support::values::{key_argument, key_text, shell_word};
+use ordo_client::proto;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::restored::{Ahead, Selection, release_command};
+use super::{contents, span, time};
+
+/// Something that waits for a person, in a list.
+#[derive(Debug, Default, Serialize, ToSchema)]
+pub struct HeldRow {
+    /// Name of the interface.
+    pub interface: String,
+    /// The message's position in its interface.
+    pub sequence: u64,
+    /// Name of the destination; empty for a failure in a stage.
+    pub destination: String,
+    /// The held key; empty if all later messages wait, or if it is withheld.
+    pub key: String,
+    /// When it began, in milliseconds since 1970.
+    pub since_ms: u64,
+    /// Time until the hold ends by itself; 0 if only an operator ends it.
+    pub ends_in_ms: u64,
+    /// The reason that was reported.
+    pub reason: String,
+    /// Number of messages that wait behind it.
+    pub behind: u64,
+    /// The turn that a decision names, so that it is refused if the state has changed since.
+    pub turn: u32,
+    /// The number of a key's hold, which a decision names; 0 for other holds.
+    pub generation: u64,
+    /// Number of orders that were left open for too long.
+    pub expired_orders: u64,
+    /// Number of dead letters.
+    pub dead_letters: u64,
+    /// Numbers of interfaces that are held since a restore. One row stands for all of them.
+    pub ingest_held: u64,
+    /// Number of interfaces whose delivery is held since a restore.
+    pub delivery_held: u64,
+    /// Set while the destination is held because its receiver is ahead.
+    pub ahead: Option<Ahead>,
+    /// The command that tries it again, lists the orders or dead letters, releases the interfaces, or leaves out what a
+    /// receiver that is ahead has.
+    pub command: String,
+    /// For such a receiver, the command that sends everything instead.
+    pub resume_command: String,
+    /// True if a key is held which the caller may not see.
+    pub withheld: bool,
+}
+
+/// Returns true if a key is held, rather than all later messages. Generations begin at 1.
+pub fn is_of_key(held: &proto::Held) -> bool {
+    held.generation > 0
+}
+
+/// Returns true if a key is held which the caller may not see. Unlike the page's flag, this is exact for a caller who
+/// may read only some of the listed interfaces.
+pub fn is_key_withheld(held: &proto::Held) -> bool {
+    is_of_key(held) && held.key.is_empty()
+}
+
+impl From<proto::Held> for HeldRow {
+    fn from(wire: proto::Held) -> Self {
+        let withheld = is_key_withheld(&wire);
+        let ahead = wire.ahead.map(Ahead::from);
+        let mut resume_command = String::new();
+        let command = if let Some(ahead) = &ahead {
+            let [received, resume] = ahead.commands(&wire.interface, &wire.destination);
+            resume_command = resume;
+            received
+        } else if wire.expired_orders > 0 {
+            format!("ordo order list {} --expired", wire.interface)
+        } else if withheld {
+            format!(
+                "ordo resolve {} retry --generation {}",
+                wire.interface, wire.generation
+            )
+        } else if wire.key.is_empty() {
+            decide_message(
+                "retry",
+                &wire.interface,
+                wire.sequence,
+                &wire.destination,
+                wire.turn,
+            )
+        } else {
+            format!(
+                "ordo resolve {} retry --key={}{} --generation {}",
+                wire.interface,
+                key_argument(&wire.key),
+                destination_option(&wire.destination),
+                wire.generation
+            )
+        };
+        Self {
+            command,
+            resume_command,
+            withheld,
+            key: key_text(&wire.key),
+            interface: wire.interface,
+            sequence: wire.sequence,
+            destination: wire.destination,
+            since_ms: wire.since_ms,
+            ends_in_ms: wire.ends_in_ms,
+            reason: ahead.as_ref().map_or(wire.reason, Ahead::sentence),
+            behind: wire.behind,
+            turn: wire.turn,
+            generation: wire.generation,
+            expired_orders: wire.expired_orders,
+            ahead,
+            ..Self::default()
+        }
+    }
+}
+
+impl HeldRow {
+    /// Creates the row for an interface's dead letters that belong to no hold.
+    pub fn of_dead_letters(interface: String, dead_letters: u64) -> Self {
+        Self {
+            command: format!("ordo dlq list {interface}"),
+            reason: "failed and skipped".to_owned(),
+            interface,
+            dead_letters,
+            ..Self::default()
+        }
+    }
+
+    /// Creates the one row for those of the interfaces with a prefix that are held since a restore, if there are any.
+    pub fn of_restore(prefix: &str, interfaces: &[proto::Interface]) -> Option<Self> {
+        let count = |is_held: fn(&&proto::Interface) -> bool| {
+            interfaces.iter().filter(is_held).count() as u64
+        };
+        let (ingest_held, delivery_held) =
+            (count(|it| it.ingest_held), count(|it| it.delivery_held));
+        Some(Self {
+            command: release_command(
+                Selection::Prefix(prefix),
+                ingest_held > 0,
+                delivery_held > 0,
+            )?,
+            interface: format!("{prefix}*"),
+            reason: "interfaces are held since a restore".to_owned(),
+            ingest_held,
+            delivery_held,
+            ..Self::default()
+        })
+    }
+
+    /// Names what is held: `#17`, `#17 for lab`, `key 4711, by #17`, `orders: 2`.
+    fn what(&self) -> String {
+        if self.ingest_held + self.delivery_held > 0 {
+            return format!(
+                "ingest: {}, delivery: {}",
+                self.ingest_held, self.delivery_held
+            );
+        }
+        if self.ahead.is_some() {
+            return format!("destination {}", self.destination);
+        }
+        if self.expired_orders > 0 {
+            return format!("orders: {}", self.expired_orders);
+        }
+        if self.dead_letters > 0 {
+            return format!("dead letters: {}", self.dead_letters);
+        }
+        let sequence = self.sequence;
+        match (
+            contents(&self.key, self.withheld).as_str(),
+            self.destination.as_str(),
+        ) {
+            ("", "") => format!("#{sequence}"),
+            ("", destination) => format!("#{sequence} for {destination}"),
+            (key, "") => format!("key {key}, by #{sequence}"),
+            (key, destination) => format!("key {key} for {destination}, by #{sequence}"),
+        }
+    }
+}
+
+impl Row for HeldRow {
+    const HEADINGS: &'static [&'static str] = &[
+        "interface",
+        "held",
+        "since",
+        "until",
+        ">behind",
+        "reason",
+        "to resolve",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        let until = match self.ends_in_ms {
+            0 => "resolved by an operator".to_owned(),
+            ms => format!("skipped in {}", span(ms)),
+        };
+        vec![
+            self.interface.clone(),
+            self.what(),
+            time(self.since_ms),
+            until,
+            self.behind.to_string(),
+            self.reason.clone(),
+            match self.resume_command.as_str() {
+                "" => self.command.clone(),
+                resume => format!("{}  or  {resume}", self.command),
+            },
+        ]
+    }
+}
+
+/// The command for a decision about a message that failed, or that the receiver of a destination refused.
+pub(super) fn decide_message(
+    decision: &str,
+    interface: &str,
+    sequence: u64,
+    destination: &str,
+    turn: u32,
+) -> String {
+    let destination = destination_option(destination);
+    format!("ordo resolve {interface} {sequence} {decision}{destination} --turn {turn}")
+}
+
+pub(super) fn destination_option(destination: &str) -> String {
+    match destination {
+        "" => String::new(),
+        name => format!(" --destination {}", shell_word(name)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_withheld_key_is_not_taken_for_a_held_message() {
+        let row = HeldRow::from(proto::Held {
+            interface: "rad".into(),
+            sequence: 17,
+            generation: 2,
+            ..proto::Held::default()
+        });
+        assert_eq!(row.what(), "key withheld (needs the role reader), by #17");
+        assert_eq!(row.command, "ordo resolve rad retry --generation 2");
+    }
+
+    #[test]
+    fn everything_held_says_until_when_and_by_which_command_a_person_decides() {
+        let held = proto::Held {
+            interface: "rad".into(),
+            sequence: 17,
+            ends_in_ms: 7_500_000,
+            behind: 3,
+            turn: 4,
+            ..proto::Held::default()
+        };
+        let refused = proto::Held {
+            destination: "lab".into(),
+            ends_in_ms: 0,
+            ..held.clone()
+        };
+        let key = proto::Held {
+            key: "4711&A".into(),
+            generation: 2,
+            destination: String::new(),
+            ..refused.clone()
+        };
+        let key_for_lab = proto::Held {
+            destination: "lab".into(),
+            ..key.clone()
+        };
+        let orders = proto::Held {
+            interface: "rad".into(),
+            expired_orders: 2,
+            ..proto::Held::default()
+        };
+        let cells = |held| HeldRow::from(held).cells();
+        assert_eq!(cells(held.clone()).len(), HeldRow::HEADINGS.len());
+        let expected = [
+            (
+                held,
+                "#17",
+                "skipped in 2 h 5 min",
+                "ordo resolve rad 17 retry --turn 4",
+            ),
+            (
+                refused,
+                "#17 for lab",
+                "resolved by an operator",
+                "ordo resolve rad 17 retry --destination lab --turn 4",
+            ),
+            (
+                key,
+                "key 4711&A, by #17",
+                "resolved by an operator",
+                "ordo resolve rad retry --key='4711&A' --generation 2",
+            ),
+            (
+                key_for_lab,
+                "key 4711&A for lab, by #17",
+                "resolved by an operator",
+                "ordo resolve rad retry --key='4711&A' --destination lab --generation 2",
+            ),
+            (
+                orders,
+                "orders: 2",
+                "resolved by an operator",
+                "ordo order list rad --expired",
+            ),
+        ];
+        for (held, what, until, command) in expected {
+            let cells = cells(held);
+            assert_eq!([&cells[1], &cells[3], &cells[6]], [what, until, command]);
+        }
+    }
+
+    #[test]
+    fn any_number_of_interfaces_that_a_restore_holds_are_one_row() {
+        let interface = |number: u32| proto::Interface {
+            ingest_held: true,
+            delivery_held: number < 7,
+            ..Default::default()
+        };
+        let interfaces: Vec<_> = (0..25_000).map(interface).collect();
+        let cells = HeldRow::of_restore("", &interfaces).map(|row| row.cells());
+        let cells = cells.unwrap_or_default();
+        assert_eq!(cells[..2], ["*", "ingest: 25000, delivery: 7"]);
+        assert_eq!(cells[6], "ordo interface release --all --ingest");
+        let some = HeldRow::of_restore("lab/", &interfaces[7..]).map(|row| row.command);
+        assert_eq!(
+            some.as_deref(),
+            Some("ordo interface release --prefix lab/ --ingest")
+        );
+        assert!(HeldRow::of_restore("", &[proto::Interface::default()]).is_none());
+    }
+
+    #[test]
+    fn a_receiver_that_is_ahead_has_what_is_lost_and_both_commands() {
+        let row = HeldRow::from(proto::Held {
+            interface: "rad".into(),
+            destination: "pacs".into(),
+            sequence: 51,
+            ahead: Some(proto::ReceiverAhead {
+                incarnation: 1,
+                sequence: 60,
+                kept: 3,
+                lost: 7,
+                through_sequence: 53,
+                unrelated: false,
+            }),
+            ..Default::default()
+        });
+        assert!(row.reason.contains("7 sequences that the cluster has lost"));
+        assert_eq!(
+            row.cells()[6],
+            "ordo delivery received rad --destination pacs --through 53  or  \
+             ordo delivery resume rad --destination pacs"
+        );
+    }
+}

@@ -1,0 +1,207 @@
+//! What a restore leaves for an operator: held interfaces, their branch points, and receivers that are ahead.
+
+use ordo_cli_support::values::shell_word;
+use ordo_client::proto;
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use super::counted;
+use super::held::destination_option;
+
+/// Most receivers that are ahead in the table of `ordo held`.
+const AHEAD_SHOWN_MAX: usize = 10;
+/// Goes with every suggestion of `ordo delivery received`.
+pub(super) const RECEIVED_CAVEAT: &str = "After `received`, a message that the receiver saw only as a skip marker, or \
+                                          refused, counts as delivered, and needs `ordo resend`.";
+
+/// The interfaces that a command names.
+#[derive(Clone, Copy)]
+pub enum Selection<'a> {
+    /// One interface.
+    Name(&'a str),
+    /// All of them if it is empty.
+    Prefix(&'a str),
+}
+
+impl Selection<'_> {
+    /// Formats it as arguments of a command.
+    pub fn arguments(self) -> String {
+        match self {
+            Self::Name(name) => name.to_owned(),
+            Self::Prefix("") => "--all".to_owned(),
+            Self::Prefix(prefix) => format!("--prefix {}", shell_word(prefix)),
+        }
+    }
+}
+
+/// The command that releases what is held; `None` if nothing is.
+pub fn release_command(selection: Selection<'_>, ingest: bool, delivery: bool) -> Option<String> {
+    let holds = match (ingest, delivery) {
+        (false, false) => return None,
+        // Senders resend before anything is delivered.
+        (true, _) => "--ingest",
+        (false, true) => "--delivery",
+    };
+    let interfaces = selection.arguments();
+    Some(format!("ordo interface release {interfaces} {holds}"))
+}
+
+/// Removes all but the first few receivers that are ahead from the holds of a prefix. Returns the text for below the
+/// table, if there are any.
+pub fn shorten_receivers_ahead(held: &mut Vec<proto::Held>, prefix: &str) -> Option<String> {
+    let (mut count, mut related) = (0, 0);
+    held.retain(|held| {
+        let Some(ahead) = held.ahead else {
+            return true;
+        };
+        count += 1;
+        related += u64::from(!ahead.unrelated);
+        count <= AHEAD_SHOWN_MAX
+    });
+    if count == 0 {
+        return None;
+    }
+    let mut lines = Vec::new();
+    if count > AHEAD_SHOWN_MAX {
+        lines.push(format!(
+            "{count} receivers are ahead, and the first {AHEAD_SHOWN_MAX} are shown; give a prefix to see others, or \
+             -o json to see all."
+        ));
+    }
+    lines.push(format!(
+        "`received` leaves out what the receiver already has; `resume` sends it again. Lost messages that their \
+         senders resend get new sequences, and reach the receiver a second time.\n{RECEIVED_CAVEAT}"
+    ));
+    if related > 1 {
+        lines.push(format!(
+            "To run the suggested `received` for {related} receivers at once:\n  ordo delivery received {} --ahead",
+            Selection::Prefix(prefix).arguments()
+        ));
+    }
+    Some(lines.join("\n"))
+}
+
+/// Where a restore ended an incarnation of an interface.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Branch {
+    /// The incarnation that ended.
+    pub incarnation: u32,
+    /// The restored release watermark.
+    pub branch_point: u64,
+    /// The last sequence that both histories share.
+    pub last_sequence: u64,
+}
+
+impl From<proto::Branch> for Branch {
+    fn from(wire: proto::Branch) -> Self {
+        Self {
+            incarnation: wire.incarnation,
+            branch_point: wire.branch_point,
+            last_sequence: wire.last_sequence,
+        }
+    }
+}
+
+impl Branch {
+    /// Describes it for people.
+    pub fn sentence(&self) -> String {
+        format!(
+            "from incarnation {}: branch point {}, last sequence {}",
+            self.incarnation, self.branch_point, self.last_sequence
+        )
+    }
+}
+
+/// A receiver whose position is beyond the branch point.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct Ahead {
+    /// The incarnation of the receiver's position.
+    pub incarnation: u32,
+    /// The sequence of the receiver's position.
+    pub sequence: u64,
+    /// Number of sequences beyond the branch point that it has seen and the cluster still has.
+    pub kept: u64,
+    /// Number of sequences that it has seen and the cluster has lost.
+    pub lost: u64,
+    /// The receiver has the cluster's messages through this sequence.
+    pub through_sequence: u64,
+    /// True if the position belongs to another restore, so that the counts are unknown.
+    pub unrelated: bool,
+}
+
+impl From<proto::ReceiverAhead> for Ahead {
+    fn from(wire: proto::ReceiverAhead) -> Self {
+        Self {
+            incarnation: wire.incarnation,
+            sequence: wire.sequence,
+            kept: wire.kept,
+            lost: wire.lost,
+            through_sequence: wire.through_sequence,
+            unrelated: wire.unrelated,
+        }
+    }
+}
+
+impl Ahead {
+    /// Says where the receiver is, and how much of what it saw is lost.
+    pub fn sentence(&self) -> String {
+        let at = format!(
+            "the receiver is at #{} of incarnation {}",
+            self.sequence, self.incarnation
+        );
+        if self.unrelated {
+            return format!(
+                "{at}, which was another restore: check at the receiver which messages it has"
+            );
+        }
+        let kept = match self.kept {
+            0 => String::new(),
+            kept => format!(", and {kept} that the cluster has yet to deliver"),
+        };
+        let lost = counted(self.lost, "sequence");
+        format!("{at}: it saw {lost} that the cluster has lost{kept}")
+    }
+
+    /// The command that leaves out what the receiver has, and the one that sends everything after the checkpoint.
+    pub fn commands(&self, interface: &str, destination: &str) -> [String; 2] {
+        let destination = destination_option(destination);
+        let through = match self.unrelated {
+            true => "SEQUENCE".to_owned(),
+            false => self.through_sequence.to_string(),
+        };
+        [
+            format!("ordo delivery received {interface}{destination} --through {through}"),
+            format!("ordo delivery resume {interface}{destination}"),
+        ]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn thousands_of_receivers_that_are_ahead_are_a_few_rows_and_one_command() {
+        let ahead = |number| proto::Held {
+            ahead: Some(proto::ReceiverAhead {
+                unrelated: number < 3,
+                ..Default::default()
+            }),
+            ..Default::default()
+        };
+        let mut held: Vec<_> = (0..25_000).map(ahead).collect();
+        held.push(proto::Held::default());
+        let text = shorten_receivers_ahead(&mut held, "lab/").unwrap_or_default();
+        assert_eq!(held.len(), AHEAD_SHOWN_MAX + 1);
+        for part in [
+            "25000 receivers are ahead",
+            "for 24997 receivers",
+            "ordo delivery received --prefix lab/ --ahead",
+            "skip marker",
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
+        let mut other = held.split_off(AHEAD_SHOWN_MAX);
+        assert_eq!(shorten_receivers_ahead(&mut other, ""), None);
+    }
+}
