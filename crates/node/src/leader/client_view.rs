@@ -51,11 +51,11 @@ impl LeaderView<'_> {
     }
 
     /// The workers that [`Self::workers_for`] counts.
-    pub(super) fn available_workers(
-        &self,
+    pub(super) fn available_workers<'a>(
+        &'a self,
         stage: &str,
-        interface: &str,
-    ) -> impl Iterator<Item = &Worker> {
+        interface: &'a str,
+    ) -> impl Iterator<Item = &'a Worker> {
         let dispatcher = self.loops.map(|(dispatcher, _)| dispatcher);
         let found = dispatcher.and_then(|it| Some((it, *it.stages.get(stage)?)));
         found.into_iter().flat_map(move |(dispatcher, queue)| {

@@ -155,6 +155,8 @@ fn each_condition_has_its_kind() {
     with_message("paused", one_stage(), |_| {});
     cluster.reject("halted", 1, "bad");
     cluster.reject("capped", 1, "bad");
+    cluster.ingest("capped", "");
+    cluster.reject("capped", 2, "bad");
     let outage = Outcome::Unavailable {
         after_ms: 60_000,
         generation: 0,
