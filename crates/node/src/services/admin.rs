@@ -30,6 +30,7 @@ mod renumber;
 mod repairs;
 mod restored;
 mod scope;
+mod search;
 mod status;
 mod update;
 
@@ -40,6 +41,7 @@ pub(super) use operator::Operator;
 pub(super) use producer::Producer;
 pub(super) use reader::Reader;
 pub(super) use scope::Scope;
+pub(super) use search::Searches;
 pub(super) use status::Statuses;
 
 use crate::access::Caller;
