@@ -7,6 +7,7 @@ mod dispatch;
 mod holds;
 mod level_3;
 mod outages;
+mod problems;
 mod release;
 mod restore;
 mod step_costs;

@@ -56,3 +56,29 @@ impl ProblemMetrics {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::Metrics;
+
+    #[test]
+    fn series_have_lowercase_labels_and_go_with_the_lead() {
+        let metrics = Metrics::default();
+        metrics.problems.show(&[ProblemCount {
+            kind: ProblemKind::NoConsumer,
+            severity: Severity::Critical,
+            problems: 1,
+            interfaces: 500,
+        }]);
+        let labels = "{kind=\"no_consumer\",severity=\"critical\"}";
+        let text = metrics.text();
+        assert!(
+            text.contains(&format!("ordo_problems{labels} 1\n")),
+            "{text}"
+        );
+        assert!(text.contains(&format!("ordo_problem_interfaces{labels} 500\n")));
+        metrics.problems.show(&[]);
+        assert!(!metrics.text().contains(labels));
+    }
+}

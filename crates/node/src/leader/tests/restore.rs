@@ -5,6 +5,7 @@ use ordo_core::{
     BeginOrder, FeatureLevel, Grant, Incarnation, Interface, MarkReceived, OnFailure, RaiseLevel,
     ReleaseInterfaces, Restore, ResumeDelivery,
 };
+use ordo_wire::v1::ProblemKind;
 
 const DEFAULT: DestinationNumber = DestinationNumber(0);
 
@@ -130,6 +131,8 @@ fn a_receiver_that_is_ahead_gets_nothing_until_an_operator_decides() {
         name: "consumer-1".to_owned(),
         position: Some((Incarnation::FIRST, Sequence(5))),
     })]);
+    let problems = [ProblemKind::ReceiverAhead, ProblemKind::RestoreHold];
+    assert_eq!(world.problems(), problems);
     release(&mut world, true, true);
     world.ingest(1, 10);
     assert_eq!(consumer.sequences(), [0; 0]);
