@@ -3,15 +3,16 @@
 use crate::admin::Admin;
 use crate::connector::{Connect, TcpConnector};
 use crate::consumer::ConsumerBuilder;
-use crate::credentials::Credentials;
+use crate::credentials::{Bearer, Credentials};
 use crate::dialer::{Dialed, Dialer, Transport};
 use crate::error::{ConnectError, Refusal};
-use crate::fence::Fence;
+use crate::fence::{Fence, Fenced};
 use crate::orders::Orders;
 use crate::producer::ProducerBuilder;
 use crate::watch::Watch;
 use crate::worker::WorkerBuilder;
 use ordo_wire::lease::BootClock;
+use ordo_wire::token::Secret;
 use ordo_wire::v1::GetClusterStatusRequest;
 use ordo_wire::v1::admin_service_client::AdminServiceClient;
 use rand::rngs::StdRng;
@@ -35,6 +36,8 @@ const WARN_EVERY: Duration = Duration::from_secs(30);
 #[derive(Clone)]
 pub struct Cluster {
     shared: Arc<ClusterShared>,
+    /// Replaces the token of the credentials.
+    token: Option<Bearer>,
 }
 
 struct ClusterShared {
@@ -50,7 +53,7 @@ struct Known {
     /// The leader that was last asked for the members.
     asked: Option<String>,
     /// Channels of the calls that share a connection; streams have connections of their own.
-    channels: BTreeMap<String, (Transport, Dialed)>,
+    channels: BTreeMap<String, (Fenced, Dialed)>,
     /// Time of the last warning about a failed handshake.
     warned_at: Option<Instant>,
     random: StdRng,
@@ -78,6 +81,19 @@ impl Cluster {
             clock: BootClock::default(),
             seed: None,
             min_incarnation: ordo_wire::incarnation::FIRST,
+        }
+    }
+
+    /// Returns a client that sends this token and no other, for a server that acts for many callers. It is cheap: both
+    /// clients share their connections and what they know about the leader.
+    ///
+    /// Nodes judge its calls by the token alone, whatever certificate the connection has. Without TLS the token is sent
+    /// only to loopback addresses, and calls to others fail.
+    #[must_use]
+    pub fn with_token(&self, secret: Secret) -> Self {
+        Self {
+            shared: Arc::clone(&self.shared),
+            token: Some(Bearer::of(&secret)),
         }
     }
 
@@ -218,7 +234,7 @@ impl Cluster {
     /// Opens a connection for a single stream, so that another stream which is not read can't fill its flow-control
     /// window.
     pub(crate) fn channel(&self, address: &str) -> Result<(Transport, Dialed), ConnectError> {
-        self.shared.dialer.dial(address)
+        self.authorize(address, self.shared.dialer.dial(address)?)
     }
 
     /// Returns the connection that calls share. It is replaced once newer credentials have been read.
@@ -228,15 +244,28 @@ impl Cluster {
     ) -> Result<(Transport, Dialed), ConnectError> {
         let shared = self.known().channels.get(address).cloned();
         if let Some(channel) = shared.filter(|(_, dialed)| dialed.is_current()) {
-            return Ok(channel);
+            return self.authorize(address, channel);
         }
-        let channel = self.channel(address)?;
+        let channel = self.shared.dialer.dial(address)?;
         let mut known = self.known();
         if known.channels.len() >= ADDRESSES_MAX {
             known.channels.clear();
         }
         known.channels.insert(address.to_owned(), channel.clone());
-        Ok(channel)
+        drop(known);
+        self.authorize(address, channel)
+    }
+
+    /// Adds this client's token to the calls on a channel.
+    fn authorize(
+        &self,
+        address: &str,
+        (channel, dialed): (Fenced, Dialed),
+    ) -> Result<(Transport, Dialed), ConnectError> {
+        if self.token.is_some() {
+            self.shared.dialer.check_token(address)?;
+        }
+        Ok((dialed.transport(channel, self.token.as_ref()), dialed))
     }
 
     /// Logs a failed handshake or an old incarnation, which will be retried, unless one was logged recently.
@@ -368,6 +397,7 @@ impl ClusterBuilder {
                 clock: self.clock,
                 known: Mutex::new(known),
             }),
+            token: None,
         })
     }
 }

@@ -207,6 +207,12 @@ impl Current {
 #[derive(Clone)]
 pub(crate) struct Bearer(Option<AsciiMetadataValue>);
 
+impl Bearer {
+    pub(crate) fn of(secret: &Secret) -> Self {
+        Self(Some(authorization(secret)))
+    }
+}
+
 impl Interceptor for Bearer {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(value) = &self.0 {

@@ -37,6 +37,8 @@ pub(crate) struct Dialer {
 pub(crate) struct Dialed {
     address: Arc<str>,
     version: u64,
+    /// The token of that version.
+    bearer: Bearer,
     credentials: Arc<LoadedCredentials>,
     fence: Fence,
 }
@@ -83,17 +85,24 @@ impl Dialer {
                 "a CA is given, which turns TLS on; allowed: HOST:PORT or https://HOST:PORT",
             )),
             (Some("https"), false) => Err(invalid("https needs the CA of the nodes' certificates")),
-            _ if self.credentials.has_token && !is_local(address, endpoint.uri()) => {
-                Err(ConnectError::PlaintextToken {
-                    address: address.to_owned(),
-                })
-            }
+            _ if self.credentials.has_token => self.check_token(address).map(|()| endpoint),
             _ => Ok(endpoint),
         }
     }
 
+    /// Checks that a token may be sent to `address`.
+    pub(crate) fn check_token(&self, address: &str) -> Result<(), ConnectError> {
+        let is_encrypted = self.custom.is_some() || self.credentials.tls.is_some();
+        match is_encrypted || is_local(address, endpoint(address)?.uri()) {
+            true => Ok(()),
+            false => Err(ConnectError::PlaintextToken {
+                address: address.to_owned(),
+            }),
+        }
+    }
+
     /// Reads the credential files again, and creates a channel that connects on first use.
-    pub(crate) fn dial(&self, address: &str) -> Result<(Transport, Dialed), ConnectError> {
+    pub(crate) fn dial(&self, address: &str) -> Result<(Fenced, Dialed), ConnectError> {
         let (version, bearer) = self.credentials.reload();
         let channel = match (&self.custom, &self.credentials.tls) {
             (Some(custom), _) => custom.channel(address)?,
@@ -103,15 +112,21 @@ impl Dialer {
         let dialed = Dialed {
             address: address.into(),
             version,
+            bearer,
             credentials: Arc::clone(&self.credentials),
             fence: self.fence.clone(),
         };
         let channel = self.fence.around(channel, Arc::clone(&dialed.address));
-        Ok((InterceptedService::new(channel, bearer), dialed))
+        Ok((channel, dialed))
     }
 }
 
 impl Dialed {
+    /// Makes the calls on `channel` carry `token`, or else that of the credentials.
+    pub(crate) fn transport(&self, channel: Fenced, token: Option<&Bearer>) -> Transport {
+        InterceptedService::new(channel, token.unwrap_or(&self.bearer).clone())
+    }
+
     /// Returns true if no newer credentials have been read.
     pub(crate) fn is_current(&self) -> bool {
         self.version == self.credentials.version()

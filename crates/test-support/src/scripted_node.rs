@@ -381,6 +381,7 @@ macro_rules! unused_access {
 }
 
 unused_access! {
+    get_caller GetCallerRequest => GetCallerResponse;
     create_token CreateTokenRequest => CreateTokenResponse;
     revoke_token RevokeTokenRequest => RevokeTokenResponse;
     grant_role GrantRoleRequest => GrantRoleResponse;

@@ -11,10 +11,12 @@ pub const METADATA: &str = "authorization";
 pub const SCHEME: &str = "Bearer ";
 /// Lengths of a secret. Those that Ordo makes have 69 characters; the first admin's may come from another tool.
 const LENGTHS: std::ops::RangeInclusive<usize> = 32..=256;
+/// Longest JSON Web Token.
+pub const JWT_BYTES_MAX: usize = 8 * 1024;
 /// What the secrets that Ordo makes begin with, before 64 hexadecimal digits.
 const PREFIX: &str = "ordo_";
 /// More than the longest secret takes in any encoding.
-const FILE_BYTES_MAX: u64 = 4_096;
+const FILE_BYTES_MAX: u64 = 40 * 1024;
 
 /// A token's secret. It has no `Display`, and its `Debug` hides it.
 #[derive(Clone, PartialEq, Eq)]
@@ -60,6 +62,12 @@ impl Secret {
     }
 }
 
+/// Returns true if a token has the form of a signed JSON Web Token: three parts, of which the first encodes an object.
+#[must_use]
+pub fn is_jwt(token: &[u8]) -> bool {
+    token.starts_with(b"ey") && token.split(|byte| *byte == b'.').count() == 3
+}
+
 /// Returns true if a text contains a secret of the form that Ordo makes.
 pub(crate) fn contains_secret(text: &str) -> bool {
     let digits = |rest: &str| rest.bytes().take_while(u8::is_ascii_hexdigit).count();
@@ -71,14 +79,17 @@ impl FromStr for Secret {
 
     fn from_str(text: &str) -> Result<Self, SecretError> {
         let text = text.trim();
-        let problem = if !LENGTHS.contains(&text.len()) {
+        let (min, max) = match is_jwt(text.as_bytes()) {
+            true => (*LENGTHS.start(), JWT_BYTES_MAX),
+            false => LENGTHS.into_inner(),
+        };
+        let problem = if !(min..=max).contains(&text.len()) {
             format!("the token has {} characters", text.len())
         } else if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
             "the token contains white space or special characters".to_owned()
         } else {
             return Ok(Self(text.to_owned()));
         };
-        let (min, max) = LENGTHS.into_inner();
         Err(SecretError(format!(
             "{problem}; allowed: one line of {min} to {max} printable ASCII characters"
         )))
@@ -102,6 +113,15 @@ impl std::error::Error for SecretError {}
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_json_web_token_may_be_long() {
+        let jwt = |length: usize| format!("eyJ.{}.c", "b".repeat(length - 6));
+        assert!(jwt(JWT_BYTES_MAX).parse::<Secret>().is_ok());
+        let error = jwt(JWT_BYTES_MAX + 1).parse::<Secret>().expect_err("long");
+        assert!(error.to_string().contains("32 to 8192"), "{error}");
+        assert!("b".repeat(257).parse::<Secret>().is_err());
+    }
 
     #[test]
     fn a_secret_is_trimmed_and_never_shown() {

@@ -9,10 +9,11 @@ use ordo_wire::limits::RESPONSE_BYTES_MAX;
 use ordo_wire::token::Secret;
 use ordo_wire::v1::access_service_client::AccessServiceClient;
 use ordo_wire::v1::{
-    CheckAccessRequest, CheckAccessResponse, CreateTokenRequest, GrantRoleRequest,
-    GrantRoleResponse, ListDeniedCertificatesRequest, ListGrantsRequest, ListGrantsResponse,
-    ListTokensRequest, ListTokensResponse, RevokeRoleRequest, RevokeTokenRequest, RoleGrant,
-    SetAuditRetentionRequest, SetCertificateDeniedRequest, Token,
+    CheckAccessRequest, CheckAccessResponse, CreateTokenRequest, GetCallerRequest,
+    GetCallerResponse, GrantRoleRequest, GrantRoleResponse, ListDeniedCertificatesRequest,
+    ListGrantsRequest, ListGrantsResponse, ListTokensRequest, ListTokensResponse,
+    RevokeRoleRequest, RevokeTokenRequest, RoleGrant, SetAuditRetentionRequest,
+    SetCertificateDeniedRequest, Token,
 };
 use std::time::Duration;
 use tonic::service::interceptor::InterceptedService;
@@ -31,6 +32,18 @@ pub struct CreatedToken {
 }
 
 impl Admin {
+    /// Returns the identity and the grants of this client. Any node answers, also without a leader.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Invalid credentials are refused only where roles are required; elsewhere the identity is empty.
+    pub async fn caller(&self) -> Result<GetCallerResponse, CallError> {
+        let request = GetCallerRequest {};
+        self.call_access(Kind::ReadAnywhere, request, async |mut c, r| {
+            c.get_caller(r).await
+        })
+        .await
+    }
+
     /// Creates a token, whose identity is `token:NAME`.
     ///
     /// # Errors

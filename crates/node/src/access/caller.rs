@@ -9,7 +9,7 @@ use ordo_tls::Certificate;
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
 use ordo_wire::token::{METADATA, SCHEME};
-use ordo_wire::v1::Reason;
+use ordo_wire::v1::{self, Reason};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -98,7 +98,7 @@ impl Caller {
             false => Err(self.lacks(&[role], "all interfaces")),
         };
         match self.rpc.permission {
-            Permission::Open => Ok(()),
+            Permission::Open | Permission::Authenticated => Ok(()),
             Permission::Interfaces(roles) if roles.iter().any(has) => Ok(()),
             Permission::Interfaces(roles) => Err(self.lacks(roles, "any interface")),
             Permission::Cluster(role) => everywhere(role),
@@ -235,6 +235,11 @@ impl Caller {
     /// The caller's grants.
     pub(crate) fn grants(&self) -> &[RoleGrant] {
         &self.grants
+    }
+
+    /// Tells the caller who it is.
+    pub(crate) fn describe(&self) -> v1::GetCallerResponse {
+        self.gate.describe(&self.credential)
     }
 
     /// Maps an id that the client chose to one that only its identity can have. It is the same on every node.

@@ -9,9 +9,9 @@ use crate::metrics::Metrics;
 use crate::proposer::WallClock;
 use ordo_core::WallTime;
 use ordo_core::access::{Access, CERTIFICATE_PREFIX, Role, RoleGrant, TOKEN_PREFIX, TokenHash};
-use ordo_wire::access::identity_of;
+use ordo_wire::access::{grant_to_proto, identity_of};
 use ordo_wire::status::Failure;
-use ordo_wire::v1::Reason;
+use ordo_wire::v1::{self, Reason};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -170,6 +170,32 @@ impl Gate {
             false => access.grants_of(&identity).cloned().unwrap_or_default(),
         };
         Ok((identity, grants))
+    }
+
+    /// The identity of a credential with its grants, or why it has none.
+    pub(super) fn describe(&self, credential: &Credential) -> v1::GetCallerResponse {
+        let mut caller = v1::GetCallerResponse {
+            access_mode: self.mode.as_str().to_owned(),
+            ..Default::default()
+        };
+        let (identity, grants) = match self.authenticate(credential) {
+            Ok(identified) => identified,
+            Err(failure) => {
+                caller.authentication_error = failure.text;
+                return caller;
+            }
+        };
+        let name = identity.split_once(':').map_or("", |(_, name)| name);
+        caller.display_name = name.to_owned();
+        caller.identity = identity.to_string();
+        let grants = grants.iter().map(|it| grant_to_proto(&identity, it));
+        caller.grants = grants.collect();
+        let access = self.access();
+        caller.expires_at_ms = match credential {
+            Credential::Certificate(certificate) => certificate.not_after_ms,
+            _ => (access.token(&identity).and_then(|token| token.expires)).map_or(0, |at| at.0),
+        };
+        caller
     }
 
     /// Counts a call for its identity.

@@ -8,6 +8,8 @@ use ordo_core::access::Role::{Admin, Consumer, Operator, Producer, Reader, Viewe
 pub(crate) enum Permission {
     /// Nothing, not even credentials.
     Open,
+    /// Valid credentials, but no role.
+    Authenticated,
     /// One of these roles, on the interfaces that the request names. Lists are filtered instead.
     Interfaces(&'static [Role]),
     /// This role on all interfaces.
@@ -96,6 +98,7 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
 
     ("/ordo.v1.BackupService/ReadBackup", Permission::Cluster(Admin)),
 
+    (CALLER, Permission::Authenticated),
     ("/ordo.v1.AccessService/CreateToken", Permission::AccessControl),
     ("/ordo.v1.AccessService/ListTokens", Permission::AccessControl),
     ("/ordo.v1.AccessService/RevokeToken", Permission::AccessControl),
@@ -112,6 +115,7 @@ const INGEST: &str = "/ordo.v1.IngestService/Ingest";
 const WORK: &str = "/ordo.v1.WorkService/Work";
 const DELIVER: &str = "/ordo.v1.DeliveryService/Deliver";
 const STATUS: &str = "/ordo.v1.AdminService/GetClusterStatus";
+const CALLER: &str = "/ordo.v1.AccessService/GetCaller";
 const INIT: &str = "/ordo.v1.AdminService/InitCluster";
 
 impl Rpc {
@@ -134,6 +138,6 @@ impl Rpc {
     /// Returns true if a node serves it although it may have missed revocations. `InitCluster` does something only
     /// before there is a leader.
     pub(crate) fn is_served_without_leader(self) -> bool {
-        matches!(self.path, STATUS | INIT)
+        matches!(self.path, STATUS | CALLER | INIT)
     }
 }

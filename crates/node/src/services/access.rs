@@ -1,4 +1,5 @@
-//! The Access service: tokens, grants and denied certificates. Only admins on all interfaces get here.
+//! The Access service: tokens, grants and denied certificates. Only admins on all interfaces get here, except to
+//! `GetCaller`.
 
 use super::admin::{Answer, Operator, Reader, Scope, limit_of, unexpected};
 use super::response_size::ResponseSize;
@@ -127,6 +128,13 @@ impl AccessControl {
 
 #[tonic::async_trait]
 impl AccessService for AccessControl {
+    async fn get_caller(
+        &self,
+        request: Request<v1::GetCallerRequest>,
+    ) -> Answer<v1::GetCallerResponse> {
+        Ok(Response::new(Caller::of(&request).describe()))
+    }
+
     async fn create_token(
         &self,
         request: Request<v1::CreateTokenRequest>,

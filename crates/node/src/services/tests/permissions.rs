@@ -20,6 +20,7 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
         "Ingest BeginOrder AddItems FinishOrder AbandonOrder",
     ),
     (&[Worker], "Work"),
+    (&ROLES, "GetCaller"),
     (&[Consumer], "Deliver NoteDelivery"),
     (&[Consumer, Operator], "ResumeDelivery"),
     (&[Producer, Operator], "SetProducerSequence"),
@@ -178,7 +179,8 @@ async fn every_rpc_admits_exactly_its_roles() {
         let user = secure.user(name, &grants).await;
         for method in &methods {
             let roles = expected[method.name.as_str()];
-            let is_allowed = role.is_some_and(|role| role == Admin || roles.contains(&role));
+            let is_allowed = method.name == "GetCaller"
+                || role.is_some_and(|role| role == Admin || roles.contains(&role));
             let result = method.call(&user, Vec::new()).await;
             let reason = result.as_ref().err().map(|failure| failure.reason);
             let call = format!("{} as {name}: {result:?}", method.name);
@@ -239,6 +241,8 @@ async fn no_role_reaches_or_learns_of_an_interface_outside_its_scope() {
                         .unwrap()
                         .interfaces
                         .len(),
+                    // It names only the caller's own grants.
+                    "GetCaller" => 0,
                     "ListHeld" => v1::ListHeldResponse::decode(response).unwrap().held.len(),
                     "ListAuditRows" => v1::ListAuditRowsResponse::decode(response)
                         .unwrap()
