@@ -1,1 +1,21 @@
 //! Ordo's HTTP API and web console.
+//!
+//! The server is a client of the cluster like any other, and has no role of its own: it passes each caller's token to
+//! the nodes, which decide and audit. [`start`] runs it with a [`Config`].
+
+mod api;
+mod app;
+mod body;
+pub mod config;
+mod console;
+mod decisions;
+mod error;
+mod guard;
+mod health;
+mod login;
+mod problem;
+mod server;
+
+pub use config::Config;
+pub use error::StartError;
+pub use server::{Server, check, start};

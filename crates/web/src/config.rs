@@ -1,0 +1,220 @@
+//! The settings of `ordo web`.
+
+mod read;
+#[cfg(test)]
+mod tests;
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use ordo_client::{Cluster, ConnectError, Credentials};
+pub use ordo_server::config::ConfigErrors;
+use ordo_server::config::{Layer, Problem};
+use ordo_tls::{Mode, Settings};
+pub use url::Url;
+
+/// The default of `listen`.
+pub const LISTEN_DEFAULT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 7480);
+
+const URL_ALLOWED: &str =
+    "an http or https URL without a path, such as \"https://ordo.example.org\"";
+
+/// The settings of the server. It has no token of its own.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Config {
+    /// Client addresses of the nodes.
+    pub cluster: Vec<String>,
+    /// TLS for the connections to the nodes.
+    pub credentials: NodeTls,
+    /// No node with a lower incarnation is used.
+    pub min_incarnation: u32,
+    /// Time limit for each call to the cluster.
+    pub timeout: Duration,
+    /// The address to listen on.
+    pub listen: SocketAddr,
+    /// Where browsers reach the server, if not at `listen`.
+    pub public_url: Option<Url>,
+    /// Host names that are served besides that of `public_url`, `localhost` and IP addresses.
+    pub allowed_hosts: Vec<String>,
+    /// Allows plain HTTP on addresses other than loopback.
+    pub allow_plaintext: bool,
+    /// Whether calls without a token are passed to the nodes. See [`Config::allows_anonymous`] for the default.
+    pub anonymous: Option<bool>,
+    /// A login ends after this time without use.
+    pub session_idle: Duration,
+    /// TLS for `listen`.
+    pub tls: Settings,
+    /// Login through an identity provider.
+    pub oidc: Option<OidcConfig>,
+}
+
+/// TLS for the connections to the nodes. The default is plaintext.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NodeTls {
+    /// PEM file with the CAs of the nodes' certificates; turns TLS on.
+    pub ca: Option<PathBuf>,
+    /// PEM file with a client certificate, for nodes that require one. It grants no role.
+    pub certificate: Option<PathBuf>,
+    /// PEM file with its key.
+    pub key: Option<PathBuf>,
+    /// Name expected in the nodes' certificates.
+    pub server_name: Option<String>,
+}
+
+/// The console as a client of an OpenID Connect provider.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OidcConfig {
+    /// The provider's issuer identifier, exactly as in its tokens.
+    pub issuer: String,
+    /// The console's client id, which the nodes expect as the audience.
+    pub client_id: String,
+    /// File with the client's secret; `None` for a public client.
+    pub client_secret_file: Option<PathBuf>,
+    /// The scopes to ask for. They include `openid`.
+    pub scopes: Vec<String>,
+    /// PEM file with the CAs of the provider's certificate, instead of the system's.
+    pub ca: Option<PathBuf>,
+}
+
+impl Default for Config {
+    fn default() -> Self {
+        Self {
+            cluster: Vec::new(),
+            credentials: NodeTls::default(),
+            min_incarnation: ordo_wire::incarnation::FIRST,
+            timeout: Duration::from_secs(10),
+            listen: LISTEN_DEFAULT,
+            public_url: None,
+            allowed_hosts: Vec::new(),
+            allow_plaintext: false,
+            anonymous: None,
+            session_idle: Duration::from_secs(30 * 60),
+            tls: Settings::default(),
+            oidc: None,
+        }
+    }
+}
+
+impl Config {
+    /// Reads a TOML file. Combinations of values are checked at the start, after flags have been applied.
+    ///
+    /// # Errors
+    /// All invalid values and unknown keys.
+    pub fn load(path: &Path) -> Result<Self, ConfigErrors> {
+        read::read(Layer::file(path)?.without_place())
+    }
+
+    /// Returns true if calls without a token are passed to the nodes, which then decide. With a client certificate they
+    /// never are, because the nodes would take it for the caller's. The default is true for a server that only this
+    /// machine reaches, and that has no identity provider.
+    #[must_use]
+    pub fn allows_anonymous(&self) -> bool {
+        let is_local = self.listen.ip().is_loopback()
+            && self.public_url.as_ref().is_none_or(is_loopback)
+            && self.allowed_hosts.is_empty();
+        let default = is_local && self.oidc.is_none();
+        self.credentials.certificate.is_none() && self.anonymous.unwrap_or(default)
+    }
+
+    /// Checks the combinations of values.
+    pub(crate) fn check(&self) -> Result<(), ConfigErrors> {
+        let mut problems = Vec::new();
+        let is_proxied = self
+            .public_url
+            .as_ref()
+            .is_some_and(|url| url.scheme() == "https");
+        let is_encrypted = self.tls.mode == Mode::Required || is_proxied;
+        if !(self.listen.ip().is_loopback() || is_encrypted || self.allow_plaintext) {
+            let allowed = "a loopback address, unless there is [tls], an https public_url (a proxy), or \
+                           allow_plaintext = true, which sends tokens and messages unencrypted";
+            problems.push(Problem::new(
+                "listen",
+                format!("\"{}\"", self.listen),
+                allowed,
+            ));
+        }
+        if let Some(url) = &self.public_url {
+            if !is_origin(url) {
+                problems.push(Problem::new("public_url", "not such a URL", URL_ALLOWED));
+            } else if !(is_proxied || is_loopback(url) || self.allow_plaintext) {
+                let allowed = "an https URL, unless allow_plaintext = true";
+                problems.push(Problem::new("public_url", format!("\"{url}\""), allowed));
+            }
+        } else if self.oidc.is_some() && !self.listen.ip().is_loopback() {
+            let allowed = "the console's URL, to which the provider of [oidc] redirects";
+            problems.push(Problem::new("public_url", "missing", allowed));
+        }
+        if self.anonymous == Some(true) && self.credentials.certificate.is_some() {
+            let allowed = "false with a client certificate, whose roles every visitor would get";
+            problems.push(Problem::new("anonymous", "true", allowed));
+        }
+        match problems.is_empty() {
+            true => Ok(()),
+            false => Err(ConfigErrors(problems)),
+        }
+    }
+
+    /// Reads the TLS files and creates the client, which connects on first use.
+    pub(crate) fn connect(&self) -> Result<Cluster, ConfigErrors> {
+        let (tls, mut credentials) = (&self.credentials, Credentials::new());
+        if let Some(ca) = &tls.ca {
+            credentials = credentials.ca(ca);
+        }
+        if let (Some(certificate), Some(key)) = (&tls.certificate, &tls.key) {
+            credentials = credentials.certificate(certificate, key);
+        }
+        if let Some(name) = &tls.server_name {
+            credentials = credentials.server_name(name);
+        }
+        let builder = Cluster::builder().addresses(&self.cluster);
+        let builder = builder.min_incarnation(self.min_incarnation);
+        builder.credentials(credentials).build().map_err(|error| {
+            ConfigErrors(vec![match error {
+                ConnectError::Credentials { setting, text } => Problem::new(
+                    format!("credentials.{setting}"),
+                    format!("unusable: {text}"),
+                    "the CA of the nodes, and optionally a client certificate with its key",
+                ),
+                error => Problem::new(
+                    "cluster",
+                    format!("unusable: {error}"),
+                    "a list of \"host:port\"",
+                ),
+            }])
+        })
+    }
+
+    /// Where browsers reach a server that is bound to `address`.
+    pub(crate) fn url(&self, address: SocketAddr) -> Url {
+        self.public_url.clone().unwrap_or_else(|| {
+            let scheme = if self.tls.mode == Mode::Off {
+                "http"
+            } else {
+                "https"
+            };
+            let ip = match address.ip() {
+                ip if ip.is_unspecified() => LISTEN_DEFAULT.ip(),
+                ip => ip,
+            };
+            let url = format!("{scheme}://{}/", SocketAddr::new(ip, address.port()));
+            url.parse()
+                .expect("an address without a scope is a valid host")
+        })
+    }
+}
+
+/// Returns true if the URL's host is this machine.
+pub(crate) fn is_loopback(url: &Url) -> bool {
+    match url.host() {
+        Some(url::Host::Domain(name)) => name == "localhost",
+        Some(url::Host::Ipv4(ip)) => ip.is_loopback(),
+        Some(url::Host::Ipv6(ip)) => ip.is_loopback(),
+        None => false,
+    }
+}
+
+fn is_origin(url: &Url) -> bool {
+    matches!(url.scheme(), "http" | "https")
+        && url.as_str() == format!("{}/", url.origin().ascii_serialization())
+}

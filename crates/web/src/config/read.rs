@@ -1,0 +1,110 @@
+//! The keys of the configuration file, with their types.
+
+use std::time::Duration;
+
+use ordo_server::config::{ConfigErrors, Layer, Reader, Table, TlsKey, TlsTable};
+use ordo_tls::{Mode, is_host};
+use url::Url;
+
+use super::{Config, NodeTls, OidcConfig, URL_ALLOWED, is_loopback};
+
+const DAY_MS: u64 = 86_400_000;
+
+pub(super) fn read(layer: Layer) -> Result<Config, ConfigErrors> {
+    let reader = Reader::new([layer]);
+    let mut config = Config::default();
+    let mut root = reader.root();
+    let is_not_empty = |list: &Vec<String>| !list.is_empty();
+    let cluster = root.get_if("cluster", "a list of \"host:port\"", is_not_empty);
+    config.cluster = cluster.unwrap_or_default();
+    if let Some(incarnation) = root.number("min_incarnation", 1..=u32::MAX.into()) {
+        config.min_incarnation = u32::try_from(incarnation).unwrap_or(u32::MAX);
+    }
+    let address = "an IP address and port, such as \"127.0.0.1:7480\"";
+    root.set("listen", &mut config.listen, address);
+    config.public_url = root.parsed("public_url", URL_ALLOWED);
+    let are_hosts = |hosts: &Vec<String>| hosts.iter().all(|host| is_host(host));
+    let hosts = root.get_if(
+        "allowed_hosts",
+        "a list of DNS names without ports",
+        are_hosts,
+    );
+    config.allowed_hosts = hosts.unwrap_or_default();
+    root.set(
+        "allow_plaintext",
+        &mut config.allow_plaintext,
+        "true or false",
+    );
+    config.anonymous = root.get("anonymous", "true or false");
+    if let Some(ms) = root.duration("session_idle", 1_000..=DAY_MS) {
+        config.session_idle = Duration::from_millis(ms);
+    }
+    let (credentials, mut tls, oidc) = (
+        root.table("credentials"),
+        root.table("tls"),
+        root.table("oidc"),
+    );
+    let has_oidc = root.has("oidc");
+    root.finish();
+    config.credentials = read_credentials(credentials);
+    let listener = TlsTable::read(&mut tls, &[TlsKey::Mode, TlsKey::ClientCertificate]);
+    config.tls = listener.listener(&tls, &TlsTable::default(), Mode::Required);
+    tls.finish();
+    config.oidc = has_oidc.then_some(oidc).map(read_oidc);
+    let problems = reader.into_problems();
+    match problems.is_empty() {
+        true => Ok(config),
+        false => Err(ConfigErrors(problems)),
+    }
+}
+
+fn read_credentials(mut table: Table<'_>) -> NodeTls {
+    let read = TlsTable::read(&mut table, &[]);
+    let allowed = "a DNS name or an IP address, without a port";
+    let server_name = table.get_if("server_name", allowed, |name: &String| is_host(name));
+    let mut tls = NodeTls::default();
+    if read != TlsTable::default() || server_name.is_some() {
+        let settings = read.outgoing(&table);
+        tls = NodeTls {
+            ca: settings.ca,
+            certificate: settings.certificate,
+            key: settings.key,
+            server_name,
+        };
+    }
+    table.finish();
+    tls
+}
+
+fn read_oidc(mut table: Table<'_>) -> OidcConfig {
+    let is_issuer = |text: &String| {
+        let is_secure =
+            |url: Url| url.scheme() == "https" || (url.scheme() == "http" && is_loopback(&url));
+        text.parse().is_ok_and(is_secure)
+    };
+    let issuer = table.required_if(
+        "issuer",
+        "an https URL, or an http URL on loopback",
+        is_issuer,
+    );
+    let is_not_empty = |id: &String| !id.is_empty();
+    let client_id = table.required_if(
+        "client_id",
+        "the console's id at the provider",
+        is_not_empty,
+    );
+    let has_openid = |scopes: &Vec<String>| scopes.iter().any(|scope| scope == "openid");
+    let scopes = table.get_if("scopes", "a list that includes \"openid\"", has_openid);
+    let oidc = OidcConfig {
+        issuer: issuer.unwrap_or_default(),
+        client_id: client_id.unwrap_or_default(),
+        client_secret_file: table.path(
+            "client_secret_file",
+            "a file that contains the client's secret",
+        ),
+        scopes: scopes.unwrap_or_else(|| ["openid", "profile", "email"].map(str::to_owned).into()),
+        ca: table.path("ca", "a PEM file with the CA certificates that are trusted"),
+    };
+    table.finish();
+    oidc
+}

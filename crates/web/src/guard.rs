@@ -1,0 +1,186 @@
+//! The layer in front of all pages and calls: it checks where a request comes from, and sets the security headers.
+//!
+//! Without these checks any web page could use a server that needs no login, such as that of `ordo dev`: by posting a
+//! form to it, or by pointing a DNS name of its own at the loopback address.
+
+use axum::extract::{MatchedPath, Request, State};
+use axum::http::header::{HOST, ORIGIN};
+use axum::http::uri::Authority;
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use ordo_tls::Mode;
+use tokio::time::Instant;
+use url::Host;
+
+use crate::app::App;
+use crate::config::Config;
+use crate::problem::Problem;
+
+/// Set on every response that does not have them yet.
+const HEADERS: [(&str, &str); 7] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+         form-action 'self'; base-uri 'none'; frame-ancestors 'none'",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("x-frame-options", "DENY"),
+    ("referrer-policy", "same-origin"),
+    ("cross-origin-opener-policy", "same-origin"),
+    ("cross-origin-resource-policy", "same-origin"),
+    ("cache-control", "no-store"),
+];
+
+pub(crate) async fn guard(State(app): State<App>, request: Request, next: Next) -> Response {
+    let (begin, method) = (Instant::now(), request.method().clone());
+    let route = request.extensions().get::<MatchedPath>().cloned();
+    let mut response = match check(&app.config, &method, request.headers()) {
+        Ok(()) => next.run(request).await,
+        Err(problem) => problem.into_response(),
+    };
+    for (name, value) in HEADERS {
+        let entry = response.headers_mut().entry(name);
+        entry.or_insert(HeaderValue::from_static(value));
+    }
+    // The route's pattern, because a path or query may contain whatever a user typed.
+    let route = route.as_ref().map_or("unknown", MatchedPath::as_str);
+    let status = response.status().as_u16();
+    tracing::debug!(%method, route, status, elapsed = ?begin.elapsed(), "served a request");
+    response
+}
+
+fn check(config: &Config, method: &Method, headers: &HeaderMap) -> Result<(), Problem> {
+    let mut hosts = headers.get_all(HOST).iter();
+    let authority = match (hosts.next(), hosts.next()) {
+        (Some(host), None) => Authority::try_from(host.as_bytes()).ok(),
+        _ => None,
+    };
+    let Some(authority) = authority.filter(|it| !it.as_str().contains('@')) else {
+        return Err(Problem::invalid("Host", "exactly one host is required"));
+    };
+    if !is_own_host(config, authority.host()) {
+        let text = format!(
+            "this server does not serve the host {:?}; name it in `public_url` or `allowed_hosts`",
+            authority.host()
+        );
+        return Err(Problem::new(StatusCode::FORBIDDEN, text));
+    }
+    let is = |name, value: &str| headers.get(name).is_some_and(|found| found == value);
+    // Links from alerts and the redirect from an identity provider come from other sites.
+    let is_link = method == Method::GET && is("sec-fetch-mode", "navigate");
+    let is_other_site = is("sec-fetch-site", "cross-site") || is("sec-fetch-site", "same-site");
+    let mut origins = headers.get_all(ORIGIN).iter();
+    let has_own_origin =
+        origins.all(|origin| is_own_origin(config, origin.to_str().unwrap_or(""), &authority));
+    if !has_own_origin || (is_other_site && !is_link) {
+        let text =
+            "requests from pages of another origin are refused; behind a proxy, set `public_url`";
+        return Err(Problem::new(StatusCode::FORBIDDEN, text));
+    }
+    Ok(())
+}
+
+/// No one else can point an IP address or `localhost` at this server. The port is ignored, because tunnels and
+/// containers change it.
+fn is_own_host(config: &Config, host: &str) -> bool {
+    let name = match Host::parse(host) {
+        Ok(Host::Domain(name)) => name,
+        Ok(Host::Ipv4(_) | Host::Ipv6(_)) => return true,
+        Err(_) => return false,
+    };
+    let public = config.public_url.as_ref().and_then(|url| url.host_str());
+    let allowed = config.allowed_hosts.iter().map(String::as_str);
+    let mut names = allowed.chain(public).chain(["localhost"]);
+    names.any(|own| own.eq_ignore_ascii_case(&name))
+}
+
+fn is_own_origin(config: &Config, origin: &str, authority: &Authority) -> bool {
+    if let Some(url) = &config.public_url {
+        if origin == url.origin().ascii_serialization() {
+            return true;
+        }
+        if url.host_str() == Some(authority.host()) && url.scheme() == "https" {
+            return false;
+        }
+    }
+    origin.split_once("://").is_some_and(|(scheme, rest)| {
+        let is_served =
+            scheme == "https" || (scheme == "http" && config.tls.mode != Mode::Required);
+        is_served && rest.eq_ignore_ascii_case(authority.as_str())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    fn passes(method: Method, headers: &[(&'static str, &str)]) -> bool {
+        let config = Config {
+            public_url: Some("https://ordo.example".parse().unwrap()),
+            allowed_hosts: vec!["web-1.example".to_owned()],
+            ..Config::default()
+        };
+        let mut map = HeaderMap::new();
+        for (name, value) in headers {
+            map.append(*name, value.parse().unwrap());
+        }
+        check(&config, &method, &map).is_ok()
+    }
+
+    #[test]
+    fn only_addresses_and_configured_names_are_served() {
+        let served = |host| passes(Method::GET, &[("host", host)]);
+        for host in [
+            "127.0.0.1:7480",
+            "[::1]:1",
+            "localhost",
+            "ORDO.example",
+            "web-1.example:80",
+        ] {
+            assert!(served(host), "{host}");
+        }
+        for host in [
+            "other.example",
+            "localhost.other.example",
+            "127.0.0.1.other.example",
+            "a@localhost",
+            "",
+        ] {
+            assert!(!served(host), "{host}");
+        }
+        assert!(!passes(Method::GET, &[]));
+        assert!(!passes(
+            Method::GET,
+            &[("host", "localhost"), ("host", "localhost")]
+        ));
+    }
+
+    #[test]
+    fn only_the_servers_own_pages_may_post() {
+        let posts = |host, origin| passes(Method::POST, &[("host", host), ("origin", origin)]);
+        assert!(posts("localhost:7480", "http://localhost:7480"));
+        assert!(posts("127.0.0.1:7480", "https://ordo.example"));
+        assert!(!posts("localhost:7480", "http://localhost:3000"));
+        assert!(!posts("localhost:7480", "null"));
+        assert!(!posts("ordo.example", "http://ordo.example"));
+    }
+
+    #[test]
+    fn another_site_may_only_link_to_a_page() {
+        let from = |method, site, mode| {
+            let headers = [
+                ("host", "localhost"),
+                ("sec-fetch-site", site),
+                ("sec-fetch-mode", mode),
+            ];
+            passes(method, &headers)
+        };
+        assert!(from(Method::GET, "cross-site", "navigate"));
+        assert!(from(Method::POST, "same-origin", "cors"));
+        assert!(!from(Method::GET, "cross-site", "no-cors"));
+        assert!(!from(Method::POST, "same-site", "navigate"));
+    }
+}

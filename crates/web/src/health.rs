@@ -1,0 +1,65 @@
+//! `/healthz` and `/readyz`.
+//!
+//! The server has no credentials with which to ask the cluster about its state, so it is ready as long as a node accepts
+//! connections. That also keeps it behind its load balancer while the cluster has no leader, when it is needed most.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::{StatusCode, Uri};
+use axum::routing::get;
+use futures_util::FutureExt;
+use futures_util::future::select_ok;
+use tokio::net::TcpStream;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+
+use crate::app::App;
+
+/// Time for a connection, and for which the result is kept.
+const PROBE_TIME: Duration = Duration::from_secs(1);
+
+struct Probe {
+    addresses: Vec<String>,
+    last: Mutex<Option<(Instant, bool)>>,
+}
+
+pub(crate) fn routes(app: &App) -> Router<App> {
+    let probe = Arc::new(Probe {
+        addresses: app.config.cluster.clone(),
+        last: Mutex::default(),
+    });
+    let ready = move || async move {
+        match probe.is_ready().await {
+            true => (StatusCode::OK, "ok\n"),
+            false => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "no node accepts connections\n",
+            ),
+        }
+    };
+    Router::new()
+        .route("/healthz", get(|| async { "ok\n" }))
+        .route("/readyz", get(ready))
+}
+
+impl Probe {
+    async fn is_ready(self: Arc<Self>) -> bool {
+        let mut last = self.last.lock().await;
+        if let Some((_, is_ready)) = last.filter(|(at, _)| at.elapsed() < PROBE_TIME) {
+            return is_ready;
+        }
+        let attempts = self.addresses.iter().map(|it| connect(it).boxed());
+        let attempts: Vec<_> = attempts.collect();
+        let is_ready = matches!(timeout(PROBE_TIME, select_ok(attempts)).await, Ok(Ok(_)));
+        *last = Some((Instant::now(), is_ready));
+        is_ready
+    }
+}
+
+async fn connect(address: &str) -> std::io::Result<()> {
+    let uri: Uri = address.parse().map_err(std::io::Error::other)?;
+    let authority = uri.authority().map_or(address, |it| it.as_str());
+    TcpStream::connect(authority).await.map(drop)
+}

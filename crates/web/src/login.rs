@@ -1,0 +1,9 @@
+//! Logging in to the console.
+
+use axum::Router;
+
+use crate::app::App;
+
+pub(crate) fn routes() -> Router<App> {
+    Router::new()
+}

@@ -1,0 +1,119 @@
+//! Starts and stops the server.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::middleware::from_fn_with_state;
+use futures_util::StreamExt;
+use ordo_client::Cluster;
+use ordo_server::config::{ConfigErrors, file_problem};
+use ordo_server::http::{Shutdown, accept, serve};
+use ordo_server::tls::TlsPort;
+use ordo_tls::{Acceptor, Mode, Protocol};
+use tokio::net::TcpListener;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+use url::Url;
+
+use crate::app::App;
+use crate::config::Config;
+use crate::error::StartError;
+use crate::{api, console, decisions, guard, health, login};
+
+/// Most connections at once; others wait for their turn.
+const CONNECTIONS_MAX: usize = 512;
+/// Time that requests in flight get when the server stops.
+const SHUTDOWN_WITHIN: Duration = Duration::from_secs(15);
+
+/// A running server. It stops when it is dropped.
+pub struct Server {
+    app: App,
+    address: SocketAddr,
+    task: JoinHandle<()>,
+}
+
+/// Starts the server. The cluster need not be running yet.
+///
+/// # Errors
+/// The configuration is invalid, or its address cannot be used.
+pub async fn start(config: Config) -> Result<Server, StartError> {
+    let (cluster, acceptor) = load(&config)?;
+    let failed = |source| StartError::Listen {
+        address: config.listen,
+        source,
+    };
+    let listener = TcpListener::bind(config.listen).await.map_err(failed)?;
+    let address = listener.local_addr().map_err(failed)?;
+    let url = config.url(address);
+    let app = App::new(config, url, cluster);
+    let tls = acceptor.map(|acceptor| {
+        let reload = ordo_tls::watch(vec![Arc::<Acceptor>::clone(&acceptor)]);
+        tokio::spawn(app.closing.clone().run_until_cancelled_owned(reload));
+        TlsPort::new("tls", acceptor, |_| {})
+    });
+    let incoming = accept(listener, CONNECTIONS_MAX, tls).boxed();
+    let closing = app.closing.clone().cancelled_owned();
+    let task = tokio::spawn(serve(incoming, router(&app), closing, Shutdown::Graceful));
+    tracing::info!(%address, url = %app.url, "serving the console and the HTTP API");
+    Ok(Server { app, address, task })
+}
+
+/// Checks a configuration and the files that it names, without starting anything.
+///
+/// # Errors
+/// What is wrong with them.
+pub fn check(config: &Config) -> Result<(), ConfigErrors> {
+    load(config).map(drop)
+}
+
+fn load(config: &Config) -> Result<(Cluster, Option<Arc<Acceptor>>), ConfigErrors> {
+    config.check()?;
+    let acceptor = match config.tls.mode {
+        Mode::Off => None,
+        _ => {
+            let acceptor = Acceptor::new(config.tls.clone(), Protocol::Http);
+            Some(acceptor.map_err(|error| ConfigErrors(vec![file_problem("tls", &error)]))?)
+        }
+    };
+    Ok((config.connect()?, acceptor.map(Arc::new)))
+}
+
+pub(crate) fn router(app: &App) -> Router {
+    let guarded = api::routes()
+        .merge(login::routes())
+        .merge(console::routes())
+        .merge(decisions::routes())
+        .layer(from_fn_with_state(app.clone(), guard::guard));
+    // Probes come with whatever host name their sender uses. Of two default fallbacks, a merge keeps the second.
+    health::routes(app).merge(guarded).with_state(app.clone())
+}
+
+impl Server {
+    /// The address that it listens on.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// The console's address for a browser.
+    #[must_use]
+    pub fn url(&self) -> &Url {
+        &self.app.url
+    }
+
+    /// Stops, after the requests in flight.
+    pub async fn shutdown(mut self) {
+        self.app.closing.cancel();
+        if timeout(SHUTDOWN_WITHIN, &mut self.task).await.is_err() {
+            tracing::warn!("stopping with requests still in flight");
+        }
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.app.closing.cancel();
+    }
+}
