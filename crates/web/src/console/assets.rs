@@ -1,0 +1,66 @@
+//! The style sheets, the script and the icon, which are part of the program.
+
+use std::sync::LazyLock;
+
+use axum::extract::Path;
+use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use sha2::{Digest, Sha256};
+
+const CSS: &str = "text/css; charset=utf-8";
+const SCRIPT: &str = "text/javascript; charset=utf-8";
+const SVG: &str = "image/svg+xml";
+
+/// Name, media type and content.
+const ASSETS: &[(&str, &str, &str)] = &[
+    ("console.css", CSS, include_str!("../../assets/console.css")),
+    (
+        "console.js",
+        SCRIPT,
+        include_str!("../../assets/console.js"),
+    ),
+    ("icon.svg", SVG, include_str!("../../assets/icon.svg")),
+];
+
+/// A query that changes with the assets, so that browsers can keep them until an upgrade.
+static VERSION: LazyLock<String> = LazyLock::new(|| {
+    let contents = ASSETS.iter().map(|(_, _, content)| content);
+    let hash = contents.fold(Sha256::new(), Sha256::chain_update);
+    format!("v={:.12x}", hash.finalize())
+});
+
+pub(super) fn address(name: &str) -> String {
+    format!("/assets/{name}?{}", *VERSION)
+}
+
+pub(super) async fn serve(Path(name): Path<String>, uri: Uri) -> Response {
+    let Some((_, media_type, content)) = ASSETS.iter().find(|(known, ..)| *known == name) else {
+        return StatusCode::NOT_FOUND.into_response();
+    };
+    // Behind a load balancer, a page of another version may ask for its own assets.
+    let caching = match uri.query() == Some(VERSION.as_str()) {
+        true => "public, max-age=31536000, immutable",
+        false => "no-store",
+    };
+    let headers = [(CONTENT_TYPE, *media_type), (CACHE_CONTROL, caching)];
+    (headers, *content).into_response()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_asset_is_cached_only_under_the_address_of_its_version() {
+        let get = |name: &str, uri: &str| serve(Path(name.to_owned()), uri.parse().unwrap());
+        let current = get("console.js", &address("console.js")).await;
+        assert_eq!(current.headers()[CONTENT_TYPE], SCRIPT);
+        assert_ne!(current.headers()[CACHE_CONTROL], "no-store");
+        let other = get("console.js", "/assets/console.js?v=0").await;
+        assert_eq!(other.headers()[CACHE_CONTROL], "no-store");
+        assert_eq!(get("x", "/assets/x").await.status(), 404);
+    }
+}

@@ -1,0 +1,122 @@
+//! The page that says why another one cannot be shown.
+
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use ordo_client::{CallError, Reason};
+use serde_json::json;
+
+use super::Page;
+use crate::problem::Problem;
+
+/// Why a page cannot be shown. As a response by itself, it has no navigation.
+#[derive(Clone, Debug)]
+pub(crate) struct Failure {
+    status: StatusCode,
+    title: &'static str,
+    detail: String,
+    /// The browser asks again until it gets something else.
+    retry: bool,
+}
+
+impl Failure {
+    /// `detail` says what happened, and what to do.
+    pub(crate) fn new(status: StatusCode, detail: impl Into<String>) -> Self {
+        let (title, retry) = match status.as_u16() {
+            400 | 413 | 415 | 422 => ("This request is not valid", false),
+            401 => ("Log in again", false),
+            403 => ("Your role does not allow this", false),
+            404 => ("Not found", false),
+            409 => ("The cluster refused this", false),
+            410 => ("No longer available", false),
+            429 => ("The cluster is busy", true),
+            501 => ("This needs nodes of version 0.2", false),
+            503 => ("The cluster has no reachable leader", true),
+            504 => ("The cluster did not respond in time", true),
+            _ => ("The request failed", false),
+        };
+        Self {
+            status,
+            title,
+            detail: detail.into(),
+            retry,
+        }
+    }
+
+    pub(crate) fn invalid(detail: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, detail)
+    }
+
+    pub(crate) fn not_found(detail: impl Into<String>) -> Self {
+        Self::new(StatusCode::NOT_FOUND, detail)
+    }
+
+    pub(crate) fn titled(self, title: &'static str) -> Self {
+        Self { title, ..self }
+    }
+
+    /// For the response to a form, which the browser must not send again by itself.
+    pub(crate) fn no_retry(self) -> Self {
+        Self {
+            retry: false,
+            ..self
+        }
+    }
+
+    pub(crate) fn into_page(self) -> Page {
+        let symbol = match self.status.as_u16() {
+            401 | 403 => "lock",
+            404 | 410 => "search",
+            _ => "warning",
+        };
+        let values = json!({
+            "title": self.title,
+            "detail": self.detail,
+            "retry": self.retry,
+            "symbol": symbol,
+        });
+        Page::new("error.html", values).status(self.status)
+    }
+}
+
+impl From<Problem> for Failure {
+    fn from(problem: Problem) -> Self {
+        let failure = Self::new(problem.status, problem.detail);
+        match problem.reason {
+            Reason::NotInitialized => failure.titled("The cluster is not initialized"),
+            _ => failure,
+        }
+    }
+}
+
+impl From<CallError> for Failure {
+    fn from(error: CallError) -> Self {
+        Problem::from(error).into()
+    }
+}
+
+impl IntoResponse for Failure {
+    fn into_response(self) -> Response {
+        self.into_page().into_response()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::console::testing::{MARKUP, render};
+
+    #[test]
+    fn only_a_page_that_can_recover_retries() {
+        let no_leader = Failure::new(StatusCode::SERVICE_UNAVAILABLE, MARKUP);
+        assert!(render(no_leader.clone().into_page()).contains("data-retry"));
+        assert!(!render(no_leader.no_retry().into_page()).contains("data-retry"));
+        let denied = render(Failure::new(StatusCode::FORBIDDEN, MARKUP).into_page());
+        assert!(denied.contains("Your role does not allow this"));
+        assert!(!denied.contains("data-retry"));
+    }
+
+    #[test]
+    fn a_failure_needs_no_visitor() {
+        assert_eq!(Failure::not_found("").into_response().status(), 404);
+    }
+}

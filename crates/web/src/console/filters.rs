@@ -1,0 +1,133 @@
+//! The filters and functions that templates format values and build links with.
+
+use minijinja::value::Kwargs;
+use minijinja::{Environment, Error, Value};
+use url::form_urlencoded::Serializer;
+
+use super::{assets, icons};
+
+pub(super) fn add_to(environment: &mut Environment<'static>) {
+    environment.add_filter("number", number);
+    environment.add_filter("counted", |count: u64, noun: &str| counted(count, noun));
+    environment.add_filter("rate", rate);
+    environment.add_filter("span", span);
+    environment.add_filter("bytes", ordo_model::bytes);
+    environment.add_filter("time", ordo_model::time);
+    environment.add_filter("iso", iso);
+    environment.add_filter("ago", |unix_ms: u64| ago(unix_ms, ordo_model::now_ms()));
+    environment.add_filter("words", |name: &str| name.replace('_', " "));
+    environment.add_function("url", url);
+    environment.add_function("asset", |name: &str| assets::address(name));
+    environment.add_function("icon_path", |name: &str| icons::path(name));
+}
+
+/// Formats a number with thousands separators.
+pub(crate) fn number(value: u64) -> String {
+    let digits = value.to_string();
+    let mut text = String::new();
+    for (index, digit) in digits.char_indices() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
+            text.push(',');
+        }
+        text.push(digit);
+    }
+    text
+}
+
+pub(super) fn counted(count: u64, noun: &str) -> String {
+    let plural = if count == 1 { "" } else { "s" };
+    format!("{} {noun}{plural}", number(count))
+}
+
+/// Formats a rate with decimals only where they matter.
+pub(super) fn rate(value: f64) -> String {
+    match value {
+        ..0.005 => "0".to_owned(),
+        ..9.95 => ((value * 100.0).round() / 100.0).to_string(),
+        _ => number(value.round() as u64),
+    }
+}
+
+/// Formats milliseconds like the command line, without parts that are zero.
+pub(super) fn span(ms: u64) -> String {
+    let text = ordo_model::span(ms).replace(".0 s", " s");
+    let zeros = [" 0 s", " 0 min", " 0 h"];
+    let short = zeros.iter().find_map(|zero| text.strip_suffix(zero));
+    short.unwrap_or(&text).to_owned()
+}
+
+/// Formats milliseconds since 1970 as in RFC 3339; empty for 0.
+pub(crate) fn iso(unix_ms: u64) -> String {
+    let time = ordo_model::time(unix_ms);
+    time.replace(" UTC", "Z").replace(' ', "T")
+}
+
+fn ago(unix_ms: u64, now_ms: u64) -> String {
+    let seconds = now_ms.abs_diff(unix_ms) / 1_000;
+    let span = match seconds {
+        0..2 => return "just now".to_owned(),
+        2..60 => format!("{seconds} s"),
+        60..7_200 => format!("{} min", seconds / 60),
+        7_200..172_800 => format!("{} h", seconds / 3_600),
+        _ => format!("{} d", seconds / 86_400),
+    };
+    match unix_ms < now_ms {
+        true => format!("{span} ago"),
+        false => format!("in {span}"),
+    }
+}
+
+/// Builds an address within the console. Parameters with an empty value are left out.
+pub(crate) fn link(path: &str, parameters: &[(&str, &str)]) -> String {
+    let given = parameters.iter().filter(|(_, value)| !value.is_empty());
+    match Serializer::new(String::new()).extend_pairs(given).finish() {
+        query if query.is_empty() => path.to_owned(),
+        query => format!("{path}?{query}"),
+    }
+}
+
+/// [`link`] for templates, which also leaves out `none` and `false`.
+fn url(path: &str, parameters: Kwargs) -> Result<String, Error> {
+    let mut texts = Vec::new();
+    for name in parameters.args() {
+        let value: Value = parameters.get(name)?;
+        let text = match bool::try_from(value.clone()) {
+            Ok(true) => "true".to_owned(),
+            Ok(false) => continue,
+            Err(_) if value.is_none() || value.is_undefined() => continue,
+            Err(_) => value.to_string(),
+        };
+        texts.push((name, text));
+    }
+    texts.sort();
+    let pairs: Vec<_> = texts.iter().map(|(name, text)| (*name, &**text)).collect();
+    Ok(link(path, &pairs))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    #[test]
+    fn numbers_and_times_are_readable() {
+        assert_eq!([0, 999, 1_000].map(number), ["0", "999", "1,000"]);
+        assert_eq!(counted(25_000, "interface"), "25,000 interfaces");
+        assert_eq!([0.0, 0.2, 1_234.4].map(rate), ["0", "0.2", "1,234"]);
+        assert_eq!([0, 5_000, 600_000].map(span), ["0 ms", "5 s", "10 min"]);
+        assert_eq!(iso(1_767_600_000_123), "2026-01-05T08:00:00.123Z");
+        assert_eq!(ago(1_000, 721_000), "12 min ago");
+        assert_eq!(ago(259_200_001, 1), "in 3 d");
+    }
+
+    #[test]
+    fn a_link_encodes_its_values_and_leaves_out_empty_ones() {
+        let mut environment = Environment::new();
+        add_to(&mut environment);
+        let call = "{{ url('/a', b='x&y/#', c='', d=none, e=false, f=true, g=0, h=1) }}";
+        let address = environment.render_str(call, ()).unwrap();
+        assert_eq!(address, "/a?b=x%26y%2F%23&f=true&g=0&h=1");
+        assert_eq!(link("/a", &[("b", "")]), "/a");
+    }
+}

@@ -1,0 +1,67 @@
+//! The templates, which are part of the program.
+
+use std::sync::LazyLock;
+
+use minijinja::syntax::SyntaxConfig;
+use minijinja::{AutoEscape, Environment, Error, UndefinedBehavior, Value, escape_formatter};
+
+use super::filters;
+
+macro_rules! templates {
+    ($($name:literal,)*) => {
+        &[$(($name, include_str!(concat!("../../templates/", $name))),)*]
+    };
+}
+
+const TEMPLATES: &[(&str, &str)] = templates!["base.html", "error.html", "ui.html",];
+
+static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {
+    let mut environment = Environment::new();
+    let mut syntax = SyntaxConfig::builder();
+    let syntax = syntax.trim_blocks(true).lstrip_blocks(true).build();
+    environment.set_syntax(syntax.expect("the delimiters are the default ones"));
+    environment.set_auto_escape_callback(|_| AutoEscape::Html);
+    environment.set_undefined_behavior(UndefinedBehavior::Strict);
+    // With debug information, an error would carry the page's values into the log.
+    environment.set_debug(false);
+    environment.set_formatter(|out, state, value| match value.is_none() {
+        true => Ok(()),
+        false => escape_formatter(out, state, value),
+    });
+    environment.add_global("version", env!("CARGO_PKG_VERSION"));
+    filters::add_to(&mut environment);
+    for (name, source) in TEMPLATES {
+        let added = environment.add_template(name, source);
+        added.expect("the tests render every template");
+    }
+    environment
+});
+
+pub(super) fn render(name: &str, context: Value) -> Result<String, Error> {
+    ENVIRONMENT.get_template(name)?.render(context)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_template_turns_off_escaping_or_needs_what_the_security_policy_forbids() {
+        let forbidden = [
+            "|safe",
+            "| safe",
+            "autoescape",
+            " style=",
+            "<style",
+            "<script>",
+            " onclick=",
+            "src=\"http",
+        ];
+        for (name, source) in TEMPLATES {
+            assert!(ENVIRONMENT.get_template(name).is_ok());
+            for text in forbidden {
+                assert!(!source.contains(text), "{name} has {text}");
+            }
+        }
+    }
+}

@@ -1,0 +1,29 @@
+//! Rendering pages in tests.
+
+use super::Page;
+use super::page::{Frame, NAVIGATION};
+
+/// A text that would end an attribute and start an element if it were not escaped.
+pub(crate) const MARKUP: &str = "\"'><injected a=b>&";
+
+/// Renders a page inside the navigation, and checks that every [`MARKUP`] in it stayed text.
+#[track_caller]
+pub(crate) fn render(page: Page) -> String {
+    let frame = Frame {
+        name: MARKUP,
+        identity: MARKUP,
+        roles: vec![MARKUP.to_owned()],
+        csrf: "csrf-token",
+        may_log_out: true,
+        may_view: true,
+        may_read: true,
+        navigation: NAVIGATION.iter().collect(),
+    };
+    let html = match page.html(Some(&frame)) {
+        Ok(html) => html,
+        Err(error) => panic!("{error:#}"),
+    };
+    assert!(!html.contains("<injected"), "{html}");
+    assert!(!html.contains("&amp;lt;"), "escaped twice: {html}");
+    html
+}
