@@ -103,6 +103,8 @@ pub struct Script {
     pub authorizations: Vec<String>,
     /// Failure of every request that has this `authorization`.
     pub refuses_tokens: BTreeMap<String, Failure>,
+    /// Who has this `authorization`. Any other caller has no identity.
+    pub callers: BTreeMap<String, GetCallerResponse>,
     /// Sorted names, each listed as a token and as a grant, two to a page.
     pub identities: Vec<String>,
     pub audit_page: ListAuditRowsResponse,
@@ -353,6 +355,17 @@ macro_rules! unused_access {
     ($($name:ident $request:ty => $response:ty;)*) => {
         #[tonic::async_trait]
         impl AccessService for Services {
+            async fn get_caller(
+                &self,
+                request: Request<GetCallerRequest>,
+            ) -> Result<Response<GetCallerResponse>, Status> {
+                self.admit()?;
+                let value = request.metadata().get(ordo_wire::token::METADATA);
+                let value = value.map_or("", |value| value.to_str().unwrap());
+                let caller = self.script.lock().unwrap().callers.get(value).cloned();
+                Ok(Response::new(caller.unwrap_or_default()))
+            }
+
             async fn list_tokens(
                 &self,
                 request: Request<ListTokensRequest>,
@@ -381,7 +394,6 @@ macro_rules! unused_access {
 }
 
 unused_access! {
-    get_caller GetCallerRequest => GetCallerResponse;
     create_token CreateTokenRequest => CreateTokenResponse;
     revoke_token RevokeTokenRequest => RevokeTokenResponse;
     grant_role GrantRoleRequest => GrantRoleResponse;

@@ -13,7 +13,7 @@ macro_rules! templates {
     };
 }
 
-const TEMPLATES: &[(&str, &str)] = templates!["base.html", "error.html", "ui.html",];
+const TEMPLATES: &[(&str, &str)] = templates!["base.html", "error.html", "login.html", "ui.html",];
 
 static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {
     let mut environment = Environment::new();
