@@ -4,4 +4,5 @@
 
 pub mod config;
 pub mod http;
+pub mod oidc;
 pub mod tls;

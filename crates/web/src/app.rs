@@ -8,6 +8,8 @@ use tokio_util::sync::CancellationToken;
 use url::Url;
 
 use crate::config::Config;
+use crate::login::Provider;
+use crate::session::Sessions;
 
 /// The state of the router. Cheap to clone.
 #[derive(Clone)]
@@ -19,15 +21,20 @@ pub(crate) struct Shared {
     pub(crate) url: Url,
     /// Private, so that no call is made as the server itself.
     cluster: Cluster,
+    pub(crate) sessions: Sessions,
+    /// The identity provider of `[oidc]`.
+    pub(crate) provider: Option<Arc<Provider>>,
     /// Cancelled when the server stops. Streams and background tasks end then.
     pub(crate) closing: CancellationToken,
 }
 
 impl App {
-    pub(crate) fn new(config: Config, url: Url, cluster: Cluster) -> Self {
+    pub(crate) fn new(config: Config, url: Url, cluster: Cluster, provider: Option<Provider>) -> Self {
         Self(Arc::new(Shared {
             url,
             cluster,
+            sessions: Sessions::new(config.session_idle),
+            provider: provider.map(Arc::new),
             closing: CancellationToken::new(),
             config,
         }))
@@ -58,6 +65,7 @@ impl App {
     pub(crate) fn for_test(config: Config) -> Self {
         let cluster = config.connect().expect("the addresses are valid");
         let url = config.url(config.listen);
-        Self::new(config, url, cluster)
+        let provider = config.oidc.as_ref().map(Provider::new).transpose();
+        Self::new(config, url, cluster, provider.expect("the files are valid"))
     }
 }

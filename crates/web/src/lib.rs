@@ -15,6 +15,7 @@ mod health;
 mod login;
 mod problem;
 mod server;
+mod session;
 
 pub use config::Config;
 pub use error::StartError;

@@ -1,9 +1,251 @@
-//! Logging in to the console.
+//! Logging in to the console, with a token or through an identity provider, and logging out.
+
+pub(crate) mod page;
+mod provider;
+#[cfg(test)]
+mod tests;
+mod tokens;
 
 use axum::Router;
+use axum::body::Body;
+use axum::extract::{RawQuery, State};
+use axum::http::header::{REFERER, SET_COOKIE};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, Method, StatusCode, Uri};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::{get, post};
+use ordo_client::{CallError, Reason, Secret};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use url::Url;
 
 use crate::app::App;
+use crate::session::cookies::Purpose;
+use crate::session::{Session, ask_caller, digest, random_id, read_form};
+use page::{LoginPage, Notice};
+use provider::Callback;
+pub(crate) use provider::Provider;
+pub(crate) use tokens::{Tokens, current_token};
+
+const LOGIN: &str = "/login";
+const CALLBACK: &str = "/login/callback";
+const LOGOUT: &str = "/logout";
+/// Longest path to return to.
+const NEXT_BYTES_MAX: usize = 2_048;
+/// Leaves room for the longest token and path, with every byte escaped.
+const FORM_BYTES_MAX: usize = 32 * 1024;
 
 pub(crate) fn routes() -> Router<App> {
     Router::new()
+        .route(LOGIN, get(show).post(with_token))
+        .route("/login/oidc", get(to_provider))
+        .route(CALLBACK, get(from_provider))
+        .route(LOGOUT, post(log_out))
+}
+
+/// The query of the login page, and its form.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Fields {
+    next: String,
+    notice: String,
+    token: String,
+}
+
+/// Sends a request without a session to the login page, from which it returns.
+pub(crate) fn redirect(request: &Parts, has_ended: bool) -> Response {
+    // A form cannot be posted again, so the way back leads to its page.
+    let page = match request.method {
+        Method::GET | Method::HEAD => Some(request.uri.clone()),
+        _ => (request.headers.get(REFERER)).and_then(|url| Uri::try_from(url.as_bytes()).ok()),
+    };
+    let path = page.as_ref().and_then(Uri::path_and_query);
+    let next = local_path(path.map_or("/", |path| path.as_str()));
+    let query = [
+        (next != "/").then_some(("next", next)),
+        has_ended.then_some(("notice", "ended")),
+    ];
+    let query: Vec<_> = query.into_iter().flatten().collect();
+    let query = serde_urlencoded::to_string(query).expect("pairs of strings are a query");
+    Redirect::to(format!("{LOGIN}?{query}").trim_end_matches('?')).into_response()
+}
+
+async fn show(State(app): State<App>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
+    let fields: Fields = parse(query);
+    let notice = match fields.notice.as_str() {
+        "ended" => Some(Notice::info("Your session has ended. Log in again to continue.")),
+        "logged-out" => Some(Notice::info("You have logged out.")),
+        _ => None,
+    };
+    Attempt::new(&app, &headers, &fields.next).page(notice)
+}
+
+async fn with_token(State(app): State<App>, headers: HeaderMap, body: Body) -> Response {
+    let mut attempt = Attempt::new(&app, &headers, "");
+    let fields: Fields = match read_form(body, FORM_BYTES_MAX, &attempt.csrf()).await {
+        Ok(fields) => fields,
+        Err(problem) if problem.status == StatusCode::FORBIDDEN => {
+            let text = "the form has expired, or the browser does not accept cookies; try again";
+            return attempt.fail(problem.status, text);
+        }
+        Err(problem) => return attempt.fail(problem.status, &problem.detail),
+    };
+    attempt.next = local_path(&fields.next).to_owned();
+    match fields.token.parse::<Secret>() {
+        Ok(token) => attempt.log_in(Tokens::fixed(token)).await,
+        Err(error) => attempt.fail(StatusCode::BAD_REQUEST, &error.to_string()),
+    }
+}
+
+/// A link, not a form: the content security policy lets no form lead to another site.
+async fn to_provider(State(app): State<App>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
+    let attempt = Attempt::new(&app, &headers, &parse::<Fields>(query).next);
+    let Some(provider) = &app.provider else {
+        return attempt.without_provider();
+    };
+    match provider.begin(&attempt.browser, &callback_url(&app), &attempt.next).await {
+        Ok(url) => attempt.with_cookie(Redirect::to(url.as_str()).into_response()),
+        Err(error) => attempt.fail(StatusCode::BAD_GATEWAY, &error),
+    }
+}
+
+async fn from_provider(State(app): State<App>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
+    let (mut attempt, callback) = (Attempt::new(&app, &headers, ""), parse::<Callback>(query));
+    let Some(provider) = &app.provider else {
+        return attempt.without_provider();
+    };
+    let Some(login) = provider.take(&attempt.browser, &callback.state) else {
+        let text = format!(
+            "this login has expired, was already used, or did not begin in this browser at {}; try again",
+            app.url
+        );
+        return attempt.fail(StatusCode::BAD_REQUEST, &text);
+    };
+    attempt.next.clone_from(&login.next);
+    match provider.finish(&login, &callback, &callback_url(&app)).await {
+        Ok(tokens) => attempt.log_in(tokens).await,
+        Err(error) => attempt.fail(StatusCode::FORBIDDEN, &error),
+    }
+}
+
+/// Needs no node, so that it also works during an outage.
+async fn log_out(State(app): State<App>, headers: HeaderMap, body: Body) -> Response {
+    let id = Purpose::Session.read(&app.url, &headers).unwrap_or_default();
+    if let Some(session) = app.sessions.find(&id, true) {
+        if let Err(problem) = read_form::<Fields>(body, FORM_BYTES_MAX, &session.csrf).await {
+            return page::problem(problem);
+        }
+        app.sessions.remove(&id);
+        tracing::info!(identity = session.identity, "logged out");
+    }
+    let cookie = [(SET_COOKIE, Purpose::Session.set(&app.url, None))];
+    (cookie, Redirect::to(&format!("{LOGIN}?notice=logged-out"))).into_response()
+}
+
+/// A browser's attempt to log in.
+struct Attempt<'a> {
+    app: &'a App,
+    /// The id in its login cookie, or a new one.
+    browser: String,
+    /// The id of the session that a login replaces.
+    session: Option<String>,
+    next: String,
+}
+
+impl<'a> Attempt<'a> {
+    fn new(app: &'a App, headers: &HeaderMap, next: &str) -> Self {
+        Self {
+            app,
+            browser: (Purpose::Login.read(&app.url, headers)).unwrap_or_else(random_id),
+            session: Purpose::Session.read(&app.url, headers),
+            next: local_path(next).to_owned(),
+        }
+    }
+
+    /// Keeps other sites from logging this browser in as someone else.
+    fn csrf(&self) -> String {
+        digest(&self.browser)
+    }
+
+    /// Begins a session if the nodes accept the token.
+    async fn log_in(&self, tokens: Tokens) -> Response {
+        let app = self.app;
+        let caller = match ask_caller(app, &app.cluster_as(tokens.bearer.clone())).await {
+            Ok(caller) => caller,
+            Err(CallError::Refused(refusal)) => {
+                return self.fail(StatusCode::FORBIDDEN, &refusal.text);
+            }
+            Err(CallError::Unsent(last)) if last.reason == Reason::RateLimited => {
+                return self.fail(StatusCode::TOO_MANY_REQUESTS, &last.text);
+            }
+            Err(error) => {
+                let text = format!("the cluster cannot check the login now: {error}");
+                return self.fail(StatusCode::SERVICE_UNAVAILABLE, &text);
+            }
+        };
+        // Also where the nodes require no roles: otherwise any text would be a login.
+        if caller.identity.is_empty() {
+            return self.fail(StatusCode::FORBIDDEN, &caller.authentication_error);
+        }
+        if caller.access_mode == "required" && caller.grants.is_empty() {
+            tracing::info!(identity = caller.identity, "refused a login without a role");
+            return self.page(Some(Notice::no_role(&caller)));
+        }
+        tracing::info!(identity = caller.identity, name = caller.display_name, "logged in");
+        if let Some(replaced) = &self.session {
+            app.sessions.remove(replaced);
+        }
+        let id = app.sessions.insert(Session::new(caller, Some(tokens)));
+        let cookie = [(SET_COOKIE, Purpose::Session.set(&app.url, Some(&id)))];
+        (cookie, Redirect::to(&self.next)).into_response()
+    }
+
+    fn without_provider(&self) -> Response {
+        let text = "this server has no [oidc] in its configuration; use a token";
+        self.fail(StatusCode::NOT_FOUND, text)
+    }
+
+    fn fail(&self, status: StatusCode, why: &str) -> Response {
+        tracing::debug!(why, "a login failed");
+        self.page(Some(Notice::failure(status, why)))
+    }
+
+    fn page(&self, notice: Option<Notice>) -> Response {
+        let page = LoginPage {
+            csrf: self.csrf(),
+            next: self.next.clone(),
+            has_provider: self.app.provider.is_some(),
+            notice,
+        };
+        self.with_cookie(page.into_response())
+    }
+
+    fn with_cookie(&self, mut response: Response) -> Response {
+        let cookie = Purpose::Login.set(&self.app.url, Some(&self.browser));
+        response.headers_mut().append(SET_COOKIE, cookie);
+        response
+    }
+}
+
+fn parse<T: DeserializeOwned + Default>(query: Option<String>) -> T {
+    serde_urlencoded::from_str(&query.unwrap_or_default()).unwrap_or_default()
+}
+
+fn callback_url(app: &App) -> Url {
+    let mut url = app.url.clone();
+    url.set_path(CALLBACK);
+    url
+}
+
+/// Returns `path` if it leads to a page of this server, and `/` otherwise. Browsers take a backslash for a slash, and
+/// ignore tabs and line breaks.
+fn local_path(path: &str) -> &str {
+    let is_local = path.starts_with('/')
+        && !path.starts_with("//")
+        && path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
+    let is_page = !path.starts_with(LOGIN) && !path.starts_with(LOGOUT);
+    match is_local && is_page && path.len() <= NEXT_BYTES_MAX {
+        true => path,
+        false => "/",
+    }
 }

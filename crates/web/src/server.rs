@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn, from_fn_with_state};
 use futures_util::StreamExt;
 use ordo_client::Cluster;
 use ordo_server::config::{ConfigErrors, file_problem};
@@ -20,6 +20,8 @@ use url::Url;
 use crate::app::App;
 use crate::config::Config;
 use crate::error::StartError;
+use crate::login::Provider;
+use crate::session::cookies;
 use crate::{api, console, decisions, guard, health, login};
 
 /// Most connections at once; others wait for their turn.
@@ -39,7 +41,7 @@ pub struct Server {
 /// # Errors
 /// The configuration is invalid, or its address cannot be used.
 pub async fn start(config: Config) -> Result<Server, StartError> {
-    let (cluster, acceptor) = load(&config)?;
+    let Loaded { cluster, acceptor, provider } = load(&config)?;
     let failed = |source| StartError::Listen {
         address: config.listen,
         source,
@@ -47,7 +49,7 @@ pub async fn start(config: Config) -> Result<Server, StartError> {
     let listener = TcpListener::bind(config.listen).await.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
     let url = config.url(address);
-    let app = App::new(config, url, cluster);
+    let app = App::new(config, url, cluster, provider);
     let tls = acceptor.map(|acceptor| {
         let reload = ordo_tls::watch(vec![Arc::<Acceptor>::clone(&acceptor)]);
         tokio::spawn(app.closing.clone().run_until_cancelled_owned(reload));
@@ -68,7 +70,14 @@ pub fn check(config: &Config) -> Result<(), ConfigErrors> {
     load(config).map(drop)
 }
 
-fn load(config: &Config) -> Result<(Cluster, Option<Arc<Acceptor>>), ConfigErrors> {
+/// What is made from the files of a configuration.
+struct Loaded {
+    cluster: Cluster,
+    acceptor: Option<Arc<Acceptor>>,
+    provider: Option<Provider>,
+}
+
+fn load(config: &Config) -> Result<Loaded, ConfigErrors> {
     config.check()?;
     let acceptor = match config.tls.mode {
         Mode::Off => None,
@@ -77,7 +86,12 @@ fn load(config: &Config) -> Result<(Cluster, Option<Arc<Acceptor>>), ConfigError
             Some(acceptor.map_err(|error| ConfigErrors(vec![file_problem("tls", &error)]))?)
         }
     };
-    Ok((config.connect()?, acceptor.map(Arc::new)))
+    let provider = config.oidc.as_ref().map(Provider::new).transpose();
+    Ok(Loaded {
+        cluster: config.connect()?,
+        acceptor: acceptor.map(Arc::new),
+        provider: provider.map_err(|problem| ConfigErrors(vec![problem]))?,
+    })
 }
 
 pub(crate) fn router(app: &App) -> Router {
@@ -85,6 +99,7 @@ pub(crate) fn router(app: &App) -> Router {
         .merge(login::routes())
         .merge(console::routes())
         .merge(decisions::routes())
+        .layer(from_fn(cookies::send_new))
         .layer(from_fn_with_state(app.clone(), guard::guard));
     // Probes come with whatever host name their sender uses. Of two default fallbacks, a merge keeps the second.
     health::routes(app).merge(guarded).with_state(app.clone())

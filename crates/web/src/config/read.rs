@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use ordo_server::config::{ConfigErrors, Layer, Reader, Table, TlsKey, TlsTable};
+use ordo_server::oidc::{CA_ALLOWED, ISSUER_ALLOWED, is_issuer};
 use ordo_tls::{Mode, is_host};
-use url::Url;
 
-use super::{Config, NodeTls, OidcConfig, URL_ALLOWED, is_loopback};
+use super::{Config, NodeTls, OidcConfig, URL_ALLOWED};
 
 const DAY_MS: u64 = 86_400_000;
 
@@ -77,16 +77,7 @@ fn read_credentials(mut table: Table<'_>) -> NodeTls {
 }
 
 fn read_oidc(mut table: Table<'_>) -> OidcConfig {
-    let is_issuer = |text: &String| {
-        let is_secure =
-            |url: Url| url.scheme() == "https" || (url.scheme() == "http" && is_loopback(&url));
-        text.parse().is_ok_and(is_secure)
-    };
-    let issuer = table.required_if(
-        "issuer",
-        "an https URL, or an http URL on loopback",
-        is_issuer,
-    );
+    let issuer = table.required_if("issuer", ISSUER_ALLOWED, |text: &String| is_issuer(text));
     let is_not_empty = |id: &String| !id.is_empty();
     let client_id = table.required_if(
         "client_id",
@@ -103,7 +94,7 @@ fn read_oidc(mut table: Table<'_>) -> OidcConfig {
             "a file that contains the client's secret",
         ),
         scopes: scopes.unwrap_or_else(|| ["openid", "profile", "email"].map(str::to_owned).into()),
-        ca: table.path("ca", "a PEM file with the CA certificates that are trusted"),
+        ca: table.path("ca", CA_ALLOWED),
     };
     table.finish();
     oidc

@@ -1,0 +1,228 @@
+//! Requests to an OpenID Connect provider: the nodes fetch its keys, and the web server redeems codes.
+
+use std::error::Error;
+use std::path::Path;
+use std::time::Duration;
+
+use reqwest::header::{ACCEPT, CONTENT_TYPE};
+use reqwest::redirect::Policy;
+use reqwest::{Certificate, Client, RequestBuilder, StatusCode};
+use serde::Deserialize;
+use url::{Host, Url};
+
+use crate::config::Problem;
+
+/// What [`is_issuer`] accepts.
+pub const ISSUER_ALLOWED: &str =
+    "an https URL, or an http URL on loopback, without a query, exactly as in the claim `iss`";
+/// What the key `ca` names.
+pub const CA_ALLOWED: &str = "a PEM file with the CA certificates that are trusted";
+
+/// Limits on a response: its time, and the bytes of its body.
+const RESPONSE_WITHIN: Duration = Duration::from_secs(10);
+const RESPONSE_BYTES_MAX: usize = 1024 * 1024;
+
+/// An HTTP client for one provider. It follows no redirects. Its errors are sentences that contain no secret.
+pub struct ProviderClient {
+    issuer: String,
+    http: Client,
+}
+
+/// The part of a provider's discovery document that is used.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Metadata {
+    issuer: String,
+    /// Where its public keys are.
+    pub jwks_uri: String,
+    /// Where a browser logs in.
+    pub authorization_endpoint: String,
+    /// Where codes and refresh tokens are redeemed.
+    pub token_endpoint: String,
+    /// How clients may authenticate there.
+    pub token_endpoint_auth_methods_supported: Vec<String>,
+}
+
+/// Returns true if a text can identify a provider.
+#[must_use]
+pub fn is_issuer(text: &str) -> bool {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic()) && !text.contains(['?', '#']);
+    is_plain && text.parse().is_ok_and(|url| is_secure(&url))
+}
+
+fn is_secure(url: &Url) -> bool {
+    let has_user = !url.username().is_empty() || url.password().is_some();
+    !has_user && (url.scheme() == "https" || (url.scheme() == "http" && is_loopback(url)))
+}
+
+fn is_loopback(url: &Url) -> bool {
+    match url.host() {
+        Some(Host::Domain(name)) => name == "localhost",
+        Some(Host::Ipv4(ip)) => ip.is_loopback(),
+        Some(Host::Ipv6(ip)) => ip.is_loopback(),
+        None => false,
+    }
+}
+
+impl ProviderClient {
+    /// Creates a client that trusts the CAs in the file `ca`, or else those of the system. It does not connect yet.
+    ///
+    /// # Errors
+    /// The CAs cannot be read. The problem names the key `ca` in `table`.
+    pub fn new(table: &str, issuer: &str, ca: Option<&Path>) -> Result<Self, Problem> {
+        let unusable = |why: String| {
+            Problem::new(
+                format!("{table}.ca"),
+                format!("unusable: {why}"),
+                CA_ALLOWED,
+            )
+        };
+        let mut http = Client::builder()
+            .user_agent(concat!("ordo/", env!("CARGO_PKG_VERSION")))
+            .redirect(Policy::none())
+            .timeout(RESPONSE_WITHIN);
+        if issuer.parse().is_ok_and(|url| is_loopback(&url)) {
+            http = http.no_proxy();
+        }
+        if let Some(path) = ca {
+            let pem = std::fs::read(path).map_err(|it| unusable(format!("{path:?}: {it}")))?;
+            let certificates = Certificate::from_pem_bundle(&pem).unwrap_or_default();
+            if certificates.is_empty() {
+                return Err(unusable(format!("{path:?} contains no certificate")));
+            }
+            http = http.tls_certs_only(certificates);
+        } else if issuer.starts_with("http://") {
+            // The system may have no CAs, which would be an error.
+            http = http.tls_certs_only([]);
+        }
+        Ok(Self {
+            issuer: issuer.to_owned(),
+            http: http.build().map_err(|error| unusable(causes(error)))?,
+        })
+    }
+
+    /// Fetches the provider's discovery document.
+    ///
+    /// # Errors
+    /// It cannot be fetched, or is that of another issuer.
+    pub async fn discover(&self) -> Result<Metadata, String> {
+        let base = self.issuer.trim_end_matches('/');
+        let url = format!("{base}/.well-known/openid-configuration");
+        let metadata: Metadata = serde_json::from_slice(&self.get(&url).await?)
+            .map_err(|error| format!("{url} is not a discovery document: {error}"))?;
+        if metadata.issuer != self.issuer {
+            let found: String = metadata.issuer.chars().take(255).collect();
+            return Err(format!(
+                "the provider's issuer is {found:?}, but the configured one is {:?}",
+                self.issuer
+            ));
+        }
+        Ok(metadata)
+    }
+
+    /// Checks an address that the provider has named.
+    ///
+    /// # Errors
+    /// It is not an https URL. Only a provider that itself uses http on loopback may name such addresses.
+    pub fn endpoint(&self, url: &str) -> Result<Url, String> {
+        let is_allowed = |url: &Url| {
+            is_secure(url) && (url.scheme() == "https" || self.issuer.starts_with("http://"))
+        };
+        url.parse().ok().filter(is_allowed).ok_or_else(|| {
+            let found: String = url.chars().take(255).collect();
+            format!("the provider names the endpoint {found:?}; allowed: an https URL")
+        })
+    }
+
+    /// Fetches a JSON document.
+    ///
+    /// # Errors
+    /// The request fails, or its status is not 200.
+    pub async fn get(&self, url: &str) -> Result<Vec<u8>, String> {
+        let url = self.endpoint(url)?;
+        match send(&url, self.http.get(url.clone())).await? {
+            (StatusCode::OK, body) => Ok(body),
+            (status, _) => Err(format!("{url} responded with {status}")),
+        }
+    }
+
+    /// Posts an encoded form, optionally with a user and a password, and returns the status and the body.
+    ///
+    /// # Errors
+    /// There is no complete response.
+    pub async fn post(
+        &self,
+        url: &str,
+        form: String,
+        basic: Option<(String, String)>,
+    ) -> Result<(StatusCode, Vec<u8>), String> {
+        let url = self.endpoint(url)?;
+        let mut request = self.http.post(url.clone()).body(form);
+        request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded");
+        if let Some((user, password)) = basic {
+            request = request.basic_auth(user, Some(password));
+        }
+        send(&url, request).await
+    }
+}
+
+async fn send(url: &Url, request: RequestBuilder) -> Result<(StatusCode, Vec<u8>), String> {
+    let failed = |error| format!("{url}: {}", causes(error));
+    let request = request.header(ACCEPT, "application/json");
+    let (mut response, mut body) = (request.send().await.map_err(failed)?, Vec::new());
+    while let Some(chunk) = response.chunk().await.map_err(failed)? {
+        if body.len() + chunk.len() > RESPONSE_BYTES_MAX {
+            return Err(format!(
+                "{url} responded with more than {RESPONSE_BYTES_MAX} bytes"
+            ));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok((response.status(), body))
+}
+
+/// An error with its causes, of which only the last says what went wrong.
+fn causes(error: reqwest::Error) -> String {
+    let error = error.without_url();
+    let chain = std::iter::successors(Some(&error as &dyn Error), |&error| error.source());
+    let texts: Vec<_> = chain.map(ToString::to_string).collect();
+    texts.join(": ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_issuer_uses_https_unless_it_is_on_loopback() {
+        for issuer in [
+            "https://id.example/realms/a/",
+            "http://localhost:1",
+            "http://[::1]",
+        ] {
+            assert!(is_issuer(issuer), "{issuer}");
+        }
+        for issuer in [
+            "",
+            "id.example",
+            "http://id.example",
+            "http://localhost.example",
+            "https://id.example#a",
+            "https://id.example?a",
+            "https://a:b@id.example",
+            " https://id.example",
+        ] {
+            assert!(!is_issuer(issuer), "{issuer}");
+        }
+    }
+
+    #[test]
+    fn a_provider_with_https_cannot_name_an_endpoint_without() {
+        let mut client = ProviderClient::new("oidc", "http://localhost:1", None).expect("no file");
+        assert!(client.endpoint("http://localhost:1/keys").is_ok());
+        assert!(client.endpoint("http://id.example/keys").is_err());
+        client.issuer = "https://id.example".to_owned();
+        assert!(client.endpoint("https://keys.example/?tenant=a").is_ok());
+        assert!(client.endpoint("http://localhost:1/keys").is_err());
+    }
+}

@@ -1,0 +1,252 @@
+//! The console as a client of an OpenID Connect provider: the authorization code flow with PKCE.
+//!
+//! ID tokens come straight from the provider's token endpoint. Their signatures are checked by the nodes, which are
+//! asked before a session begins.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use ordo_client::Secret;
+use ordo_server::config::Problem;
+use ordo_server::oidc::{Metadata, ProviderClient};
+use serde::Deserialize;
+use serde_json::Value;
+use tokio::time::Instant;
+use url::{Url, form_urlencoded};
+
+use super::Tokens;
+use crate::config::OidcConfig;
+use crate::session::{digest, lock, random_id};
+
+/// Time that a person has at the provider.
+const PENDING_FOR: Duration = Duration::from_secs(10 * 60);
+/// Logins in progress. The oldest makes room.
+const PENDING_MAX: usize = 10_000;
+/// Time for which the discovery document is used.
+const METADATA_FOR: Duration = Duration::from_secs(10 * 60);
+/// No session lasts as long, and a larger time could overflow.
+const VALID_FOR_MAX: Duration = Duration::from_secs(86_400);
+/// Characters of a provider's error that are shown.
+const ERROR_CHARS_MAX: usize = 300;
+
+/// An identity provider, and the logins that are in progress at it. Errors are sentences without secrets.
+pub(crate) struct Provider {
+    config: OidcConfig,
+    client_secret: Option<String>,
+    client: ProviderClient,
+    metadata: Mutex<Option<(Arc<Metadata>, Instant)>>,
+    /// The oldest first.
+    pending: Mutex<VecDeque<Pending>>,
+}
+
+/// A login that has been sent to the provider.
+pub(super) struct Pending {
+    /// The digest of its `state` together with the id of the browser that began it.
+    key: String,
+    nonce: String,
+    verifier: String,
+    began_at: Instant,
+    /// The page to return to.
+    pub(super) next: String,
+}
+
+/// The query with which the provider sends a browser back.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct Callback {
+    pub(super) state: String,
+    code: String,
+    iss: Option<String>,
+    error: String,
+    error_description: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct TokenResponse {
+    id_token: Option<String>,
+    refresh_token: Option<String>,
+    error: Option<String>,
+    error_description: Option<String>,
+}
+
+impl Provider {
+    /// Reads the files of the configuration. The provider need not be running.
+    pub(crate) fn new(config: &OidcConfig) -> Result<Self, Problem> {
+        let unusable = |why: &str| {
+            let allowed = "a file that contains the client's secret";
+            Problem::new("oidc.client_secret_file", format!("unusable: {why}"), allowed)
+        };
+        // The path is not shown, because it may be the secret itself.
+        let client_secret = match config.client_secret_file.as_deref().map(ordo_wire::text::read) {
+            None => None,
+            Some(Err(error)) => return Err(unusable(&error.to_string())),
+            Some(Ok(text)) if text.trim().is_empty() => return Err(unusable("it is empty")),
+            Some(Ok(text)) => Some(text.trim().to_owned()),
+        };
+        Ok(Self {
+            client: ProviderClient::new("oidc", &config.issuer, config.ca.as_deref())?,
+            config: config.clone(),
+            client_secret,
+            metadata: Mutex::default(),
+            pending: Mutex::default(),
+        })
+    }
+
+    /// Begins a login, and returns the provider's page for it.
+    pub(super) async fn begin(&self, browser: &str, redirect: &Url, next: &str) -> Result<Url, String> {
+        let metadata = self.metadata().await?;
+        let mut url = self.client.endpoint(&metadata.authorization_endpoint)?;
+        let (state, nonce, verifier) = (random_id(), random_id(), random_id());
+        url.query_pairs_mut().extend_pairs([
+            ("response_type", "code"),
+            ("client_id", &self.config.client_id),
+            ("redirect_uri", redirect.as_str()),
+            ("scope", &self.config.scopes.join(" ")),
+            ("state", &state),
+            ("nonce", &nonce),
+            ("code_challenge", &digest(&verifier)),
+            ("code_challenge_method", "S256"),
+        ]);
+        // OpenID Connect Core, section 11: without it the provider may ignore that scope.
+        if self.config.scopes.iter().any(|it| it == "offline_access") {
+            url.query_pairs_mut().append_pair("prompt", "consent");
+        }
+        let mut pending = lock(&self.pending);
+        while pending.len() >= PENDING_MAX || pending.front().is_some_and(Pending::has_expired) {
+            pending.pop_front();
+        }
+        pending.push_back(Pending {
+            key: key(browser, &state),
+            nonce,
+            verifier,
+            began_at: Instant::now(),
+            next: next.to_owned(),
+        });
+        Ok(url)
+    }
+
+    /// Takes the login with this `state`, if this browser began it.
+    pub(super) fn take(&self, browser: &str, state: &str) -> Option<Pending> {
+        let (key, mut pending) = (key(browser, state), lock(&self.pending));
+        let at = pending.iter().rposition(|login| login.key == key)?;
+        pending.remove(at).filter(|login| !login.has_expired())
+    }
+
+    /// Redeems the code of a login.
+    pub(super) async fn finish(
+        &self,
+        login: &Pending,
+        callback: &Callback,
+        redirect: &Url,
+    ) -> Result<Tokens, String> {
+        if callback.iss.as_ref().is_some_and(|iss| *iss != self.config.issuer) {
+            return Err("the response is from another issuer than `oidc.issuer`".to_owned());
+        }
+        if !callback.error.is_empty() || callback.code.is_empty() {
+            return Err(refusal(&callback.error, &callback.error_description));
+        }
+        let grant = [
+            ("grant_type", "authorization_code"),
+            ("code", &callback.code),
+            ("redirect_uri", redirect.as_str()),
+            ("code_verifier", &login.verifier),
+        ];
+        self.accept(self.redeem(&grant).await?, Some(&login.nonce))
+    }
+
+    /// Gets a new ID token.
+    pub(super) async fn renew(&self, refresh_token: &str) -> Result<Tokens, String> {
+        let grant = [("grant_type", "refresh_token"), ("refresh_token", refresh_token)];
+        let mut response = self.redeem(&grant).await?;
+        // Not every provider replaces it.
+        response.refresh_token.get_or_insert_with(|| refresh_token.to_owned());
+        self.accept(response, None)
+    }
+
+    async fn redeem(&self, grant: &[(&str, &str)]) -> Result<TokenResponse, String> {
+        let (metadata, id) = (self.metadata().await?, self.config.client_id.as_str());
+        let methods = &metadata.token_endpoint_auth_methods_supported;
+        let supports = |method: &str| methods.iter().any(|it| it == method);
+        let is_posted = supports("client_secret_post") && !supports("client_secret_basic");
+        let (mut fields, mut basic) = (grant.to_vec(), None);
+        match self.client_secret.as_deref() {
+            None => fields.push(("client_id", id)),
+            Some(secret) if is_posted => fields.extend([("client_id", id), ("client_secret", secret)]),
+            // RFC 6749, section 2.3.1, wants both encoded.
+            Some(secret) => basic = Some((encode(id), encode(secret))),
+        }
+        let form = serde_urlencoded::to_string(fields).expect("pairs of strings are a form");
+        let (status, body) = self.client.post(&metadata.token_endpoint, form, basic).await?;
+        let response: TokenResponse = serde_json::from_slice(&body).unwrap_or_default();
+        match &response.error {
+            Some(error) => Err(refusal(error, response.error_description.as_deref().unwrap_or(""))),
+            None if status.is_success() => Ok(response),
+            None => Err(format!("the provider's token endpoint responded with {status}")),
+        }
+    }
+
+    /// Checks that an ID token was issued for this client, and for the login with `nonce`.
+    fn accept(&self, response: TokenResponse, nonce: Option<&str>) -> Result<Tokens, String> {
+        let token = response.id_token.ok_or("the provider sent no ID token")?;
+        let bearer = token.parse::<Secret>();
+        let bearer = bearer.map_err(|error| format!("the ID token cannot be used: {error}"))?;
+        let claims: Value = jsonwebtoken::dangerous::insecure_decode_claims(&token)
+            .map_err(|_| "the ID token is not a signed JSON Web Token")?;
+        let id = self.config.client_id.as_str();
+        let is_ours = |audience: &Value| *audience == id;
+        let audiences = claims["aud"].as_array();
+        let is_for_us = is_ours(&claims["aud"]) || audiences.is_some_and(|all| all.iter().any(is_ours));
+        let checks = [
+            ("iss", claims["iss"] == self.config.issuer),
+            ("aud", is_for_us),
+            ("azp", claims.get("azp").is_none_or(is_ours)),
+            ("nonce", nonce.is_none_or(|nonce| claims["nonce"] == nonce)),
+            ("exp", claims["exp"].is_number()),
+        ];
+        if let Some((claim, _)) = checks.iter().find(|(_, is_met)| !is_met) {
+            return Err(format!("the claim `{claim}` of the ID token does not fit this login"));
+        }
+        let expires = Duration::from_secs(claims["exp"].as_f64().unwrap_or_default() as u64);
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let valid_for = expires.saturating_sub(now).min(VALID_FOR_MAX);
+        Ok(Tokens::renewable(bearer, valid_for, response.refresh_token))
+    }
+
+    async fn metadata(&self) -> Result<Arc<Metadata>, String> {
+        let cached = lock(&self.metadata).clone();
+        if let Some((metadata, _)) = cached.filter(|(_, at)| at.elapsed() < METADATA_FOR) {
+            return Ok(metadata);
+        }
+        let metadata = Arc::new(self.client.discover().await?);
+        *lock(&self.metadata) = Some((Arc::clone(&metadata), Instant::now()));
+        Ok(metadata)
+    }
+}
+
+impl Pending {
+    fn has_expired(&self) -> bool {
+        self.began_at.elapsed() >= PENDING_FOR
+    }
+}
+
+fn key(browser: &str, state: &str) -> String {
+    digest(&format!("{browser} {state}"))
+}
+
+/// Escapes a space as `%20`, which also suits providers that do not take `+` for one.
+fn encode(text: &str) -> String {
+    let encoded: String = form_urlencoded::byte_serialize(text.as_bytes()).collect();
+    encoded.replace('+', "%20")
+}
+
+fn refusal(error: &str, description: &str) -> String {
+    let text = match (error, description) {
+        ("", _) => "it sent no code".to_owned(),
+        (error, "") => error.to_owned(),
+        (error, description) => format!("{error} ({description})"),
+    };
+    let shown = text.chars().filter(|it| !it.is_control()).take(ERROR_CHARS_MAX);
+    format!("the provider refused: {}", shown.collect::<String>())
+}

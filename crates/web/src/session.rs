@@ -1,0 +1,103 @@
+//! The console's sessions. They live in memory, and a browser holds only a random id.
+//!
+//! A session has no rights of its own: it keeps the token of whoever logged in, and the nodes judge every call.
+
+pub(crate) mod cookies;
+mod posted;
+mod table;
+mod visitor;
+
+use std::any::Any;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ordo_client::proto::GetCallerResponse;
+use sha2::{Digest as _, Sha256};
+
+use crate::login::Tokens;
+pub(crate) use posted::{Posted, read_form};
+pub(crate) use table::Sessions;
+pub(crate) use visitor::{Visitor, ask_caller};
+
+/// Values that one session keeps.
+const VALUES_MAX: usize = 32;
+
+/// One browser's session.
+pub(crate) struct Session {
+    /// Who logged in; empty without a login.
+    pub(crate) identity: String,
+    pub(crate) csrf: String,
+    /// `None` without a login. Locked during a refresh, because a refresh token may be valid only once.
+    tokens: Option<Arc<tokio::sync::Mutex<Tokens>>>,
+    /// What a node last said about the caller, for the time in which none answers.
+    caller: Mutex<Arc<GetCallerResponse>>,
+    /// The most recently used one last.
+    values: Mutex<VecDeque<(String, Arc<dyn Any + Send + Sync>)>>,
+}
+
+impl Session {
+    pub(crate) fn new(caller: GetCallerResponse, tokens: Option<Tokens>) -> Arc<Self> {
+        Arc::new(Self {
+            identity: caller.identity.clone(),
+            csrf: random_id(),
+            tokens: tokens.map(|tokens| Arc::new(tokens.into())),
+            caller: Mutex::new(Arc::new(caller)),
+            values: Mutex::default(),
+        })
+    }
+
+    fn is_logged_in(&self) -> bool {
+        self.tokens.is_some()
+    }
+
+    fn keep<T: Any + Send + Sync>(&self, value: T) -> String {
+        let (id, mut values) = (random_id(), lock(&self.values));
+        if values.len() == VALUES_MAX {
+            values.pop_front();
+        }
+        values.push_back((id.clone(), Arc::new(value)));
+        id
+    }
+
+    fn kept<T: Any + Send + Sync>(&self, id: &str) -> Option<Arc<T>> {
+        let mut values = lock(&self.values);
+        let at = values.iter().position(|(kept, _)| kept == id)?;
+        let (id, value) = values.remove(at)?;
+        values.push_back((id, Arc::clone(&value)));
+        value.downcast().ok()
+    }
+}
+
+/// 256 random bits, in 43 characters that need no escaping in URLs and cookies.
+pub(crate) fn random_id() -> String {
+    URL_SAFE_NO_PAD.encode(rand::random::<[u8; 32]>())
+}
+
+/// The SHA-256 hash of a secret, encoded like an id. Secrets are compared and looked up by it, so that the time this
+/// takes says nothing about them.
+pub(crate) fn digest(secret: &str) -> String {
+    URL_SAFE_NO_PAD.encode(Sha256::digest(secret))
+}
+
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_session_keeps_its_most_recently_used_values_for_itself() {
+        let [session, other] = [(); 2].map(|()| Session::new(GetCallerResponse::default(), None));
+        let ids: Vec<_> = (0..VALUES_MAX).map(|value| session.keep(value)).collect();
+        assert_eq!(session.kept::<usize>(&ids[0]), Some(Arc::new(0)));
+        session.keep("one more");
+        assert_eq!(session.kept::<usize>(&ids[1]), None);
+        assert_eq!(session.kept::<usize>(&ids[0]), Some(Arc::new(0)));
+        assert_eq!(session.kept::<String>(&ids[0]), None);
+        assert_eq!(other.kept::<usize>(&ids[0]), None);
+    }
+}

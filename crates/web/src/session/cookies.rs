@@ -1,0 +1,110 @@
+//! The two cookies, each of which holds a random id.
+
+use std::sync::{Arc, OnceLock};
+
+use axum::extract::Request;
+use axum::http::header::{COOKIE, SET_COOKIE};
+use axum::http::{HeaderMap, HeaderValue};
+use axum::middleware::Next;
+use axum::response::Response;
+use cookie::{Cookie, SameSite};
+use url::Url;
+
+/// Length of an id.
+const ID_BYTES: usize = 43;
+
+/// What a cookie is for.
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose {
+    Session,
+    /// Ties a login in progress to the browser that began it.
+    Login,
+}
+
+/// A cookie for the response, where an extractor has begun a session.
+#[derive(Clone, Default)]
+pub(super) struct NewCookie(pub(super) Arc<OnceLock<HeaderValue>>);
+
+/// The layer that sends a [`NewCookie`].
+pub(crate) async fn send_new(mut request: Request, next: Next) -> Response {
+    let new = NewCookie::default();
+    request.extensions_mut().insert(new.clone());
+    let mut response = next.run(request).await;
+    if let Some(cookie) = new.0.get() {
+        response.headers_mut().append(SET_COOKIE, cookie.clone());
+    }
+    response
+}
+
+impl Purpose {
+    /// The id that a request to the server at `url` presents.
+    pub(crate) fn read(self, url: &Url, headers: &HeaderMap) -> Option<String> {
+        let name = self.name(url);
+        // The cookies of other applications on this host need not be ASCII.
+        let lines = headers.get_all(COOKIE).iter();
+        let lines = lines.map(|line| String::from_utf8_lossy(line.as_bytes()));
+        let mut cookies = lines.flat_map(Cookie::split_parse).flatten();
+        let is_id = |id: &str| {
+            let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+            id.len() == ID_BYTES && id.bytes().all(is_allowed)
+        };
+        let found = cookies.find(|cookie| cookie.name() == name && is_id(cookie.value()));
+        found.map(|cookie| cookie.value().to_owned())
+    }
+
+    /// The value of `Set-Cookie` that stores an id until the browser closes, or removes the cookie.
+    pub(crate) fn set(self, url: &Url, id: Option<&str>) -> HeaderValue {
+        let mut cookie = Cookie::build((self.name(url), id.unwrap_or_default()))
+            .path("/")
+            .http_only(true)
+            // With Strict, links from alerts and the redirect from the provider would arrive without it.
+            .same_site(SameSite::Lax)
+            .secure(url.scheme() == "https")
+            .build();
+        if id.is_none() {
+            cookie.make_removal();
+        }
+        HeaderValue::try_from(cookie.to_string()).expect("names and ids are printable ASCII")
+    }
+
+    /// Browsers share cookies between the ports of a host, so the name tells its servers apart.
+    fn name(self, url: &Url) -> String {
+        let prefix = if url.scheme() == "https" { "__Host-" } else { "" };
+        let purpose = match self {
+            Self::Session => "session",
+            Self::Login => "login",
+        };
+        let port = url.port().map(|port| format!("_{port}"));
+        format!("{prefix}ordo_{purpose}{}", port.unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+    use crate::session::random_id;
+
+    #[test]
+    fn under_https_a_cookie_is_secure_and_tied_to_its_host() {
+        let set = |url: &str| Purpose::Session.set(&url.parse().unwrap(), Some("id"));
+        assert_eq!(
+            set("https://ordo.example"),
+            "__Host-ordo_session=id; HttpOnly; SameSite=Lax; Secure; Path=/"
+        );
+        assert_eq!(
+            set("http://127.0.0.1:7480"),
+            "ordo_session_7480=id; HttpOnly; SameSite=Lax; Path=/"
+        );
+    }
+
+    #[test]
+    fn a_cookie_is_found_among_those_of_others() {
+        let (url, id) = ("http://127.0.0.1:7480".parse().unwrap(), random_id());
+        let line = format!("a=é; b; ordo_session_7481={id}; ordo_session_7480=; ordo_login_7480={id}");
+        let headers = HeaderMap::from_iter([(COOKIE, line.parse().unwrap())]);
+        assert_eq!(Purpose::Session.read(&url, &headers), None);
+        assert_eq!(Purpose::Login.read(&url, &headers), Some(id));
+    }
+}

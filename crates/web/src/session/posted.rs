@@ -1,0 +1,97 @@
+//! Reads a posted form, once its CSRF token has been checked.
+
+use axum::body::Body;
+use axum::extract::{FromRequest, FromRequestParts as _, Request};
+use axum::http::StatusCode;
+use axum::response::Response;
+use serde::de::DeserializeOwned;
+use url::form_urlencoded;
+
+use super::{Visitor, digest};
+use crate::app::App;
+use crate::body;
+use crate::login::page;
+use crate::problem::Problem;
+
+/// The field that carries the token.
+const CSRF: &str = "csrf";
+/// Leaves room for an edited payload with every byte escaped.
+const FORM_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// The fields of a form that a page of this session has posted, without the field `csrf`. A form with repeated fields
+/// is read as `Vec<(String, String)>`.
+pub(crate) struct Posted<T>(pub(crate) T);
+
+impl<T: DeserializeOwned> FromRequest<App> for Posted<T> {
+    type Rejection = Response;
+
+    async fn from_request(request: Request, app: &App) -> Result<Self, Response> {
+        let (mut parts, body) = request.into_parts();
+        let visitor = Visitor::from_request_parts(&mut parts, app).await?;
+        let form = read_form(body, FORM_BYTES_MAX, visitor.csrf()).await;
+        form.map(Self).map_err(page::problem)
+    }
+}
+
+/// Reads a form whose field `csrf` must be `csrf`.
+pub(crate) async fn read_form<T: DeserializeOwned>(
+    body: Body,
+    bytes_max: usize,
+    csrf: &str,
+) -> Result<T, Problem> {
+    let form = without_csrf(&body::read(body, bytes_max).await?, csrf)?;
+    let fields = serde_urlencoded::Deserializer::new(form_urlencoded::parse(&form));
+    // The parser's own text may quote a value.
+    serde_path_to_error::deserialize(fields).map_err(|error| {
+        let text = match error.path().to_string().as_str() {
+            "." => "a field of the form is missing or repeated".to_owned(),
+            field => format!("the field {field:?} of the form has an invalid value"),
+        };
+        Problem::new(StatusCode::BAD_REQUEST, text)
+    })
+}
+
+fn without_csrf(form: &[u8], csrf: &str) -> Result<Vec<u8>, Problem> {
+    let (mut others, mut given) = (Vec::with_capacity(form.len()), None);
+    for field in form.split(|byte| *byte == b'&') {
+        match form_urlencoded::parse(field).next() {
+            Some((name, value)) if name == CSRF => given = Some(value),
+            _ => others.extend(field.iter().chain(b"&")),
+        }
+    }
+    if given.is_none_or(|given| digest(&given) != digest(csrf)) {
+        let text = "the form is from an earlier session or from another site, so nothing was done; go back, reload \
+                    the page and try again";
+        return Err(Problem::new(StatusCode::FORBIDDEN, text));
+    }
+    Ok(others)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    async fn read<T: DeserializeOwned>(form: &'static str) -> Result<T, Problem> {
+        read_form(Body::from(form), 100, "right").await
+    }
+
+    #[tokio::test]
+    async fn a_form_is_read_only_with_the_sessions_token() {
+        let fields: Vec<(String, String)> = read("a=1&csrf=right&a=%26+2").await.unwrap();
+        assert_eq!(fields, [("a".into(), "1".into()), ("a".into(), "& 2".into())]);
+        for form in ["", "a=1", "csrf=", "csrf=wrong", "a=csrf=right"] {
+            let problem = read::<Vec<(String, String)>>(form).await.unwrap_err();
+            assert_eq!(problem.status, StatusCode::FORBIDDEN, "{form}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_invalid_field_is_named_without_its_value() {
+        type Numbers = std::collections::BTreeMap<String, u64>;
+        let problem = read::<Numbers>("csrf=right&turn=Jane").await.unwrap_err();
+        assert_eq!(problem.status, StatusCode::BAD_REQUEST);
+        assert!(problem.detail.contains("turn") && !problem.detail.contains("Jane"));
+    }
+}

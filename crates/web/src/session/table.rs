@@ -1,0 +1,151 @@
+//! The sessions by their ids, with the limits on their number and lifetime.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{Session, digest, lock, random_id};
+
+/// Time after which a login ends, however much it is used.
+const LIFETIME_MAX: Duration = Duration::from_secs(12 * 3_600);
+/// Sessions in all, of one identity, and without a login. The least recently used one makes room.
+const SESSIONS_MAX: usize = 10_000;
+const PER_IDENTITY_MAX: usize = 50;
+const ANONYMOUS_MAX: usize = 1_000;
+/// Least time between two searches for sessions that have ended.
+const SWEEP_EVERY: Duration = Duration::from_secs(60);
+
+pub(crate) struct Sessions {
+    idle_max: Duration,
+    table: Mutex<Table>,
+}
+
+#[derive(Default)]
+struct Table {
+    /// By the digest of their ids.
+    entries: HashMap<String, Entry>,
+    swept_at: Option<Instant>,
+}
+
+struct Entry {
+    session: Arc<Session>,
+    began_at: Instant,
+    used_at: Instant,
+}
+
+impl Sessions {
+    pub(crate) fn new(idle_max: Duration) -> Self {
+        Self {
+            idle_max,
+            table: Mutex::default(),
+        }
+    }
+
+    /// Adds a session, and returns its new id.
+    pub(crate) fn insert(&self, session: Arc<Session>) -> String {
+        let (id, now) = (random_id(), Instant::now());
+        let mut table = lock(&self.table);
+        let own_max = match session.is_logged_in() {
+            true => PER_IDENTITY_MAX,
+            false => ANONYMOUS_MAX,
+        };
+        table.make_room(own_max, |other| other.identity == session.identity);
+        table.make_room(SESSIONS_MAX, |_| true);
+        let entry = Entry {
+            session,
+            began_at: now,
+            used_at: now,
+        };
+        table.entries.insert(digest(&id), entry);
+        id
+    }
+
+    /// Finds a session that has not ended. A page that refreshes itself does not keep a login alive.
+    pub(crate) fn find(&self, id: &str, is_refresh: bool) -> Option<Arc<Session>> {
+        let mut table = lock(&self.table);
+        if table.swept_at.is_none_or(|at| at.elapsed() >= SWEEP_EVERY) {
+            table.swept_at = Some(Instant::now());
+            table.entries.retain(|_, entry| self.is_alive(entry));
+        }
+        let entry = table.entries.get_mut(&digest(id));
+        let entry = entry.filter(|entry| self.is_alive(entry))?;
+        if !(is_refresh && entry.session.is_logged_in()) {
+            entry.used_at = Instant::now();
+        }
+        Some(Arc::clone(&entry.session))
+    }
+
+    pub(crate) fn remove(&self, id: &str) {
+        lock(&self.table).entries.remove(&digest(id));
+    }
+
+    fn is_alive(&self, entry: &Entry) -> bool {
+        let is_old = entry.session.is_logged_in() && entry.began_at.elapsed() >= LIFETIME_MAX;
+        !is_old && entry.used_at.elapsed() < self.idle_max
+    }
+}
+
+impl Table {
+    /// Removes the least recently used of some sessions if there are `max` of them.
+    fn make_room(&mut self, max: usize, counts: impl Fn(&Session) -> bool) {
+        let counted = || self.entries.iter().filter(|(_, it)| counts(&it.session));
+        if counted().count() >= max {
+            let oldest = counted().min_by_key(|(_, entry)| entry.used_at);
+            if let Some(key) = oldest.map(|(key, _)| key.clone()) {
+                self.entries.remove(&key);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ordo_client::Secret;
+    use ordo_client::proto::GetCallerResponse;
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::login::Tokens;
+
+    const IDLE: Duration = Duration::from_secs(3_600);
+
+    fn log_in(sessions: &Sessions, identity: &str) -> String {
+        let caller = GetCallerResponse {
+            identity: identity.to_owned(),
+            ..GetCallerResponse::default()
+        };
+        let tokens = Tokens::fixed(Secret::from_random([1; 32]));
+        sessions.insert(Session::new(caller, Some(tokens)))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_login_ends_when_idle_despite_refreshes_and_at_its_limit_despite_use() {
+        let sessions = Sessions::new(IDLE);
+        let (watched, used) = (log_in(&sessions, "token:a"), log_in(&sessions, "token:a"));
+        for half_hours in 1..=24 {
+            advance(IDLE / 2).await;
+            assert_eq!(sessions.find(&watched, true).is_some(), half_hours < 2);
+            assert_eq!(sessions.find(&used, false).is_some(), half_hours < 24);
+        }
+        assert!(lock(&sessions.table).entries.is_empty());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_sessions_of_one_visitor_displace_only_their_own() {
+        let sessions = Sessions::new(IDLE);
+        let (other, first) = (log_in(&sessions, "token:a"), log_in(&sessions, "token:b"));
+        advance(Duration::from_secs(1)).await;
+        for _ in 0..PER_IDENTITY_MAX {
+            log_in(&sessions, "token:b");
+        }
+        for _ in 0..=ANONYMOUS_MAX {
+            sessions.insert(Session::new(GetCallerResponse::default(), None));
+        }
+        assert!(sessions.find(&other, false).is_some());
+        assert!(sessions.find(&first, false).is_none());
+        let count = lock(&sessions.table).entries.len();
+        assert_eq!(count, 1 + PER_IDENTITY_MAX + ANONYMOUS_MAX);
+    }
+}
