@@ -174,6 +174,7 @@ impl Refusal {
                     | Reason::NotInitialized
                     | Reason::OldIncarnation
                     | Reason::RateLimited
+                    | Reason::IdentityProviderUnavailable
             )
     }
 }

@@ -11,6 +11,10 @@ use std::sync::Arc;
 pub const TOKEN_PREFIX: &str = "token:";
 /// What the identity of a client certificate begins with, before its common name.
 pub const CERTIFICATE_PREFIX: &str = "cert:";
+/// What the identity of an OpenID Connect token's holder begins with, before `ISSUER#SUBJECT`.
+pub const OIDC_PREFIX: &str = "oidc:";
+/// What a group of such holders begins with, before its name. It has grants like an identity.
+pub const GROUP_PREFIX: &str = "group:";
 
 /// What an identity may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -173,7 +177,7 @@ pub struct Access {
     pub(crate) by_hash: BTreeMap<TokenHash, Arc<str>>,
     /// By identity; sorted, and never empty.
     pub(crate) grants: BTreeMap<Arc<str>, Arc<[RoleGrant]>>,
-    /// The identities that are admins on all interfaces.
+    /// The identities that are admins on all interfaces. No group is among them, because it may have no members.
     pub(crate) admins: BTreeSet<Arc<str>>,
     /// Serial numbers of certificates, in lowercase hexadecimal without leading zeros.
     pub(crate) denied_serials: BTreeSet<Arc<str>>,
@@ -254,7 +258,8 @@ impl Access {
     /// Replaces the grants of an identity by these, which must be sorted.
     pub(crate) fn set_grants(&mut self, identity: &str, grants: &[RoleGrant]) {
         self.change(identity, |access| {
-            match grants.contains(&RoleGrant::everywhere(Role::Admin)) {
+            let is_admin = grants.contains(&RoleGrant::everywhere(Role::Admin));
+            match is_admin && !identity.starts_with(GROUP_PREFIX) {
                 true => access.admins.insert(identity.into()),
                 false => access.admins.remove(identity),
             };

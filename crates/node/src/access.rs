@@ -6,9 +6,11 @@
 mod caller;
 mod denials;
 mod gate;
+mod oidc;
 pub(crate) mod permissions;
 mod restores;
 mod usage;
 
 pub(crate) use caller::{Caller, Credential, not_current};
 pub(crate) use gate::Gate;
+pub(crate) use oidc::Verifier;

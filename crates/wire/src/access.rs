@@ -2,7 +2,9 @@
 
 use crate::status::Failure;
 use crate::v1;
-use ordo_core::access::{CERTIFICATE_PREFIX, Role, RoleGrant, TOKEN_PREFIX, Token};
+use ordo_core::access::{
+    CERTIFICATE_PREFIX, GROUP_PREFIX, OIDC_PREFIX, Role, RoleGrant, TOKEN_PREFIX, Token,
+};
 use ordo_core::limits::{
     IDENTITY_BYTES_MAX, INTERFACE_NAME_BYTES_MAX, NAME_BYTES_MAX, TOKEN_NAME_BYTES_MAX,
 };
@@ -39,7 +41,7 @@ pub const fn role_to_proto(role: Role) -> v1::Role {
     }
 }
 
-/// Checks an identity: `token:NAME` or `cert:COMMON-NAME`.
+/// Checks an identity: `token:NAME`, `cert:COMMON-NAME`, `oidc:ISSUER#SUBJECT` or `group:NAME`.
 ///
 /// # Errors
 /// If it has no such prefix or no name, is too long, or has a character that is not allowed; names the `field`.
@@ -48,7 +50,12 @@ pub fn identity_of(field: &str, text: &str) -> Result<String, Failure> {
         return token_identity(field, name);
     }
     check_no_secret(field, text)?;
+    let subject = || {
+        let (issuer, subject) = text.strip_prefix(OIDC_PREFIX)?.split_once('#')?;
+        (!issuer.is_empty()).then_some(subject)
+    };
     let name = text.strip_prefix(CERTIFICATE_PREFIX);
+    let name = name.or(text.strip_prefix(GROUP_PREFIX)).or_else(subject);
     let problem = if text.len() > IDENTITY_BYTES_MAX {
         format!("has {} bytes", text.len())
     } else if name.is_none_or(|name| name.is_empty() || name != name.trim()) || !is_printable(text)
@@ -58,8 +65,8 @@ pub fn identity_of(field: &str, text: &str) -> Result<String, Failure> {
         return Ok(text.to_owned());
     };
     let allowed = format!(
-        "{TOKEN_PREFIX}NAME or {CERTIFICATE_PREFIX}COMMON-NAME, in at most {IDENTITY_BYTES_MAX} bytes of printable \
-         characters, without white space around the name"
+        "{TOKEN_PREFIX}NAME or {CERTIFICATE_PREFIX}COMMON-NAME, or for OpenID Connect {GROUP_PREFIX}NAME or \
+         {OIDC_PREFIX}ISSUER#SUBJECT, in at most {IDENTITY_BYTES_MAX} bytes of printable characters, without white space around the name"
     );
     Err(invalid(field, &problem, &allowed))
 }

@@ -136,6 +136,7 @@ pub const fn code_of(reason: Reason) -> Code {
         Reason::Unauthenticated | Reason::CredentialsExpired | Reason::CredentialsRevoked => {
             Code::Unauthenticated
         }
+        Reason::IdentityProviderUnavailable => Code::Unavailable,
         Reason::PermissionDenied => Code::PermissionDenied,
     }
 }

@@ -21,6 +21,7 @@ const NODE_TABLES: &[&str] = &[
     "[tls.peer]",
     "[tls.http]",
     "[access]",
+    "[access.oidc]",
     "[backup]",
     "[backup.s3]",
 ];

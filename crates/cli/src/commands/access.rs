@@ -77,7 +77,8 @@ pub struct Check {
 
 #[derive(Debug, clap::Args)]
 struct InRole {
-    /// token:NAME, or cert:NAME with the common name of a client certificate.
+    /// token:NAME, or cert:NAME with the common name of a client certificate. For OpenID Connect: group:NAME, or
+    /// oidc:ISSUER#SUBJECT for one person.
     #[arg(value_parser = args::not_blank)]
     identity: String,
     /// The role.
@@ -93,7 +94,7 @@ struct InRole {
 
 #[derive(Debug, clap::Args)]
 pub struct List {
-    /// List only the grants of this identity: token:NAME or cert:NAME.
+    /// List only the grants of this identity: token:NAME, cert:NAME, group:NAME or oidc:ISSUER#SUBJECT.
     #[arg(value_parser = args::not_blank)]
     identity: Option<String>,
 }

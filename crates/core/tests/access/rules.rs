@@ -19,6 +19,17 @@ fn below_level_3_every_change_is_refused() {
 }
 
 #[test]
+fn a_group_does_not_count_as_a_remaining_admin() {
+    let mut cluster = Cluster::new();
+    cluster.prepare([grant("group:ops", ADMIN)]);
+    assert!(!cluster.access().has_admin());
+    cluster.prepare([grant("cert:a", ADMIN)]);
+    let last = Refusal::LastAdmin("cert:a".into());
+    assert_eq!(cluster.change(revoke("cert:a", ADMIN)), Err(last));
+    cluster.prepare([revoke("group:ops", ADMIN)]);
+}
+
+#[test]
 fn an_expired_token_is_renewed_with_its_grants() {
     let mut cluster = Cluster::new();
     cluster.prepare([create("token:a", "old", 10), grant("token:a", VIEWER)]);

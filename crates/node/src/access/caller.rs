@@ -1,14 +1,17 @@
 //! Who makes a call, and what they may do.
 
 use super::gate::{Gate, View};
+use super::oidc::Claims;
 use super::permissions::{Permission, Rpc};
 use super::usage::CallPermit;
 use crate::config::AccessMode;
-use ordo_core::access::{CERTIFICATE_PREFIX, Role, RoleGrant, TOKEN_PREFIX, TokenHash};
+use ordo_core::access::{
+    CERTIFICATE_PREFIX, OIDC_PREFIX, Role, RoleGrant, TOKEN_PREFIX, TokenHash,
+};
 use ordo_tls::Certificate;
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
-use ordo_wire::token::{METADATA, SCHEME};
+use ordo_wire::token::{METADATA, SCHEME, is_jwt};
 use ordo_wire::v1::{self, Reason};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,7 +22,13 @@ use uuid::Uuid;
 /// Refusals of one call that the log-only mode reports. A stream may have one for every message.
 const LOGGED_MAX: u32 = 8;
 /// What the names in audit rows begin with that no caller can choose.
-const RESERVED: [&str; 4] = [TOKEN_PREFIX, CERTIFICATE_PREFIX, "system:", "anonymous:"];
+const RESERVED: [&str; 5] = [
+    TOKEN_PREFIX,
+    CERTIFICATE_PREFIX,
+    OIDC_PREFIX,
+    "system:",
+    "anonymous:",
+];
 
 /// What a call presents.
 #[derive(Clone)]
@@ -28,6 +37,10 @@ pub(crate) enum Credential {
     /// An `authorization` that is no bearer token.
     Malformed,
     Token(TokenHash),
+    /// A JSON Web Token that the gate has yet to verify.
+    Jwt(TokenHash, Box<[u8]>),
+    /// What came of verifying one.
+    Oidc(Result<Arc<Claims>, Box<Failure>>),
     /// Verified in the handshake.
     Certificate(Arc<Certificate>),
 }
@@ -40,7 +53,11 @@ impl Credential {
         };
         match value.as_bytes().split_at_checked(SCHEME.len()) {
             Some((scheme, secret)) if scheme.eq_ignore_ascii_case(SCHEME.as_bytes()) => {
-                Self::Token(TokenHash::of(secret.trim_ascii()))
+                let secret = secret.trim_ascii();
+                match is_jwt(secret) {
+                    true => Self::Jwt(TokenHash::of(secret), secret.into()),
+                    false => Self::Token(TokenHash::of(secret)),
+                }
             }
             _ => Self::Malformed,
         }
@@ -141,7 +158,7 @@ impl Caller {
             .clone()
     }
 
-    /// `token:NAME` or `cert:NAME`, if the caller has valid credentials.
+    /// `token:NAME`, `cert:NAME` or `oidc:ISSUER#SUBJECT`, if the caller has valid credentials.
     pub(crate) const fn identity(&self) -> Option<&Arc<str>> {
         self.identity.as_ref()
     }

@@ -2,16 +2,20 @@
 
 use super::caller::{Caller, Credential};
 use super::denials::{Denials, FAILURES_WINDOW, Failures};
+use super::oidc::{self, Claims, Verifier};
 use super::restores::Restores;
 use super::usage::{CallPermit, Usage};
 use crate::config::{AccessConfig, AccessMode, ConfigErrors};
 use crate::metrics::Metrics;
 use crate::proposer::WallClock;
 use ordo_core::WallTime;
-use ordo_core::access::{Access, CERTIFICATE_PREFIX, Role, RoleGrant, TOKEN_PREFIX, TokenHash};
+use ordo_core::access::{
+    Access, CERTIFICATE_PREFIX, GROUP_PREFIX, Role, RoleGrant, TOKEN_PREFIX, TokenHash,
+};
 use ordo_wire::access::{grant_to_proto, identity_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -21,6 +25,8 @@ use tokio::time::Instant;
 /// Time for which a copy counts as current after the leader has confirmed it. Streams are checked twice a second, so
 /// they end within 5 s.
 const CURRENT_FOR: Duration = Duration::from_millis(4_500);
+/// Most grants that a caller is told of. It keeps the response small for a member of many groups.
+const DESCRIBED_GRANTS_MAX: usize = 4_000;
 
 /// Decides who a caller is, and keeps account of refusals.
 pub(crate) struct Gate {
@@ -29,6 +35,8 @@ pub(crate) struct Gate {
     pub(crate) first_admins: Vec<(String, Option<TokenHash>)>,
     /// Callers that have seen a higher incarnation are refused.
     pub(crate) restores: Restores,
+    /// Present if there is an `[access.oidc]`.
+    pub(crate) verifier: Option<Verifier>,
     wall: WallClock,
     metrics: Arc<Metrics>,
     pub(super) view: watch::Sender<View>,
@@ -54,9 +62,8 @@ impl Gate {
         wall: WallClock,
         metrics: Arc<Metrics>,
     ) -> Result<Arc<Self>, ConfigErrors> {
-        let token = config
-            .admin_token()
-            .map_err(|problem| ConfigErrors(vec![problem]))?;
+        let invalid = |problem| ConfigErrors(vec![problem]);
+        let token = config.admin_token().map_err(invalid)?;
         let token = token.map(|secret| (format!("{TOKEN_PREFIX}admin"), Some(secret.hash())));
         let certificate = config.admin_certificate_name.iter();
         let certificate = certificate.map(|name| (format!("{CERTIFICATE_PREFIX}{name}"), None));
@@ -64,6 +71,7 @@ impl Gate {
             mode: config.mode,
             first_admins: token.into_iter().chain(certificate).collect(),
             restores: Restores::new(Arc::clone(&metrics)),
+            verifier: config.verifier().map_err(invalid)?,
             wall,
             metrics,
             view: watch::Sender::default(),
@@ -115,6 +123,25 @@ impl Gate {
         WallTime((self.wall)())
     }
 
+    /// Verifies a JSON Web Token, which may have to wait for its key. Any other credential is returned as it is.
+    pub(crate) async fn verify(&self, credential: Credential) -> Credential {
+        let Credential::Jwt(hash, token) = credential else {
+            return credential;
+        };
+        // The first admin's secret may have any form.
+        let is_configured = self.first_admins.iter().any(|(_, it)| *it == Some(hash));
+        if is_configured || self.access().token_with(&hash).is_some() {
+            return Credential::Token(hash);
+        }
+        let claims = match &self.verifier {
+            Some(verifier) => verifier.verify(&token, hash, self.now()).await,
+            None => Err(oidc::invalid(
+                "this node has no [access.oidc] in its configuration",
+            )),
+        };
+        Credential::Oidc(claims.map_err(Box::new))
+    }
+
     /// Finds the identity of a credential that is valid now.
     pub(super) fn authenticate(&self, credential: &Credential) -> Result<Identified, Failure> {
         let (access, now) = (self.access(), self.now());
@@ -132,7 +159,16 @@ impl Gate {
             Credential::Malformed => {
                 return unknown("the metadata `authorization` must be `Bearer ` and a token");
             }
-            Credential::Token(hash) => match access.token_with(hash) {
+            Credential::Oidc(Err(failure)) => return Err(Failure::clone(failure)),
+            Credential::Oidc(Ok(claims)) if claims.expires <= now => {
+                return Err(expired(&claims.identity, claims.expires.0));
+            }
+            Credential::Oidc(Ok(claims)) => {
+                let grants = grants_with_groups(&access, claims).map(|(_, grant)| grant.clone());
+                let grants = BTreeSet::from_iter(grants).into_iter().collect();
+                return Ok((Arc::clone(&claims.identity), grants));
+            }
+            Credential::Token(hash) | Credential::Jwt(hash, _) => match access.token_with(hash) {
                 Some((identity, token)) if token.revoked => {
                     let text = format!("{identity} has been revoked");
                     return Err(Failure::new(Reason::CredentialsRevoked, text));
@@ -185,15 +221,25 @@ impl Gate {
                 return caller;
             }
         };
+        caller.identity = identity.to_string();
+        let access = self.access();
+        if let Credential::Oidc(Ok(claims)) = credential {
+            let grants = grants_with_groups(&access, claims).take(DESCRIBED_GRANTS_MAX);
+            caller.grants = grants.map(|(of, it)| grant_to_proto(of, it)).collect();
+            let groups = claims.groups.iter().map(|it| &it[GROUP_PREFIX.len()..]);
+            caller.groups = groups.map(str::to_owned).collect();
+            caller.display_name.clone_from(&claims.display_name);
+            caller.expires_at_ms = claims.expires.0;
+            return caller;
+        }
         let name = identity.split_once(':').map_or("", |(_, name)| name);
         caller.display_name = name.to_owned();
-        caller.identity = identity.to_string();
         let grants = grants.iter().map(|it| grant_to_proto(&identity, it));
         caller.grants = grants.collect();
-        let access = self.access();
+        let token = access.token(&identity);
         caller.expires_at_ms = match credential {
             Credential::Certificate(certificate) => certificate.not_after_ms,
-            _ => (access.token(&identity).and_then(|token| token.expires)).map_or(0, |at| at.0),
+            _ => token.and_then(|token| token.expires).map_or(0, |at| at.0),
         };
         caller
     }
@@ -242,6 +288,22 @@ impl Gate {
     pub(crate) fn take_denials(&self, node_id: u64) -> Vec<(String, String)> {
         lock(&self.denials).take(node_id)
     }
+}
+
+/// The grants of an OpenID Connect token's holder and of its groups, each with the identity that has it.
+fn grants_with_groups<'a>(
+    access: &'a Access,
+    claims: &'a Claims,
+) -> impl Iterator<Item = (&'a str, &'a RoleGrant)> {
+    let groups = claims.groups.iter().map(String::as_str);
+    let identities = std::iter::once(&*claims.identity).chain(groups);
+    identities.flat_map(move |identity| {
+        let grants = access
+            .grants_of(identity)
+            .into_iter()
+            .flat_map(|it| it.iter());
+        grants.map(move |grant| (identity, grant))
+    })
 }
 
 fn expired(identity: &str, at_ms: u64) -> Failure {

@@ -1,6 +1,7 @@
 //! The table `[access]`.
 
-use super::{Problem, TlsConfig};
+use super::{OidcConfig, Problem, TlsConfig};
+use crate::access::Verifier;
 use ordo_server::config::{Table, is_token};
 use ordo_tls::Mode;
 use ordo_wire::token::Secret;
@@ -49,6 +50,8 @@ pub struct AccessConfig {
     pub connections_per_identity: u32,
     /// Streams of one identity at once.
     pub streams_per_identity: u32,
+    /// The OpenID Connect provider whose tokens are accepted.
+    pub oidc: Option<OidcConfig>,
 }
 
 impl Default for AccessConfig {
@@ -59,6 +62,7 @@ impl Default for AccessConfig {
             admin_certificate_name: None,
             connections_per_identity: 2_000,
             streams_per_identity: 4_000,
+            oidc: None,
         }
     }
 }
@@ -76,6 +80,7 @@ impl AccessConfig {
             });
         let connections = table.number("connections_per_identity", 1..=1_000_000);
         let streams = table.number("streams_per_identity", 1..=2_000_000);
+        let (has_oidc, oidc) = (table.has("oidc"), table.table("oidc"));
         table.finish();
         let narrow = |number: u64| u32::try_from(number).expect("at most 2,000,000");
         let default = Self::default();
@@ -85,6 +90,7 @@ impl AccessConfig {
             admin_certificate_name,
             connections_per_identity: connections.map_or(default.connections_per_identity, narrow),
             streams_per_identity: streams.map_or(default.streams_per_identity, narrow),
+            oidc: has_oidc.then_some(oidc).map(OidcConfig::read),
         }
     }
 
@@ -109,6 +115,11 @@ impl AccessConfig {
             };
             Problem::new("access.admin_token_file", found, TOKEN_FILE)
         })
+    }
+
+    /// Reads the files of `[access.oidc]`, if there is such a table.
+    pub(crate) fn verifier(&self) -> Result<Option<Verifier>, Problem> {
+        self.oidc.as_ref().map(Verifier::new).transpose()
     }
 
     /// Checks that the first admin can authenticate.

@@ -6,11 +6,14 @@ mod access;
 mod backup;
 mod host_memory;
 mod layers;
+mod oidc;
 mod read;
 mod tls;
 
 pub use access::{AccessConfig, AccessMode};
 pub use backup::BackupConfig;
+pub(crate) use oidc::JWKS_ALLOWED;
+pub use oidc::OidcConfig;
 pub use ordo_server::config::{ConfigErrors, Problem};
 pub(crate) use tls::TlsFiles;
 pub use tls::{Port, TlsConfig};
@@ -282,6 +285,7 @@ impl Config {
         let mut problems = Vec::new();
         let files = self.tls.load(self.node_id, &mut problems);
         self.access.check_admin(&self.tls, &mut problems);
+        problems.extend(self.access.verifier().err());
         if let Some(backup) = &self.backup {
             backup.check_files(&mut problems);
         }

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::log_throttle::LogThrottle;
 use crate::recovery::Request;
 use crate::services::first_admins;
-use futures_util::future::{join, join3};
+use futures_util::future::join3;
 use ordo_core::{
     AccessChange, ChangeAccess, Command, FeatureLevel, Operate, RecordAction, WallTime,
 };
@@ -36,7 +36,12 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
             join3(recheck(context), confirm(context), flush(context)).await;
         }
     };
-    stop.run_until_cancelled(join(enforcing, submit(context)))
+    let fetching = async {
+        if let Some(verifier) = &context.gate.verifier {
+            verifier.follow_keys().await;
+        }
+    };
+    stop.run_until_cancelled(join3(enforcing, fetching, submit(context)))
         .await;
 }
 

@@ -6,7 +6,7 @@ use super::response_size::ResponseSize;
 use crate::access::Caller;
 use crate::context::Context;
 use crate::leader::LeaderView;
-use ordo_core::access::{Access, Role, RoleGrant, TOKEN_PREFIX, Token};
+use ordo_core::access::{Access, OIDC_PREFIX, Role, RoleGrant, TOKEN_PREFIX, Token};
 use ordo_core::limits::{AUDIT_DAYS_MAX, INTERFACE_NAME_BYTES_MAX};
 use ordo_core::{AccessChange, ChangeAccess, Command, Interface, Reply, WallTime, validate_name};
 use ordo_tls::Serial;
@@ -288,6 +288,13 @@ impl AccessService for AccessControl {
                 allowed: true,
                 text: format!("{identity} is allowed: it has {grant}"),
                 grant: Some(grant_to_proto(&identity, &grant)),
+            },
+            Err(why) if identity.starts_with(OIDC_PREFIX) => v1::CheckAccessResponse {
+                allowed: false,
+                text: format!(
+                    "{identity} is denied, unless a group in its token is allowed: {why}"
+                ),
+                grant: None,
             },
             Err(why) => v1::CheckAccessResponse {
                 allowed: false,

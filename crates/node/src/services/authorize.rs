@@ -103,9 +103,10 @@ where
         let credential = Credential::of(request.headers(), remote.session.certificate.clone());
         let has_credential = !matches!(credential, Credential::None);
         let address = remote.address.map(|address| address.ip());
-        let mut caller = Caller::new(&context.gate, rpc, credential, address);
         let span = tracing::info_span!("call", rpc = rpc.name(), caller = field::Empty);
         let call = async move {
+            let credential = context.gate.verify(credential).await;
+            let mut caller = Caller::new(&context.gate, rpc, credential, address);
             let admitted = admit(&context, &mut caller, rpc, has_credential).await;
             Span::current().record("caller", field::display(caller.name()));
             // A node that sends a caller to the leader may not have looked at its credentials.

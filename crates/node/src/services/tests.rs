@@ -12,6 +12,7 @@ mod disclosure;
 mod head;
 mod health;
 mod ingest;
+mod oidc;
 mod page_size;
 mod permissions;
 mod quarantine;

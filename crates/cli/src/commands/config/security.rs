@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use ordo_node::config::{AccessConfig, TlsConfig};
+use ordo_node::config::{AccessConfig, OidcConfig, TlsConfig};
 use ordo_tls::{Mode, Settings};
 use serde::Serialize;
 
@@ -34,6 +34,17 @@ pub struct AccessSettings {
     admin_certificate_name: Option<String>,
     connections_per_identity: u32,
     streams_per_identity: u32,
+    oidc: Option<OidcSettings>,
+}
+
+#[derive(Serialize)]
+struct OidcSettings {
+    issuer: String,
+    audience: Vec<String>,
+    algorithms: Vec<String>,
+    groups_claim: String,
+    ca: Option<PathBuf>,
+    jwks_file: Option<PathBuf>,
 }
 
 impl TlsSettings {
@@ -97,7 +108,35 @@ impl From<AccessConfig> for AccessSettings {
             admin_certificate_name: config.admin_certificate_name,
             connections_per_identity: config.connections_per_identity,
             streams_per_identity: config.streams_per_identity,
+            oidc: config.oidc.map(OidcSettings::from),
         }
+    }
+}
+
+impl From<OidcConfig> for OidcSettings {
+    fn from(config: OidcConfig) -> Self {
+        let algorithms = config.algorithms.iter();
+        Self {
+            issuer: config.issuer,
+            audience: config.audience,
+            algorithms: algorithms.map(|it| format!("{it:?}")).collect(),
+            groups_claim: config.groups_claim,
+            ca: config.ca,
+            jwks_file: config.jwks_file,
+        }
+    }
+}
+
+impl OidcSettings {
+    fn text(&self) -> String {
+        let values = [
+            ("oidc.audience", self.audience.join(" ")),
+            ("oidc.algorithms", self.algorithms.join(" ")),
+            ("oidc.groups_claim", self.groups_claim.clone()),
+            ("oidc.ca", path(&self.ca)),
+            ("oidc.jwks_file", path(&self.jwks_file)),
+        ];
+        listed(&self.issuer, &values)
     }
 }
 
@@ -116,6 +155,13 @@ impl AccessSettings {
             (
                 "streams_per_identity",
                 self.streams_per_identity.to_string(),
+            ),
+            (
+                "oidc.issuer",
+                self.oidc
+                    .as_ref()
+                    .map(OidcSettings::text)
+                    .unwrap_or_default(),
             ),
         ];
         listed(self.mode, &values)

@@ -269,6 +269,22 @@ async fn invalid_values_are_refused_by_their_field_and_valid_ones_take_effect() 
     secure.stop().await;
 }
 
+#[test]
+fn a_call_with_any_authorization_is_never_judged_by_its_certificate() {
+    let issued = Issued::self_signed(&Subject::client("admin"), valid_for(TOKEN_LIFETIME));
+    let certificate = Arc::new(issued.unwrap().certificate);
+    let uses_certificate = |value: Option<&'static str>| {
+        let value = value.map(http::HeaderValue::from_static);
+        let headers = http::HeaderMap::from_iter(value.map(|it| (http::header::AUTHORIZATION, it)));
+        let credential = Credential::of(&headers, Some(Arc::clone(&certificate)));
+        matches!(credential, Credential::Certificate(_))
+    };
+    assert!(uses_certificate(None));
+    for value in ["", "Bearer ", "Bearer unknown", "Bearer eyJ.a.b", "Basic a"] {
+        assert!(!uses_certificate(Some(value)), "{value}");
+    }
+}
+
 #[tokio::test]
 async fn an_admin_cannot_deny_the_certificate_that_makes_the_call() {
     let secure = SecureNode::start().await;

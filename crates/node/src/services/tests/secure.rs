@@ -1,7 +1,7 @@
 //! A node with access control, and callers that have tokens.
 
 use super::*;
-use crate::config::AccessMode;
+use crate::config::{AccessMode, OidcConfig};
 use ordo_wire::token::{METADATA, SCHEME, Secret};
 use ordo_wire::v1::access_service_client::AccessServiceClient;
 use ordo_wire::v1::order_service_client::OrderServiceClient;
@@ -76,12 +76,17 @@ impl SecureNode {
     }
 
     pub(super) async fn in_mode(mode: AccessMode) -> Self {
+        Self::with_oidc(mode, None).await
+    }
+
+    pub(super) async fn with_oidc(mode: AccessMode, oidc: Option<OidcConfig>) -> Self {
         let (secret, secrets) = (Secret::from_random([7; 32]), tempfile::tempdir().unwrap());
         let file = secrets.path().join("admin.token");
         std::fs::write(&file, secret.expose()).unwrap();
         let ahead_ms = Arc::new(AtomicU64::new(0));
         let adjust = |config: &mut Config, seams: &mut Seams| {
             config.access.mode = mode;
+            config.access.oidc = oidc;
             config.access.admin_token_file = Some(file);
             let (wall, ahead_ms) = (Arc::clone(&seams.wall), Arc::clone(&ahead_ms));
             seams.wall = Arc::new(move || wall() + ahead_ms.load(Ordering::Relaxed));

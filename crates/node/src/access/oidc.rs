@@ -1,0 +1,119 @@
+//! Verifies the tokens of an OpenID Connect provider.
+//!
+//! Each node does this by itself, when a call arrives. Apply sees nothing of it: only the grants are replicated.
+
+mod claims;
+mod keys;
+
+use crate::config::{OidcConfig, Problem};
+pub(crate) use claims::Claims;
+use jsonwebtoken::Header;
+use jsonwebtoken::dangerous::insecure_decode_claims;
+use keys::{KeySet, Keys, Verdict};
+use ordo_core::WallTime;
+use ordo_core::access::TokenHash;
+use ordo_wire::status::Failure;
+use ordo_wire::token::JWT_BYTES_MAX;
+use ordo_wire::v1::Reason;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Verified tokens that are remembered. Any other one has its signature checked again.
+const VERIFIED_MAX: usize = 4_096;
+
+/// Verifies the tokens of one provider.
+pub(crate) struct Verifier {
+    config: OidcConfig,
+    keys: Keys,
+    verified: Mutex<Verified>,
+}
+
+/// The tokens that a set of keys has verified.
+#[derive(Default)]
+struct Verified {
+    keys: Arc<KeySet>,
+    tokens: BTreeMap<TokenHash, Arc<Claims>>,
+}
+
+impl Verifier {
+    /// Reads the files of the configuration. The provider need not be running.
+    pub(crate) fn new(config: &OidcConfig) -> Result<Self, Problem> {
+        Ok(Self {
+            keys: Keys::new(config)?,
+            config: config.clone(),
+            verified: Mutex::default(),
+        })
+    }
+
+    /// Keeps the provider's keys up to date. It never returns.
+    pub(crate) async fn follow_keys(&self) {
+        self.keys.follow().await;
+    }
+
+    /// Checks everything about a token but its expiry, which the caller checks for as long as it uses the claims.
+    pub(super) async fn verify(
+        &self,
+        token: &[u8],
+        hash: TokenHash,
+        now: WallTime,
+    ) -> Result<Arc<Claims>, Failure> {
+        let mut keys = self.keys.current();
+        if let Some(claims) = self.verified_by(&keys).tokens.get(&hash) {
+            return Ok(Arc::clone(claims));
+        }
+        // The claims come first, so that no token of another issuer makes this node fetch keys.
+        let (header, claims) = self.parse(token, now).map_err(|why| invalid(&why))?;
+        let mut verdict = keys.verify(token, &header);
+        if verdict == Verdict::UnknownKey {
+            keys = self.keys.fetch_again().await?;
+            verdict = keys.verify(token, &header);
+        }
+        match verdict {
+            Verdict::Valid => {}
+            Verdict::Invalid => return Err(invalid("its signature is wrong")),
+            Verdict::UnknownKey => return Err(invalid("no key of the provider has signed it")),
+        }
+        let (claims, mut verified) = (Arc::new(claims), self.verified_by(&keys));
+        if verified.tokens.len() >= VERIFIED_MAX {
+            verified.tokens.clear();
+        }
+        verified.tokens.insert(hash, Arc::clone(&claims));
+        Ok(claims)
+    }
+
+    fn parse(&self, token: &[u8], now: WallTime) -> Result<(Header, Claims), String> {
+        if token.len() > JWT_BYTES_MAX {
+            let bytes = token.len();
+            return Err(format!(
+                "it has {bytes} bytes; the limit is {JWT_BYTES_MAX}"
+            ));
+        }
+        let malformed = |_| "it is malformed, unsigned, or has an unknown algorithm";
+        let header = jsonwebtoken::decode_header(token).map_err(malformed)?;
+        if !self.config.algorithms.contains(&header.alg) {
+            return Err(format!(
+                "its algorithm is {:?}, and access.oidc.algorithms is {:?}",
+                header.alg, self.config.algorithms
+            ));
+        }
+        let claims: Value = insecure_decode_claims(token).map_err(malformed)?;
+        Ok((header, Claims::check(&claims, &self.config, now)?))
+    }
+
+    /// What other keys have verified is forgotten, because one of them may have been withdrawn.
+    fn verified_by(&self, keys: &Arc<KeySet>) -> MutexGuard<'_, Verified> {
+        let mut verified = self.verified.lock().unwrap_or_else(PoisonError::into_inner);
+        if !Arc::ptr_eq(&verified.keys, keys) {
+            verified.keys = Arc::clone(keys);
+            verified.tokens.clear();
+        }
+        verified
+    }
+}
+
+/// The refusal of a token.
+pub(super) fn invalid(why: &str) -> Failure {
+    let text = format!("the OpenID Connect token is not accepted: {why}");
+    Failure::new(Reason::Unauthenticated, text)
+}

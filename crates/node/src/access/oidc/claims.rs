@@ -1,0 +1,124 @@
+//! What a token says about its holder.
+
+use crate::config::OidcConfig;
+use ordo_core::WallTime;
+use ordo_core::access::{GROUP_PREFIX, OIDC_PREFIX};
+use ordo_core::limits::IDENTITY_BYTES_MAX;
+use ordo_wire::access::identity_of;
+use serde_json::Value;
+use std::sync::Arc;
+
+/// Time by which the provider's clock may be ahead of this node's.
+const CLOCK_SKEW_MS: u64 = 60_000;
+/// Characters of a name, and of a claim that an error quotes.
+const SHOWN_CHARS_MAX: usize = 100;
+
+/// The holder of a token.
+pub(crate) struct Claims {
+    /// `oidc:ISSUER#SUBJECT`.
+    pub(crate) identity: Arc<str>,
+    pub(crate) display_name: String,
+    /// `group:NAME` for each of its groups, sorted.
+    pub(crate) groups: Vec<String>,
+    pub(crate) expires: WallTime,
+}
+
+impl Claims {
+    /// Checks that a token's claims are meant for this cluster. The error says why not.
+    pub(super) fn check(
+        claims: &Value,
+        config: &OidcConfig,
+        now: WallTime,
+    ) -> Result<Self, String> {
+        if claims["iss"] != config.issuer {
+            let (found, wanted) = (quoted(&claims["iss"]), &config.issuer);
+            return Err(format!(
+                "its issuer is {found}, and access.oidc.issuer is {wanted:?}"
+            ));
+        }
+        if !strings(&claims["aud"]).any(|id| config.audience.iter().any(|own| own == id)) {
+            let (found, wanted) = (quoted(&claims["aud"]), &config.audience);
+            return Err(format!(
+                "its audience is {found}, and access.oidc.audience is {wanted:?}"
+            ));
+        }
+        // A logout token has the issuer, the audience and the subject of an ID token.
+        if claims.get("events").is_some() {
+            return Err("it reports an event, and is no credential".to_owned());
+        }
+        let expires = time(&claims["exp"]).ok_or("it has no expiry")?;
+        let has_begun = |at: WallTime| at.0 <= now.0.saturating_add(CLOCK_SKEW_MS);
+        if claims
+            .get("nbf")
+            .is_some_and(|nbf| !time(nbf).is_some_and(has_begun))
+        {
+            return Err(
+                "it is not valid yet; check the clocks of the provider and this node".to_owned(),
+            );
+        }
+        let subject = claims["sub"].as_str().unwrap_or_default();
+        let identity = identity_of("sub", &format!("{OIDC_PREFIX}{}#{subject}", config.issuer));
+        let identity = identity.map_err(|_| {
+            format!(
+                "its subject is missing or not printable, or the identity would exceed {IDENTITY_BYTES_MAX} bytes"
+            )
+        })?;
+        let names = ["name", "preferred_username", "email"].into_iter();
+        let mut names = names.filter_map(|claim| claims[claim].as_str()).map(shown);
+        let groups = strings(nested(claims, &config.groups_claim));
+        let mut groups: Vec<_> = groups.map(|name| format!("{GROUP_PREFIX}{name}")).collect();
+        groups.sort_unstable();
+        groups.dedup();
+        Ok(Self {
+            identity: identity.into(),
+            display_name: (names.find(|name| !name.trim().is_empty()))
+                .unwrap_or_else(|| shown(subject)),
+            groups,
+            expires,
+        })
+    }
+}
+
+/// The claim with this name, which may be a URL with dots, or else the one at this path.
+fn nested<'a>(claims: &'a Value, name: &str) -> &'a Value {
+    let at_path = || name.split('.').fold(claims, |value, part| &value[part]);
+    claims.get(name).unwrap_or_else(at_path)
+}
+
+/// The strings of a claim that is one, or a list of them.
+fn strings(claim: &Value) -> impl Iterator<Item = &str> {
+    let list = claim.as_array().into_iter().flatten();
+    list.chain([claim]).filter_map(Value::as_str)
+}
+
+fn time(claim: &Value) -> Option<WallTime> {
+    claim
+        .as_f64()
+        .map(|seconds| WallTime((seconds * 1_000.0) as u64))
+}
+
+fn shown(text: &str) -> String {
+    let printable = text.chars().filter(|it| !it.is_control());
+    printable.take(SHOWN_CHARS_MAX).collect()
+}
+
+/// Quotes a claim of a token that anyone may have made.
+fn quoted(claim: &Value) -> String {
+    let first = strings(claim).next();
+    first.map_or_else(|| "missing".to_owned(), |text| format!("{:?}", shown(text)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn groups_are_a_string_or_a_list_under_a_name_or_a_path() {
+        let claims = json!({"https://a.example/groups": "a", "realm": {"roles": ["b", 1, "c"]}});
+        let groups = |name| strings(nested(&claims, name)).collect::<Vec<_>>();
+        assert_eq!(groups("https://a.example/groups"), ["a"]);
+        assert_eq!(groups("realm.roles"), ["b", "c"]);
+        assert!(groups("realm").is_empty() && groups("realm.roles.b").is_empty());
+    }
+}

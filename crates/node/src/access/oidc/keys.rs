@@ -1,0 +1,231 @@
+//! The provider's public keys, and the loop that fetches them.
+
+use crate::config::{JWKS_ALLOWED, OidcConfig, Problem};
+use crate::log_throttle::LogThrottle;
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::jwk::{Jwk, KeyAlgorithm, PublicKeyUse};
+use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, Validation};
+use ordo_server::oidc::ProviderClient;
+use ordo_wire::status::Failure;
+use ordo_wire::v1::Reason;
+use serde::de::IgnoredAny;
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+
+/// Time between two fetches: at least, after a failure, and at most. The first is all that strangers can cause.
+const PAUSE_MIN: Duration = Duration::from_secs(3);
+const RETRY_AFTER: Duration = Duration::from_secs(10);
+const FETCH_EVERY: Duration = Duration::from_secs(5 * 60);
+/// Time that a call with an unknown key waits for the next fetch. After that its client retries.
+const FETCHED_WITHIN: Duration = Duration::from_secs(1);
+/// Keys that are used. A token that names none is tried with all of them.
+const KEYS_MAX: usize = 100;
+
+/// The keys that were last fetched. They stay in use while the provider is unreachable.
+pub(super) struct Keys {
+    source: Source,
+    wanted: Notify,
+    fetched: watch::Sender<Fetched>,
+}
+
+enum Source {
+    File(PathBuf),
+    Provider(ProviderClient),
+}
+
+#[derive(Default)]
+struct Fetched {
+    keys: Arc<KeySet>,
+    /// Why the last fetch failed.
+    error: Option<String>,
+}
+
+/// Public keys for signatures.
+#[derive(Default)]
+pub(super) struct KeySet(Vec<(Jwk, DecodingKey)>);
+
+/// What a set of keys says about a signature.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Valid,
+    Invalid,
+    /// A newer key may have made it.
+    UnknownKey,
+}
+
+impl Keys {
+    pub(super) fn new(config: &OidcConfig) -> Result<Self, Problem> {
+        let mut fetched = Fetched::default();
+        let source = match &config.jwks_file {
+            Some(path) => {
+                let unusable = |why| {
+                    Problem::new(
+                        "access.oidc.jwks_file",
+                        format!("unusable: {why}"),
+                        JWKS_ALLOWED,
+                    )
+                };
+                fetched.keys = Arc::new(KeySet::read(path).map_err(unusable)?);
+                Source::File(path.clone())
+            }
+            None => Source::Provider(ProviderClient::new(
+                "access.oidc",
+                &config.issuer,
+                config.ca.as_deref(),
+            )?),
+        };
+        Ok(Self {
+            source,
+            wanted: Notify::new(),
+            fetched: watch::Sender::new(fetched),
+        })
+    }
+
+    pub(super) fn current(&self) -> Arc<KeySet> {
+        Arc::clone(&self.fetched.borrow().keys)
+    }
+
+    /// Asks for another fetch, and waits briefly for it. Without one, the token's validity is unknown.
+    pub(super) async fn fetch_again(&self) -> Result<Arc<KeySet>, Failure> {
+        let mut fetches = self.fetched.subscribe();
+        self.wanted.notify_one();
+        let is_new = timeout(FETCHED_WITHIN, fetches.changed()).await.is_ok();
+        let fetched = fetches.borrow();
+        let why = match &fetched.error {
+            None if is_new => return Ok(Arc::clone(&fetched.keys)),
+            None => "has not fetched the provider's keys again yet",
+            Some(_) => "cannot fetch the provider's keys; its log says why",
+        };
+        let text =
+            format!("this node does not know the key of the OpenID Connect token, and {why}");
+        Err(Failure::new(Reason::IdentityProviderUnavailable, text).retry_after(FETCHED_WITHIN))
+    }
+
+    /// Fetches the keys regularly, and when a call wants that. It never returns.
+    pub(super) async fn follow(&self) {
+        let mut throttle = LogThrottle::default();
+        loop {
+            let (keys, mut pause) = (self.fetch().await, FETCH_EVERY);
+            if let Err(error) = &keys {
+                pause = RETRY_AFTER;
+                if throttle.may_log() {
+                    tracing::warn!(
+                        error,
+                        "cannot fetch the keys of the OpenID Connect provider"
+                    );
+                }
+            }
+            self.fetched.send_modify(|fetched| fetched.update(keys));
+            sleep(PAUSE_MIN).await;
+            let _ = timeout(pause - PAUSE_MIN, self.wanted.notified()).await;
+        }
+    }
+
+    async fn fetch(&self) -> Result<KeySet, String> {
+        match &self.source {
+            Source::File(path) => {
+                let path = path.clone();
+                let read = tokio::task::spawn_blocking(move || KeySet::read(&path));
+                read.await.map_err(|error| error.to_string())?
+            }
+            Source::Provider(client) => {
+                let url = client.discover().await?.jwks_uri;
+                KeySet::parse(&client.get(&url).await?).map_err(|why| format!("{url:?}: {why}"))
+            }
+        }
+    }
+}
+
+impl Fetched {
+    fn update(&mut self, keys: Result<KeySet, String>) {
+        let had_failed = self.error.take().is_some();
+        match keys {
+            Ok(keys) if !had_failed && keys.jwks().eq(self.keys.jwks()) => {}
+            Ok(keys) => {
+                tracing::info!(
+                    keys = keys.0.len(),
+                    "fetched the keys of the OpenID Connect provider"
+                );
+                self.keys = Arc::new(keys);
+            }
+            Err(error) => self.error = Some(error),
+        }
+    }
+}
+
+impl KeySet {
+    fn read(path: &Path) -> Result<Self, String> {
+        let text = ordo_wire::text::read(path).map_err(|error| format!("{path:?}: {error}"))?;
+        Self::parse(text.as_bytes()).map_err(|why| format!("{path:?}: {why}"))
+    }
+
+    /// Leaves out the keys that are shared secrets, for encryption, or of an unknown type.
+    fn parse(json: &[u8]) -> Result<Self, String> {
+        let set: Value =
+            serde_json::from_slice(json).map_err(|error| format!("not JSON: {error}"))?;
+        let usable = |key: &Value| {
+            let jwk: Jwk = serde_json::from_value(key.clone()).ok()?;
+            let key = DecodingKey::from_jwk(&jwk).ok()?;
+            let signs = matches!(
+                jwk.common.public_key_use,
+                None | Some(PublicKeyUse::Signature)
+            );
+            (signs && key.family() != AlgorithmFamily::Hmac).then_some((jwk, key))
+        };
+        let listed = set["keys"].as_array().into_iter().flatten();
+        let keys: Vec<_> = listed.filter_map(usable).take(KEYS_MAX).collect();
+        match keys.is_empty() {
+            true => Err("its list `keys` has no public key for signatures".to_owned()),
+            false => Ok(Self(keys)),
+        }
+    }
+
+    fn jwks(&self) -> impl Iterator<Item = &Jwk> {
+        self.0.iter().map(|(jwk, _)| jwk)
+    }
+
+    /// Checks the signature of a token whose algorithm is allowed. Keys that the token itself carries are ignored.
+    pub(super) fn verify(&self, token: &[u8], header: &Header) -> Verdict {
+        // The claims are checked elsewhere, by the node's clock.
+        let mut signature_only = Validation::new(header.alg);
+        signature_only.required_spec_claims.clear();
+        (signature_only.validate_exp, signature_only.validate_aud) = (false, false);
+        let mut verdict = Verdict::UnknownKey;
+        for (jwk, key) in &self.0 {
+            let is_named = header.kid.is_some() && header.kid == jwk.common.key_id;
+            let fits = key.family() == header.alg.family()
+                && (jwk.common.key_algorithm).is_none_or(|it| it == KeyAlgorithm::from(header.alg));
+            if !(fits && (is_named || header.kid.is_none())) {
+                continue;
+            }
+            match jsonwebtoken::decode::<IgnoredAny>(token, key, &signature_only) {
+                Ok(_) => return Verdict::Valid,
+                Err(error) if !is_named && *error.kind() == ErrorKind::InvalidSignature => {}
+                Err(_) => verdict = Verdict::Invalid,
+            }
+        }
+        verdict
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_public_keys_for_signatures_are_used_and_a_failed_fetch_keeps_them() {
+        let unusable = r#"{"kty":"oct","k":"AQAB"}, {"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"}, {"kty":"new"}, 1"#;
+        let parse = |keys: &str| KeySet::parse(format!(r#"{{"keys":[{keys}]}}"#).as_bytes());
+        let mut fetched = Fetched::default();
+        fetched.update(parse(&format!(
+            r#"{unusable}, {{"kty":"RSA","n":"AQAB","e":"AQAB"}}"#
+        )));
+        assert_eq!((fetched.keys.0.len(), fetched.error.is_some()), (1, false));
+        fetched.update(parse(unusable));
+        assert_eq!((fetched.keys.0.len(), fetched.error.is_some()), (1, true));
+    }
+}
