@@ -12,6 +12,7 @@ use ordo_wire::v1::Reason;
 use std::error::Error;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::time::timeout;
 use tonic::service::interceptor::InterceptedService;
@@ -21,6 +22,9 @@ use tower::{BoxError, ServiceExt, service_fn};
 
 /// Time limit for a handshake. A frozen node accepts connections, and a call must have time left for another node.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
+/// Refused callers after which a shared connection takes no new calls. A node closes a connection on which it has had to
+/// reset 256 calls, which would also end the calls of everyone else who uses it.
+const REFUSED_MAX: u32 = 64;
 
 /// A channel that adds the token to every call, and checks the node's incarnation.
 pub(crate) type Transport = InterceptedService<Fenced, Bearer>;
@@ -39,6 +43,8 @@ pub(crate) struct Dialed {
     version: u64,
     /// The token of that version.
     bearer: Bearer,
+    /// Number of calls on the channel whose callers were refused.
+    refused: Arc<AtomicU32>,
     credentials: Arc<LoadedCredentials>,
     fence: Fence,
 }
@@ -113,6 +119,7 @@ impl Dialer {
             address: address.into(),
             version,
             bearer,
+            refused: Arc::default(),
             credentials: Arc::clone(&self.credentials),
             fence: self.fence.clone(),
         };
@@ -127,9 +134,10 @@ impl Dialed {
         InterceptedService::new(channel, token.unwrap_or(&self.bearer).clone())
     }
 
-    /// Returns true if no newer credentials have been read.
+    /// Returns true if no newer credentials have been read, and the node has not refused too many callers.
     pub(crate) fn is_current(&self) -> bool {
         self.version == self.credentials.version()
+            && self.refused.load(Ordering::Relaxed) < REFUSED_MAX
     }
 
     /// Fails if the client has seen a higher incarnation than this one, which a stream on this channel began with.
@@ -148,6 +156,13 @@ impl Dialed {
         // Repeated failures to authenticate are answered with a rate limit.
         if refusal.is_about_credentials() || refusal.reason == Reason::RateLimited {
             refusal.has_new_credentials = self.credentials.reload().0 != self.version;
+        }
+        let is_about_caller = matches!(
+            refusal.reason,
+            Reason::RateLimited | Reason::IdentityProviderUnavailable
+        );
+        if is_about_caller || refusal.is_about_credentials() {
+            self.refused.fetch_add(1, Ordering::Relaxed);
         }
         refusal
     }

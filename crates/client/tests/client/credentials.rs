@@ -10,6 +10,8 @@ use ordo_client::{
 };
 use ordo_test_support::scripted_node::{Node, until, within};
 use ordo_wire::status::Failure;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tempfile::NamedTempFile;
 
@@ -112,6 +114,47 @@ fn event(cursor: &str) -> WatchResponse {
         }],
         cursor,
     }
+}
+
+#[tokio::test]
+async fn a_client_for_one_caller_sends_only_that_token_and_shares_the_connection() {
+    let (node, dialed) = (Node::start().await, Arc::new(AtomicUsize::new(0)));
+    let count = Arc::clone(&dialed);
+    let connector = move |address: &str| {
+        count.fetch_add(1, Ordering::Relaxed);
+        TcpConnector.channel(address)
+    };
+    let builder = Cluster::builder()
+        .addresses([&node.address])
+        .connector(connector);
+    let credentials = Credentials::new().token(secret(1));
+    let own = builder.credentials(credentials).build().unwrap();
+    let (second, third) = (own.with_token(secret(2)), own.with_token(secret(3)));
+    for cluster in [&second, &own, &third, &second] {
+        within(cluster.admin().caller()).await.unwrap();
+    }
+    let sent = node.script(|script| script.authorizations.clone());
+    assert_eq!(sent, [2, 1, 3, 2].map(bearer));
+    assert_eq!(dialed.load(Ordering::Relaxed), 1);
+
+    // A node would close a connection with hundreds of refusals, under the calls of the others.
+    let refusal = failure(Reason::Unauthenticated);
+    node.script(|script| script.refuses_tokens.insert(bearer(3), refusal));
+    for _ in 0..100 {
+        within(third.admin().caller()).await.unwrap_err();
+    }
+    within(second.admin().caller()).await.unwrap();
+    assert_eq!(dialed.load(Ordering::Relaxed), 2);
+}
+
+#[tokio::test]
+async fn a_callers_token_is_not_sent_in_plaintext_beyond_loopback() {
+    let node = Node::start().await;
+    // Not a loopback address, although a connection to it would reach this test's own node.
+    let cluster = Cluster::connect([node.address.replace("127.0.0.1", "0.0.0.0")]).unwrap();
+    let called = within(cluster.with_token(secret(1)).admin().caller()).await;
+    assert!(matches!(called, Err(CallError::Unsent(last)) if last.is_about_credentials()));
+    assert!(node.script(|script| script.authorizations.is_empty()));
 }
 
 #[tokio::test]
