@@ -1,11 +1,12 @@
-//! The Access service: tokens, grants and denied certificates. Only admins on all interfaces get here.
+//! The Access service: tokens, grants and denied certificates. Only admins on all interfaces get here, except to
+//! `GetCaller`.
 
 use super::admin::{Answer, Operator, Reader, Scope, limit_of, unexpected};
 use super::response_size::ResponseSize;
 use crate::access::Caller;
 use crate::context::Context;
 use crate::leader::LeaderView;
-use ordo_core::access::{Access, Role, RoleGrant, TOKEN_PREFIX, Token};
+use ordo_core::access::{Access, OIDC_PREFIX, Role, RoleGrant, TOKEN_PREFIX, Token};
 use ordo_core::limits::{AUDIT_DAYS_MAX, INTERFACE_NAME_BYTES_MAX};
 use ordo_core::{AccessChange, ChangeAccess, Command, Interface, Reply, WallTime, validate_name};
 use ordo_tls::Serial;
@@ -127,6 +128,13 @@ impl AccessControl {
 
 #[tonic::async_trait]
 impl AccessService for AccessControl {
+    async fn get_caller(
+        &self,
+        request: Request<v1::GetCallerRequest>,
+    ) -> Answer<v1::GetCallerResponse> {
+        Ok(Response::new(Caller::of(&request).describe()))
+    }
+
     async fn create_token(
         &self,
         request: Request<v1::CreateTokenRequest>,
@@ -280,6 +288,13 @@ impl AccessService for AccessControl {
                 allowed: true,
                 text: format!("{identity} is allowed: it has {grant}"),
                 grant: Some(grant_to_proto(&identity, &grant)),
+            },
+            Err(why) if identity.starts_with(OIDC_PREFIX) => v1::CheckAccessResponse {
+                allowed: false,
+                text: format!(
+                    "{identity} is denied, unless a group in its token is allowed: {why}"
+                ),
+                grant: None,
             },
             Err(why) => v1::CheckAccessResponse {
                 allowed: false,
