@@ -2,7 +2,7 @@
 
 const REFRESH_MS = 4000;
 const RETRY_MS = 1500;
-const REQUEST_TIMEOUT_MS = 15000;
+const REQUEST_TIMEOUT_MS = 30000;
 const CHORD_MS = 1500;
 const THEME_KEY = "ordo-theme";
 const root = document.documentElement;
@@ -141,7 +141,9 @@ async function refresh(selector) {
     const address = region.getAttribute("data-live") || location.href;
     sources.set(address, [...(sources.get(address) ?? []), region]);
   }
+  const slow = setTimeout(() => root.hasAttribute("data-stale") || showStale("Waiting for the cluster."), REFRESH_MS);
   const causes = await Promise.all([...sources].map(([address, regions]) => refreshFrom(address, regions)));
+  clearTimeout(slow);
   showStale(causes.find((cause) => cause !== null) ?? null);
 }
 

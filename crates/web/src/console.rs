@@ -1,11 +1,22 @@
 //! The console's layout, and its pages about interfaces and the cluster.
 
 mod assets;
+mod audit;
+mod chart;
+mod clients;
+mod cluster;
 pub(crate) mod csv;
 mod failure;
 mod filters;
 mod icons;
+mod interface;
+mod interfaces;
+mod overview;
 mod page;
+mod paging;
+mod problems;
+#[cfg(test)]
+mod samples;
 mod templates;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -21,6 +32,15 @@ use crate::app::App;
 
 pub(crate) fn routes() -> Router<App> {
     Router::new()
+        .route("/", get(overview::show))
+        .route("/topbar/health", get(overview::health))
+        .route("/interfaces", get(interfaces::show))
+        .route("/interfaces.csv", get(interfaces::export))
+        .route("/interface", get(interface::show))
+        .route("/clients", get(clients::show))
+        .route("/audit", get(audit::show))
+        .route("/audit.csv", get(audit::export))
+        .route("/cluster", get(cluster::show))
         .route("/assets/{name}", get(assets::serve))
         .fallback(async || Failure::not_found("There is no page at this address."))
 }

@@ -1,0 +1,184 @@
+//! The audit trail, newest first.
+
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use ordo_client::proto::ListAuditRowsRequest;
+use ordo_model::AuditRow;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::csv::{self, Csv};
+use super::paging::PAGE_ROWS;
+use super::{Failure, Page, parse_query, respond};
+use crate::session::Visitor;
+
+/// A call examines a bounded number of rows, so a rare match may take several.
+const PAGE_CALLS_MAX: usize = 3;
+const EXPORT_CALLS_MAX: usize = 200;
+const EXPORT_ROWS_MAX: u32 = 50_000;
+const CALL_ROWS_MAX: u32 = 10_000;
+
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default)]
+struct Query {
+    actor: String,
+    action: String,
+    prefix: String,
+    before: Option<u64>,
+}
+
+#[derive(Default)]
+struct Found {
+    rows: Vec<AuditRow>,
+    /// The `before` that continues the list, unless it has ended.
+    older: Option<u64>,
+    retention_days: u32,
+}
+
+#[derive(Serialize)]
+struct Row<'a> {
+    #[serde(flatten)]
+    row: &'a AuditRow,
+    unverified: bool,
+}
+
+pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
+    let found = find(&visitor, &uri, PAGE_ROWS, PAGE_CALLS_MAX).await;
+    respond(&visitor, found.map(|(query, found)| page(&query, &found)))
+}
+
+pub(super) async fn export(visitor: Visitor, uri: Uri) -> Response {
+    match find(&visitor, &uri, EXPORT_ROWS_MAX, EXPORT_CALLS_MAX).await {
+        Ok((_, found)) => file(&found).into_response(),
+        Err(failure) => respond(&visitor, Err(failure.no_retry())),
+    }
+}
+
+async fn find(
+    visitor: &Visitor,
+    uri: &Uri,
+    rows_max: u32,
+    calls_max: usize,
+) -> Result<(Query, Found), Failure> {
+    let query: Query = parse_query(uri)?;
+    let admin = visitor.admin();
+    let mut found = Found {
+        older: query.before,
+        ..Found::default()
+    };
+    for _ in 0..calls_max {
+        let request = ListAuditRowsRequest {
+            newest_first: true,
+            before_number: found.older.unwrap_or(0),
+            limit: (rows_max - found.rows.len() as u32).min(CALL_ROWS_MAX),
+            actor: query.actor.trim().to_owned(),
+            action: query.action.trim().to_owned(),
+            interface_prefix: query.prefix.trim().to_owned(),
+            ..ListAuditRowsRequest::default()
+        };
+        let part = admin.audit_rows(request).await?;
+        // Nodes of version 0.1 ignore the order and the filters.
+        if part.incarnation == 0 {
+            let detail = "Until the nodes are upgraded, use ordo audit list.";
+            return Err(Failure::new(StatusCode::NOT_IMPLEMENTED, detail));
+        }
+        found.rows.extend(part.rows.into_iter().map(AuditRow::from));
+        found.older = part.more.then_some(part.through_number);
+        found.retention_days = part.retention_days;
+        if !part.more || found.rows.len() >= rows_max as usize {
+            break;
+        }
+    }
+    Ok((query, found))
+}
+
+fn page(query: &Query, found: &Found) -> Page {
+    let rows = found.rows.iter().map(|row| Row {
+        row,
+        unverified: row.is_unverified(),
+    });
+    let values = json!({
+        "query": query,
+        "rows": rows.collect::<Vec<_>>(),
+        "older": found.older,
+        "retention_days": found.retention_days,
+        "export_max": EXPORT_ROWS_MAX,
+    });
+    Page::new("audit.html", values).section("audit")
+}
+
+fn file(found: &Found) -> Csv {
+    let columns = [
+        "row",
+        "time",
+        "actor",
+        "action",
+        "interface",
+        "detail",
+        "reason",
+    ];
+    let mut file = Csv::new("audit", &columns);
+    for row in &found.rows {
+        file.row(&[
+            &row.number.to_string(),
+            &csv::time(row.at_ms),
+            &row.actor,
+            &row.action,
+            &row.interface,
+            &row.detail,
+            &row.why,
+        ]);
+    }
+    if let Some(older) = found.older {
+        let note = format!("Rows before {older} are left out; `ordo audit export` has all rows.");
+        file.row(&["", "", "", "", "", &note, ""]);
+    }
+    file
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use ordo_client::proto;
+
+    use super::*;
+    use crate::console::testing::{MARKUP, render};
+
+    fn found() -> Found {
+        let row = proto::AuditRow {
+            number: 8,
+            at_ms: 1_000,
+            actor: MARKUP.to_owned(),
+            action: MARKUP.to_owned(),
+            interface: MARKUP.to_owned(),
+            detail: MARKUP.to_owned(),
+            why: "=1+1".to_owned(),
+            ..proto::AuditRow::default()
+        };
+        Found {
+            rows: vec![row.into()],
+            older: Some(8),
+            retention_days: 90,
+        }
+    }
+
+    #[test]
+    fn the_next_page_keeps_the_filters() {
+        let query = parse_query(&"/audit?actor=ann&action=&before=9".parse().unwrap()).unwrap();
+        let html = render(page(&query, &found()));
+        assert!(html.contains("audit?actor=ann&amp;before=8"), "{html}");
+        assert!(html.contains("(unverified)"));
+        let empty = render(page(&Query::default(), &Found::default()));
+        assert!(empty.contains("No audit rows"));
+        assert!(parse_query::<Query>(&"/audit?before=x".parse().unwrap()).is_err());
+    }
+
+    #[tokio::test]
+    async fn an_export_has_no_formulas_and_says_if_it_is_incomplete() {
+        let body = file(&found()).into_response().into_body();
+        let bytes = axum::body::to_bytes(body, usize::MAX).await.unwrap();
+        let text = std::str::from_utf8(&bytes).unwrap();
+        assert!(text.contains("\"'=1+1\"") && text.contains("Rows before 8"));
+    }
+}

@@ -1,0 +1,190 @@
+//! The page about one interface: its pipeline, what it waits for, its destinations, settings and recent messages.
+
+use axum::http::Uri;
+use axum::response::Response;
+use ordo_client::proto::{
+    self, ExplainInterfaceResponse, FindMessagesRequest, GetPipelineResponse, Role,
+};
+use ordo_model::attention::Problem;
+use ordo_model::pipeline::Pipeline;
+use ordo_model::{Explanation, Message};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::problems::{self, ProblemView};
+use super::{Failure, Page, parse_query, respond};
+use crate::session::Visitor;
+
+const RECENT_MESSAGES: u32 = 10;
+
+#[derive(Deserialize)]
+struct Query {
+    name: String,
+}
+
+/// What is wrong at one place of the pipeline.
+#[derive(Debug, PartialEq, Serialize)]
+struct Mark {
+    tone: &'static str,
+    label: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Place<'a> {
+    Ingest,
+    Stage(&'a str),
+    Release,
+    Destination(&'a str),
+}
+
+pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
+    respond(&visitor, load(&visitor, &uri).await)
+}
+
+async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
+    let Query { name } = parse_query(uri)?;
+    // The page shows no contents, so looking at it leaves no audit rows.
+    let admin = visitor.admin().without_contents();
+    let (pipeline, why) = tokio::try_join!(admin.pipeline(&name), admin.explain_interface(&name))?;
+    let last = pipeline.interface.as_ref().map_or(0, |it| it.last_sequence);
+    let request = FindMessagesRequest {
+        interface: name.clone(),
+        after_sequence: last.saturating_sub(RECENT_MESSAGES.into()),
+        limit: RECENT_MESSAGES,
+        ..FindMessagesRequest::default()
+    };
+    let recent = admin.find_messages(request).await?.messages;
+    let may_operate = visitor.may(Role::Operator, &name);
+    Ok(page(pipeline, why, recent, may_operate))
+}
+
+fn page(
+    pipeline: GetPipelineResponse,
+    why: ExplainInterfaceResponse,
+    recent: Vec<proto::Message>,
+    may_operate: bool,
+) -> Page {
+    let activity = pipeline.interface.as_ref().map(|interface| {
+        json!({
+            "accepted_ms": interface.last_accepted_ms,
+            "delivered_ms": interface.last_delivered_ms,
+            "silence_ms": interface.config.as_ref().and_then(|config| config.silence_ms),
+        })
+    });
+    let (pipeline, why) = (Pipeline::from(pipeline), Explanation::from(why));
+    let mark_at = |place| mark(&pipeline.problems, place);
+    let stages = pipeline.stages.iter();
+    let destinations = pipeline.destinations.iter();
+    let marks = json!({
+        "ingest": mark_at(Place::Ingest),
+        "stages": stages.map(|it| mark_at(Place::Stage(&it.name))).collect::<Vec<_>>(),
+        "release": mark_at(Place::Release),
+        "destinations": destinations.map(|it| mark_at(Place::Destination(&it.name))).collect::<Vec<_>>(),
+    });
+    let recent = recent.into_iter().rev().map(|it| Message::new(it, true));
+    let values = json!({
+        "interface": pipeline.interface,
+        "pipeline": {
+            "stages": pipeline.stages,
+            "destinations": pipeline.destinations,
+            "ready": pipeline.ready,
+            "unreleased": pipeline.unreleased,
+            "counted": pipeline.counted,
+            "head_stage": pipeline.head_stage,
+        },
+        "marks": marks,
+        "activity": activity,
+        "problems": ProblemView::all(&pipeline.problems, &|_| may_operate),
+        "sentences": why.sentences,
+        "recent": recent.collect::<Vec<_>>(),
+        "may_operate": may_operate,
+    });
+    Page::new("interface.html", values).section("interfaces")
+}
+
+/// The worst problem that holds up messages at a place. `problems` has the worst first.
+fn mark(problems: &[Problem], place: Place) -> Option<Mark> {
+    let problem = problems.iter().find(|it| place_of(it) == Some(place))?;
+    Some(Mark {
+        tone: problems::tone(problem.severity),
+        label: problems::label(problem),
+    })
+}
+
+fn place_of(problem: &Problem) -> Option<Place<'_>> {
+    Some(match problem.kind.as_str() {
+        "dead_letters" => return None,
+        _ if !problem.stage.is_empty() => Place::Stage(&problem.stage),
+        _ if !problem.destination.is_empty() => Place::Destination(&problem.destination),
+        "dead_letter_cap" | "keys_held" => Place::Release,
+        "restore_hold" if problem.reason == "delivery" => Place::Release,
+        _ => Place::Ingest,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use ordo_client::proto::ProblemKind;
+
+    use super::*;
+    use crate::console::samples;
+    use crate::console::testing::{MARKUP, render};
+
+    fn full(may_operate: bool) -> String {
+        let pipeline = GetPipelineResponse {
+            interface: Some(samples::interface()),
+            stages: vec![proto::StagePipeline {
+                name: MARKUP.to_owned(),
+                failed: 1,
+                ..Default::default()
+            }],
+            destinations: vec![proto::DestinationPipeline {
+                name: MARKUP.to_owned(),
+                consumer: MARKUP.to_owned(),
+                ..Default::default()
+            }],
+            unreleased: 3,
+            head_stage: MARKUP.to_owned(),
+            problems: samples::problems(1),
+            ..Default::default()
+        };
+        let why = ExplainInterfaceResponse {
+            sentences: vec![MARKUP.to_owned()],
+            ..Default::default()
+        };
+        let message = proto::Message {
+            sequence: 9,
+            status: proto::MessageStatus::Pending.into(),
+            stage: MARKUP.to_owned(),
+            events: vec![proto::MessageEvent::default()],
+            ..Default::default()
+        };
+        render(page(pipeline, why, vec![message], may_operate))
+    }
+
+    #[test]
+    fn the_head_is_marked_and_only_an_operator_is_offered_changes() {
+        let html = full(true);
+        assert!(html.contains("Head #7") && html.contains("actions&#x2f;pause"));
+        assert!(!full(false).contains("actions&#x2f;"));
+    }
+
+    #[test]
+    fn an_interface_without_messages_is_drawn() {
+        let pipeline = GetPipelineResponse {
+            interface: Some(proto::Interface::default()),
+            ..Default::default()
+        };
+        let html = render(page(pipeline, Default::default(), Vec::new(), true));
+        assert!(html.contains("Release") && html.contains("No messages yet"));
+    }
+
+    #[test]
+    fn dead_letters_do_not_mark_a_place_as_stuck() {
+        let problems = [ProblemKind::DeadLetters, ProblemKind::NoConsumer]
+            .map(|kind| Problem::new(samples::problem(kind, 1), "", 0));
+        let found = mark(&problems, Place::Destination(MARKUP));
+        assert_eq!(found.map(|it| it.label).as_deref(), Some("No consumer"));
+        assert_eq!(mark(&problems, Place::Ingest), None);
+    }
+}

@@ -1,0 +1,196 @@
+//! Problems as the pages show them, each with the buttons that lead to its fix.
+
+use ordo_model::attention::{Problem, Severity};
+use serde::Serialize;
+
+use super::link;
+
+/// Says whether the visitor is an operator of an interface.
+pub(super) type MayOperate<'a> = &'a dyn Fn(&str) -> bool;
+
+#[derive(Serialize)]
+pub(super) struct ProblemView<'a> {
+    #[serde(flatten)]
+    problem: &'a Problem,
+    tone: &'static str,
+    headline: String,
+    buttons: Vec<Button>,
+    /// Index of the command that is shown without unfolding the others.
+    fix: usize,
+}
+
+#[derive(Serialize)]
+struct Button {
+    label: &'static str,
+    href: String,
+    /// It leads to the preview of a change.
+    changes: bool,
+}
+
+impl<'a> ProblemView<'a> {
+    pub(super) fn all(problems: &'a [Problem], may_operate: MayOperate) -> Vec<Self> {
+        let view = |problem: &'a Problem| {
+            let mut examples = problem.examples.iter();
+            let may_change = examples.any(|example| may_operate(&example.interface));
+            let mut buttons = buttons(problem);
+            buttons.retain(|button| may_change || !button.changes);
+            let mut commands = problem.commands.iter();
+            let redrive = commands.position(|it| it.command.starts_with("ordo dlq redrive"));
+            Self {
+                problem,
+                tone: tone(problem.severity),
+                headline: headline(problem),
+                buttons,
+                fix: redrive.unwrap_or(0),
+            }
+        };
+        problems.iter().map(view).collect()
+    }
+}
+
+pub(super) const fn tone(severity: Severity) -> &'static str {
+    match severity {
+        Severity::Notice => "neutral",
+        Severity::Warning => "warning",
+        Severity::Critical => "critical",
+    }
+}
+
+/// The kind of a problem in a word or two, for a badge next to its place.
+pub(super) fn label(problem: &Problem) -> String {
+    let kind = match problem.kind.as_str() {
+        "head_held" => "message held",
+        "head_stuck" => "message stuck",
+        "dead_letter_cap" => "dead letter limit",
+        "restore_hold" => "held since a restore",
+        kind => ["destination_", "stage_"]
+            .iter()
+            .find_map(|place| kind.strip_prefix(place))
+            .unwrap_or(kind),
+    };
+    capitalized(&kind.replace('_', " "))
+}
+
+/// The sentence without the waiting messages and the reason, which have lines of their own.
+fn headline(problem: &Problem) -> String {
+    let sentence = problem.sentence.as_str();
+    if problem.interfaces == 0 {
+        return capitalized(sentence);
+    }
+    let statement = sentence.split_once(": ").map_or(sentence, |(it, _)| it);
+    let waiting = ordo_model::counted(problem.waiting, "message");
+    let short = statement.strip_suffix(&format!(" ({waiting} waiting)"));
+    short.unwrap_or(statement).to_owned()
+}
+
+fn capitalized(text: &str) -> String {
+    let mut characters = text.chars();
+    let first = characters.next().map(|first| first.to_ascii_uppercase());
+    first.into_iter().chain(characters).collect()
+}
+
+fn buttons(problem: &Problem) -> Vec<Button> {
+    let only = problem.examples.first().filter(|_| problem.interfaces == 1);
+    let interface = ("interface", only.map_or("", |only| &only.interface));
+    let sequence = only.map(|only| only.sequence.to_string());
+    let message = [interface, ("sequence", sequence.as_deref().unwrap_or(""))];
+    let group = [interface, ("group", &problem.dead_letter_group)];
+    let deliveries = match only {
+        Some(_) => vec![interface, ("destination", &problem.destination)],
+        None => vec![("problem", problem.id.as_str())],
+    };
+    let button = |label, path: &str, parameters: &[(&str, &str)]| Button {
+        label,
+        href: link(path, parameters),
+        changes: path.starts_with("/actions/"),
+    };
+    let resume = |label| button(label, "/actions/resume-delivery", &deliveries);
+    let holds = || button("Show holds", "/holds", &[interface]);
+    let letters = || button("Show dead letters", "/dead-letters", &group);
+    // Messages that are parked behind a key follow the decision about that key.
+    let may_redrive = !problem.dead_letter_group.is_empty() && problem.cause != "held_key";
+    match (problem.kind.as_str(), only.is_some()) {
+        _ if problem.interfaces == 0 => vec![button("Show the nodes", "/cluster", &[])],
+        ("destination_unreachable" | "destination_retrying", _) => vec![resume("Retry now")],
+        ("destination_held", true) => vec![
+            holds(),
+            button("Skip", "/actions/skip-delivery", &deliveries),
+            resume("Send again"),
+        ],
+        ("destination_held", false) => vec![holds(), resume("Send again")],
+        ("head_held", true) => vec![
+            button("Show message", "/message", &message),
+            button("Skip", "/actions/skip", &message),
+            button("Retry", "/actions/retry", &message),
+        ],
+        ("head_stuck", true) => vec![button("Show message", "/message", &message)],
+        ("head_held" | "keys_held" | "orders_expired" | "receiver_ahead", _) => vec![holds()],
+        ("dead_letters", _) if may_redrive => {
+            vec![letters(), button("Redrive", "/actions/redrive", &group)]
+        }
+        ("dead_letters" | "dead_letter_cap", _) => vec![letters()],
+        ("no_workers", _) => vec![button("Show workers", "/clients", &[])],
+        ("no_consumer" | "delivery_stuck", _) => {
+            vec![button("Show consumers", "/clients", &[("kind", "consumers")])]
+        }
+        ("paused", true) => vec![button("Resume", "/actions/resume", &[interface])],
+        (_, true) => Vec::new(),
+        (_, false) => {
+            let problem = ("problem", problem.id.as_str());
+            vec![button("Show interfaces", "/interfaces", &[problem])]
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ordo_client::proto::ProblemKind;
+
+    use super::*;
+    use crate::console::samples;
+
+    fn problem(kind: ProblemKind, interfaces: u64) -> [Problem; 1] {
+        [Problem::new(samples::problem(kind, interfaces), "", 721_000)]
+    }
+
+    fn links(problems: &[Problem], may_operate: bool) -> Vec<String> {
+        let views = ProblemView::all(problems, &|_| may_operate);
+        let buttons = views.into_iter().flat_map(|view| view.buttons);
+        buttons.map(|button| button.href).collect()
+    }
+
+    #[test]
+    fn a_headline_leaves_out_what_has_a_line_of_its_own() {
+        let [problem] = problem(ProblemKind::DestinationUnreachable, 500);
+        let headline = headline(&problem);
+        assert!(headline.starts_with("500 interfaces wait"), "{headline}");
+        assert!(!headline.contains("waiting)"), "{headline}");
+        assert!(!headline.contains(&problem.reason), "{headline}");
+        assert_eq!(label(&problem), "Unreachable");
+    }
+
+    #[test]
+    fn a_button_selects_exactly_its_problem() {
+        assert_eq!(
+            links(&problem(ProblemKind::DestinationUnreachable, 500), true),
+            ["/actions/resume-delivery?problem=0123456789ab"]
+        );
+        assert_eq!(
+            links(&problem(ProblemKind::DeadLetters, 1), true),
+            [
+                "/dead-letters?interface=in%2Fward&group=beef",
+                "/actions/redrive?interface=in%2Fward&group=beef"
+            ]
+        );
+    }
+
+    #[test]
+    fn only_an_operator_is_offered_changes() {
+        let held = problem(ProblemKind::HeadHeld, 1);
+        assert_eq!(links(&held, true).len(), 3);
+        assert_eq!(
+            links(&held, false),
+            ["/message?interface=in%2Fward&sequence=7"]
+        );
+    }
+}
