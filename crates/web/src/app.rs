@@ -29,7 +29,12 @@ pub(crate) struct Shared {
 }
 
 impl App {
-    pub(crate) fn new(config: Config, url: Url, cluster: Cluster, provider: Option<Provider>) -> Self {
+    pub(crate) fn new(
+        config: Config,
+        url: Url,
+        cluster: Cluster,
+        provider: Option<Provider>,
+    ) -> Self {
         Self(Arc::new(Shared {
             url,
             cluster,

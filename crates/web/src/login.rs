@@ -73,7 +73,9 @@ pub(crate) fn redirect(request: &Parts, has_ended: bool) -> Response {
 async fn show(State(app): State<App>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
     let fields: Fields = parse(query);
     let notice = match fields.notice.as_str() {
-        "ended" => Some(Notice::info("Your session has ended. Log in again to continue.")),
+        "ended" => Some(Notice::info(
+            "Your session has ended. Log in again to continue.",
+        )),
         "logged-out" => Some(Notice::info("You have logged out.")),
         _ => None,
     };
@@ -98,18 +100,29 @@ async fn with_token(State(app): State<App>, headers: HeaderMap, body: Body) -> R
 }
 
 /// A link, not a form: the content security policy lets no form lead to another site.
-async fn to_provider(State(app): State<App>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
+async fn to_provider(
+    State(app): State<App>,
+    headers: HeaderMap,
+    RawQuery(query): RawQuery,
+) -> Response {
     let attempt = Attempt::new(&app, &headers, &parse::<Fields>(query).next);
     let Some(provider) = &app.provider else {
         return attempt.without_provider();
     };
-    match provider.begin(&attempt.browser, &callback_url(&app), &attempt.next).await {
+    match provider
+        .begin(&attempt.browser, &callback_url(&app), &attempt.next)
+        .await
+    {
         Ok(url) => attempt.with_cookie(Redirect::to(url.as_str()).into_response()),
         Err(error) => attempt.fail(StatusCode::BAD_GATEWAY, &error),
     }
 }
 
-async fn from_provider(State(app): State<App>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
+async fn from_provider(
+    State(app): State<App>,
+    headers: HeaderMap,
+    RawQuery(query): RawQuery,
+) -> Response {
     let (mut attempt, callback) = (Attempt::new(&app, &headers, ""), parse::<Callback>(query));
     let Some(provider) = &app.provider else {
         return attempt.without_provider();
@@ -122,7 +135,10 @@ async fn from_provider(State(app): State<App>, headers: HeaderMap, RawQuery(quer
         return attempt.fail(StatusCode::BAD_REQUEST, &text);
     };
     attempt.next.clone_from(&login.next);
-    match provider.finish(&login, &callback, &callback_url(&app)).await {
+    match provider
+        .finish(&login, &callback, &callback_url(&app))
+        .await
+    {
         Ok(tokens) => attempt.log_in(tokens).await,
         Err(error) => attempt.fail(StatusCode::FORBIDDEN, &error),
     }
@@ -130,7 +146,9 @@ async fn from_provider(State(app): State<App>, headers: HeaderMap, RawQuery(quer
 
 /// Needs no node, so that it also works during an outage.
 async fn log_out(State(app): State<App>, headers: HeaderMap, body: Body) -> Response {
-    let id = Purpose::Session.read(&app.url, &headers).unwrap_or_default();
+    let id = Purpose::Session
+        .read(&app.url, &headers)
+        .unwrap_or_default();
     if let Some(session) = app.sessions.find(&id, true) {
         if let Err(problem) = read_form::<Fields>(body, FORM_BYTES_MAX, &session.csrf).await {
             return page::problem(problem);
@@ -191,7 +209,11 @@ impl<'a> Attempt<'a> {
             tracing::info!(identity = caller.identity, "refused a login without a role");
             return self.page(Some(Notice::no_role(&caller)));
         }
-        tracing::info!(identity = caller.identity, name = caller.display_name, "logged in");
+        tracing::info!(
+            identity = caller.identity,
+            name = caller.display_name,
+            "logged in"
+        );
         if let Some(replaced) = &self.session {
             app.sessions.remove(replaced);
         }
@@ -242,7 +264,9 @@ fn callback_url(app: &App) -> Url {
 fn local_path(path: &str) -> &str {
     let is_local = path.starts_with('/')
         && !path.starts_with("//")
-        && path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'\\');
+        && path
+            .bytes()
+            .all(|byte| byte.is_ascii_graphic() && byte != b'\\');
     let is_page = !path.starts_with(LOGIN) && !path.starts_with(LOGOUT);
     match is_local && is_page && path.len() <= NEXT_BYTES_MAX {
         true => path,

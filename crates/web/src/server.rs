@@ -41,7 +41,11 @@ pub struct Server {
 /// # Errors
 /// The configuration is invalid, or its address cannot be used.
 pub async fn start(config: Config) -> Result<Server, StartError> {
-    let Loaded { cluster, acceptor, provider } = load(&config)?;
+    let Loaded {
+        cluster,
+        acceptor,
+        provider,
+    } = load(&config)?;
     let failed = |source| StartError::Listen {
         address: config.listen,
         source,

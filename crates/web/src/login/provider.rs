@@ -76,10 +76,18 @@ impl Provider {
     pub(crate) fn new(config: &OidcConfig) -> Result<Self, Problem> {
         let unusable = |why: &str| {
             let allowed = "a file that contains the client's secret";
-            Problem::new("oidc.client_secret_file", format!("unusable: {why}"), allowed)
+            Problem::new(
+                "oidc.client_secret_file",
+                format!("unusable: {why}"),
+                allowed,
+            )
         };
         // The path is not shown, because it may be the secret itself.
-        let client_secret = match config.client_secret_file.as_deref().map(ordo_wire::text::read) {
+        let client_secret = match config
+            .client_secret_file
+            .as_deref()
+            .map(ordo_wire::text::read)
+        {
             None => None,
             Some(Err(error)) => return Err(unusable(&error.to_string())),
             Some(Ok(text)) if text.trim().is_empty() => return Err(unusable("it is empty")),
@@ -95,7 +103,12 @@ impl Provider {
     }
 
     /// Begins a login, and returns the provider's page for it.
-    pub(super) async fn begin(&self, browser: &str, redirect: &Url, next: &str) -> Result<Url, String> {
+    pub(super) async fn begin(
+        &self,
+        browser: &str,
+        redirect: &Url,
+        next: &str,
+    ) -> Result<Url, String> {
         let metadata = self.metadata().await?;
         let mut url = self.client.endpoint(&metadata.authorization_endpoint)?;
         let (state, nonce, verifier) = (random_id(), random_id(), random_id());
@@ -141,7 +154,11 @@ impl Provider {
         callback: &Callback,
         redirect: &Url,
     ) -> Result<Tokens, String> {
-        if callback.iss.as_ref().is_some_and(|iss| *iss != self.config.issuer) {
+        if callback
+            .iss
+            .as_ref()
+            .is_some_and(|iss| *iss != self.config.issuer)
+        {
             return Err("the response is from another issuer than `oidc.issuer`".to_owned());
         }
         if !callback.error.is_empty() || callback.code.is_empty() {
@@ -158,10 +175,15 @@ impl Provider {
 
     /// Gets a new ID token.
     pub(super) async fn renew(&self, refresh_token: &str) -> Result<Tokens, String> {
-        let grant = [("grant_type", "refresh_token"), ("refresh_token", refresh_token)];
+        let grant = [
+            ("grant_type", "refresh_token"),
+            ("refresh_token", refresh_token),
+        ];
         let mut response = self.redeem(&grant).await?;
         // Not every provider replaces it.
-        response.refresh_token.get_or_insert_with(|| refresh_token.to_owned());
+        response
+            .refresh_token
+            .get_or_insert_with(|| refresh_token.to_owned());
         self.accept(response, None)
     }
 
@@ -173,17 +195,27 @@ impl Provider {
         let (mut fields, mut basic) = (grant.to_vec(), None);
         match self.client_secret.as_deref() {
             None => fields.push(("client_id", id)),
-            Some(secret) if is_posted => fields.extend([("client_id", id), ("client_secret", secret)]),
+            Some(secret) if is_posted => {
+                fields.extend([("client_id", id), ("client_secret", secret)])
+            }
             // RFC 6749, section 2.3.1, wants both encoded.
             Some(secret) => basic = Some((encode(id), encode(secret))),
         }
         let form = serde_urlencoded::to_string(fields).expect("pairs of strings are a form");
-        let (status, body) = self.client.post(&metadata.token_endpoint, form, basic).await?;
+        let (status, body) = self
+            .client
+            .post(&metadata.token_endpoint, form, basic)
+            .await?;
         let response: TokenResponse = serde_json::from_slice(&body).unwrap_or_default();
         match &response.error {
-            Some(error) => Err(refusal(error, response.error_description.as_deref().unwrap_or(""))),
+            Some(error) => Err(refusal(
+                error,
+                response.error_description.as_deref().unwrap_or(""),
+            )),
             None if status.is_success() => Ok(response),
-            None => Err(format!("the provider's token endpoint responded with {status}")),
+            None => Err(format!(
+                "the provider's token endpoint responded with {status}"
+            )),
         }
     }
 
@@ -197,7 +229,8 @@ impl Provider {
         let id = self.config.client_id.as_str();
         let is_ours = |audience: &Value| *audience == id;
         let audiences = claims["aud"].as_array();
-        let is_for_us = is_ours(&claims["aud"]) || audiences.is_some_and(|all| all.iter().any(is_ours));
+        let is_for_us =
+            is_ours(&claims["aud"]) || audiences.is_some_and(|all| all.iter().any(is_ours));
         let checks = [
             ("iss", claims["iss"] == self.config.issuer),
             ("aud", is_for_us),
@@ -206,10 +239,14 @@ impl Provider {
             ("exp", claims["exp"].is_number()),
         ];
         if let Some((claim, _)) = checks.iter().find(|(_, is_met)| !is_met) {
-            return Err(format!("the claim `{claim}` of the ID token does not fit this login"));
+            return Err(format!(
+                "the claim `{claim}` of the ID token does not fit this login"
+            ));
         }
         let expires = Duration::from_secs(claims["exp"].as_f64().unwrap_or_default() as u64);
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
         let valid_for = expires.saturating_sub(now).min(VALID_FOR_MAX);
         Ok(Tokens::renewable(bearer, valid_for, response.refresh_token))
     }
@@ -247,6 +284,9 @@ fn refusal(error: &str, description: &str) -> String {
         (error, "") => error.to_owned(),
         (error, description) => format!("{error} ({description})"),
     };
-    let shown = text.chars().filter(|it| !it.is_control()).take(ERROR_CHARS_MAX);
+    let shown = text
+        .chars()
+        .filter(|it| !it.is_control())
+        .take(ERROR_CHARS_MAX);
     format!("the provider refused: {}", shown.collect::<String>())
 }

@@ -69,7 +69,11 @@ impl Purpose {
 
     /// Browsers share cookies between the ports of a host, so the name tells its servers apart.
     fn name(self, url: &Url) -> String {
-        let prefix = if url.scheme() == "https" { "__Host-" } else { "" };
+        let prefix = if url.scheme() == "https" {
+            "__Host-"
+        } else {
+            ""
+        };
         let purpose = match self {
             Self::Session => "session",
             Self::Login => "login",
@@ -102,7 +106,8 @@ mod tests {
     #[test]
     fn a_cookie_is_found_among_those_of_others() {
         let (url, id) = ("http://127.0.0.1:7480".parse().unwrap(), random_id());
-        let line = format!("a=é; b; ordo_session_7481={id}; ordo_session_7480=; ordo_login_7480={id}");
+        let line =
+            format!("a=é; b; ordo_session_7481={id}; ordo_session_7480=; ordo_login_7480={id}");
         let headers = HeaderMap::from_iter([(COOKIE, line.parse().unwrap())]);
         assert_eq!(Purpose::Session.read(&url, &headers), None);
         assert_eq!(Purpose::Login.read(&url, &headers), Some(id));

@@ -80,7 +80,10 @@ mod tests {
     #[tokio::test]
     async fn a_form_is_read_only_with_the_sessions_token() {
         let fields: Vec<(String, String)> = read("a=1&csrf=right&a=%26+2").await.unwrap();
-        assert_eq!(fields, [("a".into(), "1".into()), ("a".into(), "& 2".into())]);
+        assert_eq!(
+            fields,
+            [("a".into(), "1".into()), ("a".into(), "& 2".into())]
+        );
         for form in ["", "a=1", "csrf=", "csrf=wrong", "a=csrf=right"] {
             let problem = read::<Vec<(String, String)>>(form).await.unwrap_err();
             assert_eq!(problem.status, StatusCode::FORBIDDEN, "{form}");

@@ -173,8 +173,13 @@ async fn begin_anonymous(app: &App, cookie: NewCookie) -> Result<Option<Visitor>
 }
 
 /// Asks a node who makes the calls to `cluster`.
-pub(crate) async fn ask_caller(app: &App, cluster: &Cluster) -> Result<GetCallerResponse, CallError> {
-    let admin = cluster.admin().timeout(app.config.timeout.min(CALLER_WITHIN));
+pub(crate) async fn ask_caller(
+    app: &App,
+    cluster: &Cluster,
+) -> Result<GetCallerResponse, CallError> {
+    let admin = cluster
+        .admin()
+        .timeout(app.config.timeout.min(CALLER_WITHIN));
     match admin.caller().await {
         Err(CallError::Refused(refusal)) if refusal.code == Code::Unimplemented => {
             Ok(GetCallerResponse {
