@@ -18,6 +18,9 @@ const EXPORT_CALLS_MAX: usize = 200;
 const EXPORT_ROWS_MAX: u32 = 50_000;
 const CALL_ROWS_MAX: u32 = 10_000;
 
+/// How the actors begin that the nodes have authenticated.
+const VERIFIED: [&str; 4] = ["token:", "cert:", "oidc:", "system:"];
+
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default)]
 struct Query {
@@ -95,7 +98,7 @@ async fn find(
 fn page(query: &Query, found: &Found) -> Page {
     let rows = found.rows.iter().map(|row| Row {
         row,
-        unverified: row.is_unverified(),
+        unverified: !row.actor.is_empty() && !VERIFIED.iter().any(|it| row.actor.starts_with(it)),
     });
     let values = json!({
         "query": query,

@@ -19,7 +19,12 @@ impl Paging {
     /// For the page with the rows from `offset` up to `end`.
     pub(super) fn new(offset: u64, end: u64, total: u64) -> Self {
         let summary = match offset < end {
-            true => format!("{}–{} of {}", number(offset + 1), number(end), number(total)),
+            true => format!(
+                "{}–{} of {}",
+                number(offset + 1),
+                number(end),
+                number(total)
+            ),
             false => format!("{} in all", number(total)),
         };
         Self {

@@ -131,7 +131,11 @@ fn buttons(problem: &Problem) -> Vec<Button> {
         ("dead_letters" | "dead_letter_cap", _) => vec![letters()],
         ("no_workers", _) => vec![button("Show workers", "/clients", &[])],
         ("no_consumer" | "delivery_stuck", _) => {
-            vec![button("Show consumers", "/clients", &[("kind", "consumers")])]
+            vec![button(
+                "Show consumers",
+                "/clients",
+                &[("kind", "consumers")],
+            )]
         }
         ("paused", true) => vec![button("Resume", "/actions/resume", &[interface])],
         (_, true) => Vec::new(),
@@ -150,7 +154,11 @@ mod tests {
     use crate::console::samples;
 
     fn problem(kind: ProblemKind, interfaces: u64) -> [Problem; 1] {
-        [Problem::new(samples::problem(kind, interfaces), "", 721_000)]
+        [Problem::new(
+            samples::problem(kind, interfaces),
+            "",
+            721_000,
+        )]
     }
 
     fn links(problems: &[Problem], may_operate: bool) -> Vec<String> {

@@ -13,7 +13,23 @@ macro_rules! templates {
     };
 }
 
-const TEMPLATES: &[(&str, &str)] = templates!["base.html", "error.html", "login.html", "ui.html",];
+const TEMPLATES: &[(&str, &str)] = templates![
+    "audit.html",
+    "base.html",
+    "chart.html",
+    "clients.html",
+    "cluster.html",
+    "error.html",
+    "health.html",
+    "interface.html",
+    "interfaces.html",
+    "login.html",
+    "nodes.html",
+    "overview.html",
+    "pipeline.html",
+    "problems.html",
+    "ui.html",
+];
 
 static ENVIRONMENT: LazyLock<Environment<'static>> = LazyLock::new(|| {
     let mut environment = Environment::new();
