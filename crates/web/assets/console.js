@@ -42,6 +42,15 @@ function keyOf(node) {
 }
 
 /**
+ * Whether a selection begins or ends in this text, so that changing the text would lose it.
+ * @param {Node} text
+ */
+function isSelected(text) {
+  const selection = getSelection();
+  return selection?.isCollapsed === false && (selection.anchorNode === text || selection.focusNode === text);
+}
+
+/**
  * Changes `shown` to match `fresh`. Nodes that stay are kept, and with them focus, scroll positions and input.
  * @param {Node} shown
  * @param {Node} fresh
@@ -49,7 +58,7 @@ function keyOf(node) {
 function morph(shown, fresh) {
   if (shown.isEqualNode(fresh)) return;
   if (!(shown instanceof Element && fresh instanceof Element)) {
-    shown.nodeValue = fresh.nodeValue;
+    if (!isSelected(shown)) shown.nodeValue = fresh.nodeValue;
     return;
   }
   for (const name of new Set([...shown.getAttributeNames(), ...fresh.getAttributeNames()])) {
@@ -74,12 +83,6 @@ function morph(shown, fresh) {
     const there = shown.childNodes[index] ?? null;
     if (there !== child) shown.insertBefore(child, there);
   });
-}
-
-/** @param {Element} region */
-function hasSelectedText(region) {
-  const selection = getSelection();
-  return selection !== null && !selection.isCollapsed && selection.containsNode(region, true);
 }
 
 /** @param {string} address */
@@ -123,7 +126,7 @@ async function refreshFrom(address, regions) {
     const focused = document.activeElement;
     for (const region of regions) {
       const fresh = page.getElementById(region.id);
-      if (fresh && !hasSelectedText(region)) morph(region, fresh);
+      if (fresh) morph(region, fresh);
     }
     // An element loses the focus when it is moved.
     if (focused instanceof HTMLElement && focused !== document.activeElement) focused.focus({ preventScroll: true });
@@ -173,10 +176,10 @@ function nextTurn(ms) {
 
 async function stayLive() {
   const isRetrying = document.querySelector("[data-retry]") !== null;
-  if (!isRetrying) await refresh('[data-live]:not([data-live=""])');
+  await refresh('[data-live]:not([data-live=""])');
   while (isRetrying || document.querySelector("[data-live]")) {
     await nextTurn(isRetrying ? RETRY_MS : REFRESH_MS);
-    await (isRetrying ? retry() : refresh("[data-live]"));
+    await Promise.all([refresh("[data-live]"), isRetrying && retry()]);
   }
 }
 

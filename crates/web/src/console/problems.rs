@@ -173,7 +173,7 @@ mod tests {
         let headline = headline(&problem);
         assert!(headline.starts_with("500 interfaces wait"), "{headline}");
         assert!(!headline.contains("waiting)"), "{headline}");
-        assert!(!headline.contains(&problem.reason), "{headline}");
+        assert!(!headline.contains(": "), "{headline}");
         assert_eq!(label(&problem), "Unreachable");
     }
 
