@@ -100,8 +100,18 @@ impl Charset {
         Some(Self { reading, encoding })
     }
 
+    /// Decodes text in this set; `None` if only its ASCII part is known, or if the bytes are not valid in it.
+    #[must_use]
+    pub fn decode(self, text: &[u8]) -> Option<String> {
+        let decoded = self
+            .encoding?
+            .decode_without_bom_handling_and_without_replacement(text);
+        decoded.map(String::from)
+    }
+
     /// Encodes a character in this set; `None` if the set does not have it. Never empty, and never a control byte.
-    pub(crate) fn encode(self, character: char) -> Option<Vec<u8>> {
+    #[must_use]
+    pub fn encode(self, character: char) -> Option<Vec<u8>> {
         if character.is_ascii() {
             let printable = character.is_ascii_graphic() || character == ' ';
             return printable.then(|| vec![character as u8]);

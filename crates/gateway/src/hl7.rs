@@ -120,6 +120,16 @@ impl<'a> Segment<'a> {
         self.reading.split(self.bytes, self.separator)
     }
 
+    /// All fields after the name, in order. For MSH, the first one is MSH-2.
+    pub fn fields(&self) -> impl Iterator<Item = Field<'a>> + use<'a> {
+        let (encoding, reading) = (self.encoding, self.reading);
+        self.pieces().skip(1).map(move |bytes| Field {
+            bytes,
+            encoding,
+            reading,
+        })
+    }
+
     /// Field `number`, empty where the segment ends before it. Not for MSH, whose numbers are shifted by one: see
     /// [`Msh::field`].
     pub fn field(&self, number: usize) -> Field<'a> {
