@@ -25,7 +25,7 @@ use axum::Router;
 use axum::routing::get;
 
 pub(crate) use failure::Failure;
-pub(crate) use filters::{link, number};
+pub(crate) use filters::{counted, link, number};
 pub(crate) use page::{Page, parse_query, respond};
 
 use crate::app::App;

@@ -20,6 +20,11 @@ const ASSETS: &[(&str, &str, &str)] = &[
         SCRIPT,
         include_str!("../../assets/console.js"),
     ),
+    (
+        "decisions.css",
+        CSS,
+        include_str!("../../assets/decisions.css"),
+    ),
     ("icon.svg", SVG, include_str!("../../assets/icon.svg")),
 ];
 

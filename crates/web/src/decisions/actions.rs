@@ -1,0 +1,345 @@
+//! Changes: each is first a preview, which the session keeps under an id, and is then executed at most once.
+//!
+//! A link prepares an [`Action`] and redirects to its review page. That page shows the preview until the form is
+//! submitted, and the result from then on. So a reload, the back button or a double click cannot act again.
+
+mod bulk;
+mod cancel;
+mod decide;
+mod delivery;
+mod edit;
+mod forecast;
+mod interface;
+mod outcome;
+mod selected;
+mod subject;
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::Path;
+use axum::http::{StatusCode, Uri};
+use axum::response::Response;
+use axum::routing::{get, post};
+use futures_util::future::BoxFuture;
+use ordo_client::Admin;
+use ordo_client::proto::Role;
+use ordo_model::dead_letters::Action as LetterAction;
+use ordo_wire::limits::REASON_BYTES_MAX;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::sync::watch;
+
+use self::outcome::Outcome;
+use self::subject::Target;
+use super::{diff, expired, redirect, require};
+use crate::app::App;
+use crate::console::{Failure, Page, counted, link, parse_query, respond};
+use crate::session::{Posted, Visitor, lock};
+
+/// Time for which the review page waits for a result before it shows the progress instead.
+const RESULT_WAIT: Duration = Duration::from_secs(3);
+/// Rows that a preview or a result lists.
+const ROWS_MAX: usize = 100;
+
+pub(super) fn routes() -> Router<App> {
+    Router::new()
+        .route("/actions/review", get(review).post(confirm))
+        .route("/actions/selected", post(selected::prepare))
+        .route("/actions/edit", get(edit::show).post(edit::open))
+        .route("/actions/edit/preview", post(edit::preview))
+        .route("/actions/{name}", get(prepare))
+}
+
+/// What an action will do.
+#[derive(Debug, Default, Serialize)]
+struct Preview {
+    title: String,
+    /// The label of the button.
+    verb: String,
+    /// True if messages are lost or repeated by it.
+    danger: bool,
+    /// Empty if it spans interfaces.
+    interface: String,
+    /// 0 unless it is about one message.
+    sequence: u64,
+    /// The state that it is based on, including the turn.
+    facts: Vec<(&'static str, String)>,
+    effects: Vec<String>,
+    warnings: Vec<String>,
+    /// The headings of the rows' cells.
+    columns: &'static [&'static str],
+    rows: Vec<Row>,
+    /// Number of rows that are not listed.
+    omitted: usize,
+    /// Changes to contents, by what they are of.
+    diffs: Vec<(&'static str, Vec<diff::Line>)>,
+    /// The same on the command line; empty if no single command does that.
+    command: String,
+    /// Where the result can be seen.
+    back: String,
+    /// Where the action is prepared again from the current state.
+    again: String,
+    /// The editor with the text of this preview; empty unless it is an edit.
+    editor: String,
+}
+
+/// An interface or a message in a list.
+#[derive(Clone, Debug, Serialize)]
+struct Row {
+    interface: String,
+    /// 0 for none.
+    sequence: u64,
+    cells: Vec<String>,
+}
+
+type Run = Box<dyn FnOnce(Admin) -> BoxFuture<'static, Outcome> + Send>;
+
+/// A change that has been previewed.
+struct Action {
+    preview: Preview,
+    /// Taken by the first submit.
+    run: Mutex<Option<Run>>,
+    /// Items that are finished, and their total; 0 unless the action is a bulk one.
+    progress: (Arc<AtomicU64>, u64),
+    outcome: watch::Sender<Option<Outcome>>,
+}
+
+impl Action {
+    fn new<F>(preview: Preview, run: impl FnOnce(Admin) -> F + Send + 'static) -> Self
+    where
+        F: Future<Output = Outcome> + Send + 'static,
+    {
+        Self {
+            preview,
+            run: Mutex::new(Some(Box::new(move |admin| Box::pin(run(admin))))),
+            progress: Default::default(),
+            outcome: watch::Sender::new(None),
+        }
+    }
+
+    /// Keeps it in the session, and returns the address of its review page.
+    fn keep(self, visitor: &Visitor) -> String {
+        review_link(&visitor.keep(self))
+    }
+
+    fn is_started(&self) -> bool {
+        lock(&self.run).is_none()
+    }
+
+    /// Executes it unless that has begun already. It goes on if the request is dropped.
+    fn start(self: &Arc<Self>, admin: Admin) {
+        if let Some(run) = lock(&self.run).take() {
+            let action = Arc::clone(self);
+            tokio::spawn(async move {
+                action.outcome.send_replace(Some(run(admin).await));
+            });
+        }
+    }
+
+    async fn finished(&self) {
+        // It cannot fail, since `self` has the sender.
+        let _ = self.outcome.subscribe().wait_for(Option::is_some).await;
+    }
+
+    fn preview_page(&self, id: &str, reason: &str, error: &str) -> Page {
+        let values = json!({ "id": id, "preview": self.preview, "reason": reason, "error": error });
+        Page::new("decisions/preview.html", values)
+    }
+
+    fn result_page(&self) -> Page {
+        let values = json!({
+            "title": self.preview.title,
+            "back": self.preview.back,
+            "again": self.preview.again,
+            "editor": self.preview.editor,
+            "outcome": *self.outcome.borrow(),
+            "done": self.progress.0.load(Ordering::Relaxed),
+            "total": self.progress.1,
+        });
+        Page::new("decisions/result.html", values)
+    }
+}
+
+async fn prepare(visitor: Visitor, Path(name): Path<String>, uri: Uri) -> Response {
+    let address = prepared(&visitor, &name, &uri).await.map(|mut action| {
+        let query = uri.query().unwrap_or_default();
+        action.preview.again = format!("/actions/{name}?{query}");
+        action.keep(&visitor)
+    });
+    redirect(&visitor, address)
+}
+
+async fn prepared(visitor: &Visitor, name: &str, uri: &Uri) -> Result<Action, Failure> {
+    let target: Target = parse_query(uri)?;
+    let is_one = target.sequence.is_some();
+    match name {
+        "redrive" if !is_one => bulk::prepare(visitor, LetterAction::Redrive, uri).await,
+        "discard" if !is_one => bulk::prepare(visitor, LetterAction::Discard, uri).await,
+        "redrive" | "retry" => decide::retry(visitor, &target).await,
+        "skip" => decide::skip(visitor, &target).await,
+        "discard" => decide::discard(visitor, &target).await,
+        "cancel" => cancel::prepare(visitor, &target).await,
+        "resume-delivery" if target.interface.is_empty() => {
+            delivery::resume_all(visitor, uri).await
+        }
+        "resume-delivery" => delivery::resume(visitor, &target).await,
+        "skip-delivery" => delivery::skip(visitor, target).await,
+        "pause" => interface::prepare(visitor, &target, true).await,
+        "resume" => interface::prepare(visitor, &target, false).await,
+        _ => Err(Failure::not_found("There is no such action.")),
+    }
+}
+
+#[derive(Deserialize)]
+struct Review {
+    id: String,
+    #[serde(default)]
+    reason: String,
+}
+
+async fn review(visitor: Visitor, uri: Uri) -> Response {
+    respond(&visitor, reviewed(&visitor, &uri).await)
+}
+
+async fn reviewed(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
+    let Review { id, .. } = parse_query(uri)?;
+    let action = kept(visitor, &id)?;
+    if !action.is_started() {
+        return Ok(action.preview_page(&id, "", ""));
+    }
+    let _ = tokio::time::timeout(RESULT_WAIT, action.finished()).await;
+    Ok(action.result_page())
+}
+
+async fn confirm(visitor: Visitor, Posted(form): Posted<Review>) -> Response {
+    let action = match kept(&visitor, &form.id) {
+        Ok(action) => action,
+        Err(failure) => return respond(&visitor, Err(failure)),
+    };
+    match checked_reason(&form.reason) {
+        Ok(reason) => action.start(visitor.admin_because(reason).without_contents()),
+        Err(error) if !action.is_started() => {
+            let page = action.preview_page(&form.id, &form.reason, &error);
+            return page.status(StatusCode::BAD_REQUEST).render(&visitor);
+        }
+        Err(_) => {}
+    }
+    redirect(&visitor, Ok(review_link(&form.id)))
+}
+
+fn kept(visitor: &Visitor, id: &str) -> Result<Arc<Action>, Failure> {
+    let action = visitor.kept::<Action>(id);
+    let action = action.ok_or_else(|| expired("action"))?;
+    if !action.preview.diffs.is_empty() {
+        // The role may have been revoked since the contents were read.
+        require(visitor, Role::Reader, &action.preview.interface)?;
+    }
+    Ok(action)
+}
+
+fn review_link(id: &str) -> String {
+    link("/actions/review", &[("id", id)])
+}
+
+fn checked_reason(reason: &str) -> Result<&str, String> {
+    match reason.trim() {
+        "" => Err("Give a reason for the audit trail.".to_owned()),
+        reason if reason.len() > REASON_BYTES_MAX => Err(format!(
+            "The reason has {} bytes; at most {REASON_BYTES_MAX} are allowed.",
+            reason.len()
+        )),
+        reason => Ok(reason),
+    }
+}
+
+/// For an action whose subject is not in the state that it needs.
+fn nothing_to_do(text: impl Into<String>) -> Failure {
+    Failure::new(StatusCode::CONFLICT, text).titled("There is nothing to do")
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use tokio::sync::oneshot;
+
+    use super::*;
+    use crate::Config;
+    use crate::console::testing::{MARKUP, render};
+
+    /// It is never called, so it never connects.
+    fn admin() -> Admin {
+        let config = Config {
+            cluster: vec!["127.0.0.1:1".to_owned()],
+            ..Config::default()
+        };
+        config.connect().unwrap().admin()
+    }
+
+    #[tokio::test]
+    async fn a_second_submit_gets_the_result_of_the_first() {
+        let (finish, finishing) = oneshot::channel();
+        let run = move |_| async move { Outcome::done(finishing.await.unwrap()) };
+        let action = Arc::new(Action::new(Preview::default(), run));
+        assert!(!action.is_started());
+        action.start(admin());
+        action.start(admin());
+        assert!(action.is_started());
+        assert!(render(action.result_page()).contains("In progress"));
+        finish.send("The first one.".to_owned()).unwrap();
+        action.finished().await;
+        action.start(admin());
+        let html = render(action.result_page());
+        assert!(html.contains("The first one.") && !html.contains("In progress"));
+    }
+
+    #[test]
+    fn a_reason_is_required_and_is_not_cut() {
+        assert_eq!(checked_reason(" INC-17 "), Ok("INC-17"));
+        assert!(checked_reason(" \t").is_err());
+        let error = checked_reason(&"é".repeat(513)).unwrap_err();
+        assert!(error.contains("1026 bytes; at most 1024"));
+    }
+
+    #[test]
+    fn a_preview_and_a_result_keep_markup_as_text() {
+        let text = || MARKUP.to_owned();
+        let mut rows = vec![Row {
+            interface: text(),
+            sequence: 17,
+            cells: vec![text(), text()],
+        }];
+        let preview = Preview {
+            title: text(),
+            verb: text(),
+            danger: true,
+            interface: text(),
+            sequence: 17,
+            facts: vec![("Turn", text())],
+            effects: vec![text()],
+            warnings: vec![text()],
+            columns: &["Reason", ">Turn"],
+            rows: rows.clone(),
+            omitted: 1_200,
+            diffs: vec![("Payload", diff::lines("a zz", &format!("a {MARKUP}")))],
+            command: text(),
+            back: text(),
+            again: text(),
+            editor: text(),
+        };
+        let action = Action::new(preview, |_| async { Outcome::done(String::new()) });
+        let html = render(action.preview_page("id", MARKUP, MARKUP));
+        assert!(html.contains("<del>zz</del>") && html.contains("1,200"));
+        rows[0].cells.pop();
+        let outcome = Outcome::of_many(text(), true, rows);
+        action.outcome.send_replace(Some(outcome));
+        assert!(render(action.result_page()).contains("Partly done"));
+        let empty = Action::new(Preview::default(), |_| async {
+            Outcome::done(String::new())
+        });
+        assert!(render(empty.preview_page("id", "", "")).contains("name=\"reason\""));
+    }
+}

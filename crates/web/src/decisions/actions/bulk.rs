@@ -1,0 +1,274 @@
+//! Redriving or discarding all dead letters that match a filter.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use axum::http::{StatusCode, Uri};
+use ordo_client::proto::Role;
+use ordo_model::dead_letters::{self, Action as LetterAction, Effect, Plan};
+use serde::Deserialize;
+
+use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do};
+use crate::console::{Failure, number, parse_query};
+use crate::decisions::dead_letters::Filter;
+use crate::decisions::masked;
+use crate::session::Visitor;
+
+/// A preview tries the action on at most so many interfaces, and on no more than have so many dead letters.
+const TRIED_INTERFACES_MAX: usize = 32;
+const TRIED_LETTERS_MAX: u64 = 2_000;
+/// Reasons that a preview names.
+const REASONS_MAX: usize = 3;
+
+#[derive(Deserialize)]
+struct Query {
+    all: Option<String>,
+}
+
+pub(super) async fn prepare(
+    visitor: &Visitor,
+    action: LetterAction,
+    uri: &Uri,
+) -> Result<Action, Failure> {
+    let filter: Filter = parse_query(uri)?;
+    if filter.is_empty() && parse_query::<Query>(uri)?.all.is_none() {
+        return Err(Failure::invalid("The address selects no dead letters."));
+    }
+    let forbidden = || {
+        let text = "This needs the role operator on the interfaces of these dead letters.";
+        Failure::new(StatusCode::FORBIDDEN, text)
+    };
+    if !visitor.may_somewhere(Role::Operator) {
+        return Err(forbidden());
+    }
+    let admin = masked(visitor);
+    let mut plan = Plan::new(&admin, action, filter.selection()?).await?;
+    let (matching, summary) = (plan.summary.dead_letters, &mut plan.summary);
+    summary
+        .interfaces
+        .retain(|there| visitor.may(Role::Operator, &there.interface));
+    summary.dead_letters = summary
+        .interfaces
+        .iter()
+        .map(|there| there.dead_letters)
+        .sum();
+    let total = match (matching, summary.dead_letters) {
+        (0, _) => {
+            return Err(nothing_to_do(
+                "No dead letter matches. Someone may have resolved them already.",
+            ));
+        }
+        (_, 0) => return Err(forbidden()),
+        (_, total) => total,
+    };
+    let mut letters = 0;
+    let tried = summary
+        .interfaces
+        .iter()
+        .take(TRIED_INTERFACES_MAX)
+        .take_while(|there| {
+            letters += there.dead_letters;
+            letters <= TRIED_LETTERS_MAX
+        });
+    let tried = tried.count().max(1);
+    let mut preview = preview(&plan, &plan.preview(&admin, tried).await);
+    preview.facts.splice(0..0, filter.facts());
+    preview.back = filter.link();
+    if total < matching {
+        preview.warnings.push(format!(
+            "Left out: {} on interfaces where you lack the role operator.",
+            counted(matching - total, "dead letter")
+        ));
+    } else {
+        let verb = words(action).0.to_lowercase();
+        preview.command = format!("ordo dlq {verb} {}", filter.arguments());
+    }
+    let done = Arc::new(AtomicU64::new(0));
+    let progress = (Arc::clone(&done), total);
+    let action = Action::new(preview, move |admin| async move {
+        let advance = move |count| {
+            done.fetch_add(count, Ordering::Relaxed);
+        };
+        outcome(plan.execute(&admin, advance).await)
+    });
+    Ok(Action { progress, ..action })
+}
+
+/// The verb of an action, and its past participle.
+pub(super) fn words(action: LetterAction) -> (&'static str, &'static str) {
+    match action {
+        LetterAction::Redrive => ("Redrive", "redriven"),
+        LetterAction::Discard => ("Discard", "discarded"),
+    }
+}
+
+/// Begins the preview of an action on `count` dead letters. `effect` may be that of only some of them, and
+/// without `has_key_order` its `overtaken_by_key` may be too low.
+pub(super) fn preview_of(
+    action: LetterAction,
+    count: u64,
+    effect: Effect,
+    has_key_order: bool,
+) -> Preview {
+    let title = format!("{} {}", words(action).0, counted(count, "dead letter"));
+    let mut preview = Preview {
+        verb: title.clone(),
+        title,
+        danger: action == LetterAction::Discard,
+        ..Preview::default()
+    };
+    if action == LetterAction::Discard {
+        preview.warnings.push("This cannot be undone.".to_owned());
+        let text = "The dead letters are deleted and their messages are not delivered. Interfaces that are held by \
+                    one of them continue.";
+        preview.effects.push(text.to_owned());
+    }
+    if effect.examined < count {
+        preview.effects.push(format!(
+            "The numbers that follow are for the first {} of the {} dead letters.",
+            number(effect.examined),
+            number(count)
+        ));
+    }
+    let effects = [
+        (effect.in_place, "In place, keeping the order"),
+        (
+            effect.at_tail,
+            "At the tail under new sequences, in their original order but behind later messages",
+        ),
+        (effect.key_held, "Left out because their key is held"),
+        (
+            effect.unavailable,
+            "Left out because they are already being redriven, or resolved",
+        ),
+    ];
+    for (count, text) in effects.into_iter().filter(|(count, _)| *count > 0) {
+        preview
+            .effects
+            .push(format!("{text}: {}.", counted(count, "message")));
+    }
+    if effect.overtaken_by_key > 0 {
+        preview.warnings.push(format!(
+            "Out of order within a key: {} will arrive after later ones with the same key.",
+            counted(effect.overtaken_by_key, "message")
+        ));
+    } else if effect.at_tail > 0 && effect.examined == count && has_key_order {
+        let text = "None of them arrives after a later message with the same key.";
+        preview.effects.push(text.to_owned());
+    }
+    preview
+}
+
+fn preview(plan: &Plan, tried: &dead_letters::Outcome) -> Preview {
+    let summary = &plan.summary;
+    let mut preview = preview_of(plan.action, summary.dead_letters, tried.total, true);
+    preview
+        .facts
+        .push(("Interfaces", number(summary.interfaces.len() as u64)));
+    for group in summary.groups.iter().take(REASONS_MAX) {
+        let reason = match group.reason.as_str() {
+            "" => group.cause.replace('_', " "),
+            reason => reason.to_owned(),
+        };
+        preview.facts.push((
+            "Reason",
+            format!("{reason} ({})", number(group.dead_letters)),
+        ));
+    }
+    let named = summary.groups.iter().take(REASONS_MAX);
+    let others = summary
+        .dead_letters
+        .saturating_sub(named.map(|group| group.dead_letters).sum());
+    if others > 0 {
+        preview.facts.push(("Other reasons", number(others)));
+    }
+    let text = "Messages that fail after this preview was made are left alone.";
+    preview.effects.push(text.to_owned());
+    if let Some(failed) = tried
+        .interfaces
+        .iter()
+        .find(|there| !there.error.is_empty())
+    {
+        let text = format!(
+            "The dry run failed on {}: {}",
+            failed.interface, failed.error
+        );
+        preview.warnings.push(text);
+    }
+    preview.columns = &[">Dead letters", ">Through sequence"];
+    let rows = summary.interfaces.iter().take(ROWS_MAX).map(|there| Row {
+        interface: there.interface.clone(),
+        sequence: 0,
+        cells: vec![
+            number(there.dead_letters),
+            there.through_sequence.to_string(),
+        ],
+    });
+    preview.rows = rows.collect();
+    preview.omitted = summary.interfaces.len() - preview.rows.len();
+    preview
+}
+
+fn outcome(executed: dead_letters::Outcome) -> Outcome {
+    let text = result_text(executed.action, executed.dead_letters, executed.total);
+    let failed = executed
+        .interfaces
+        .into_iter()
+        .filter(|there| !there.error.is_empty());
+    let failures = failed.map(|there| Row {
+        interface: there.interface,
+        sequence: 0,
+        cells: vec![there.error],
+    });
+    Outcome::of_many(text, executed.total.changed > 0, failures.collect())
+}
+
+/// Says what was done to `planned` dead letters.
+pub(super) fn result_text(action: LetterAction, planned: u64, effect: Effect) -> String {
+    let (changed, planned) = (number(effect.changed), counted(planned, "dead letter"));
+    let mut text = format!("{changed} of {planned} {}.", words(action).1);
+    let parts = [
+        (effect.in_place, "In place"),
+        (effect.at_tail, "At the tail"),
+        (effect.overtaken_by_key, "Out of order within a key"),
+        (effect.key_held, "Left out because their key is held"),
+        (effect.unavailable, "Already being redriven, or resolved"),
+    ];
+    for (count, label) in parts.into_iter().filter(|(count, _)| *count > 0) {
+        text += &format!(" {label}: {}.", number(count));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_preview_promises_the_order_of_keys_only_if_it_has_examined_everything() {
+        let effect = Effect {
+            examined: 20,
+            changed: 20,
+            at_tail: 20,
+            ..Effect::default()
+        };
+        let effects = |count, effect| {
+            preview_of(LetterAction::Redrive, count, effect, true)
+                .effects
+                .join(" ")
+        };
+        assert!(effects(20, effect).contains("None of them arrives after"));
+        let some = effects(1_500, effect);
+        assert!(some.contains("the first 20 of the 1,500") && !some.contains("None of them"));
+        let overtaken = Effect {
+            overtaken_by_key: 3,
+            ..effect
+        };
+        let preview = preview_of(LetterAction::Redrive, 20, overtaken, true);
+        assert!(preview.warnings[0].contains("3 messages will arrive after"));
+        assert_eq!(
+            result_text(LetterAction::Redrive, 21, overtaken),
+            "20 of 21 dead letters redriven. At the tail: 20. Out of order within a key: 3."
+        );
+    }
+}

@@ -1,0 +1,74 @@
+//! Canceling a message, for all destinations or for one.
+
+use ordo_cli_support::values::shell_word;
+use ordo_client::MessageSelector;
+use ordo_client::proto::{CancelMessageRequest, MessageStatus};
+
+use super::subject::Target;
+use super::{Action, Outcome, Preview, nothing_to_do};
+use crate::console::Failure;
+use crate::decisions::{letters_of, masked, message_link};
+use crate::session::Visitor;
+
+pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
+    let interface = target.read_interface(visitor).await?;
+    let destination = target.destination_in(&interface)?;
+    let sequence = target.sequence;
+    let sequence = sequence.ok_or_else(|| Failure::invalid("The address names no sequence."))?;
+    let admin = masked(visitor);
+    let message = admin.get_message(&interface.name, MessageSelector::Sequence(sequence));
+    let message = message.await?;
+    let letters = letters_of(&admin, &interface.name, sequence).await?;
+    let is_kept = letters
+        .iter()
+        .any(|it| it.destination == target.destination);
+    let is_open = match destination {
+        Some(there) => message.released && sequence > there.checkpoint,
+        None => !message.released && message.status() != MessageStatus::Cancelled,
+    };
+    let mut name = format!("{} #{sequence}", interface.name);
+    let mut command = format!("ordo cancel {} {sequence}", interface.name);
+    let mut warnings = vec!["This cannot be undone.".to_owned()];
+    if let Some(there) = destination {
+        name += &format!(" for {}", there.name);
+        command += &format!(" --destination {}", shell_word(&there.name));
+        warnings.push("The message may have reached the receiver already.".to_owned());
+    }
+    if !is_open && !is_kept {
+        return Err(nothing_to_do(format!(
+            "{name} cannot be canceled now. A message is canceled for all destinations before its release, and for \
+             one destination from then until its acknowledgment."
+        )));
+    }
+    let effects = [
+        "It is not delivered, and no dead letter is kept. A skip marker takes its place, so the order of the other \
+         messages is kept.",
+        "It is canceled even if it has moved to another stage or attempt since this preview.",
+    ];
+    let preview = Preview {
+        title: format!("Cancel {name}"),
+        verb: "Cancel the message".to_owned(),
+        danger: true,
+        back: message_link(&interface.name, sequence),
+        interface: interface.name.clone(),
+        sequence,
+        facts: vec![("State", ordo_model::Message::from(message).standing())],
+        effects: effects.map(str::to_owned).into(),
+        warnings,
+        command,
+        ..Preview::default()
+    };
+    let request = CancelMessageRequest {
+        interface: target.interface.clone(),
+        sequence,
+        destination: target.destination.clone(),
+        ..CancelMessageRequest::default()
+    };
+    Ok(Action::new(preview, move |admin| async move {
+        let result = admin.cancel_message(request).await;
+        Outcome::of(result.map(|answer| match answer.may_have_been_sent {
+            true => format!("{name} is canceled, but may already have reached the receiver."),
+            false => format!("{name} is canceled."),
+        }))
+    }))
+}

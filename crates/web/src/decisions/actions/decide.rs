@@ -1,0 +1,266 @@
+//! Retrying, skipping and discarding one message.
+
+use ordo_client::proto::{
+    DeadLetter, Decision, DiscardDeadLetterRequest, MessageEdit, MessageStatus,
+    RedriveDeadLetterRequest, ResolveKeyRequest, ResolveMessageRequest,
+};
+use ordo_client::{Admin, CallError};
+
+use super::forecast::{self, KEY_ORDER_UNKNOWN};
+use super::subject::{State, Subject, Target};
+use super::{Action, Outcome, Preview, counted, nothing_to_do};
+use crate::console::Failure;
+use crate::decisions::masked;
+use crate::session::Visitor;
+
+const KEY_IS_HELD: &str = "This message waits for the decision about its key. Retry, edit or skip that key on the \
+                           page of holds.";
+
+pub(super) async fn retry(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
+    let subject = Subject::find(visitor, target).await?;
+    let verb = match subject.state {
+        State::Letter(_) if !subject.has_failed_in_place() => "Redrive",
+        _ => "Retry",
+    };
+    let mut preview = retry_preview(&masked(visitor), &subject, verb).await?;
+    preview.command = subject.command("retry", Some("redrive"));
+    Ok(deciding(preview, subject, Decision::Retry, None))
+}
+
+/// Describes what running a message again does to the order.
+pub(super) async fn retry_preview(
+    admin: &Admin,
+    subject: &Subject,
+    verb: &str,
+) -> Result<Preview, Failure> {
+    let mut preview = subject.preview(verb);
+    let effect = match &subject.state {
+        _ if subject.has_failed_in_place() => {
+            "It returns to the stage that failed, under its own sequence. The order is kept."
+                .to_owned()
+        }
+        State::Unreleased(message) if message.status() == MessageStatus::Pending => {
+            "It runs now instead of after its delay. The order is kept.".to_owned()
+        }
+        State::Unreleased(_) => return Err(has_not_failed(subject)),
+        State::Head(destination, _) => {
+            if destination.repeats > 0 {
+                let text = "An earlier attempt may have reached the receiver, which would then get it twice.";
+                preview.warnings.push(text.to_owned());
+            }
+            format!(
+                "It is sent to {} again now. The order is kept.",
+                destination.name
+            )
+        }
+        State::Key(hold) => format!(
+            "The hold of its key ends. It is requeued at the tail, followed by {} and the key's other waiting \
+             messages. The order within the key is kept.",
+            counted(hold.behind, "parked message")
+        ),
+        State::Letter(letter) => {
+            check_idle(letter)?;
+            let mut forecasts = forecast::of(admin, std::slice::from_ref(letter)).await?;
+            let redrive = forecasts.pop().flatten().ok_or_else(|| {
+                nothing_to_do("This dead letter cannot be redriven now: it was just resolved, or its key is held.")
+            })?;
+            match redrive.overtaken_by_key {
+                Some(0) => {}
+                Some(count) => preview.warnings.push(format!(
+                    "Out of order within its key: it arrives after {} with the same key.",
+                    counted(count, "later message")
+                )),
+                None => preview.warnings.push(KEY_ORDER_UNKNOWN.to_owned()),
+            }
+            format!(
+                "Its sequence is already released, so it goes to the tail under a new one, behind {}.",
+                counted(redrive.overtaken_by, "later released message")
+            )
+        }
+    };
+    preview.effects.push(effect);
+    Ok(preview)
+}
+
+pub(super) async fn skip(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
+    let subject = Subject::find(visitor, target).await?;
+    let mut preview = subject.preview("Skip");
+    preview.effects = match &subject.state {
+        _ if subject.has_failed_in_place() => vec![
+            "Consumers get a skip marker in its place, and the messages behind it are released."
+                .to_owned(),
+        ],
+        State::Head(destination, behind) => vec![format!(
+            "It is not sent to {}, and delivery continues with the {} behind it.",
+            destination.name,
+            counted(*behind, "message")
+        )],
+        State::Key(hold) => vec![format!(
+            "The hold of its key ends. {} and the key's other waiting messages are requeued at the tail in order, \
+             without it.",
+            counted(hold.behind, "parked message")
+        )],
+        State::Letter(_) => {
+            let text = format!(
+                "{} is skipped already. Redrive or discard its dead letter.",
+                subject.name()
+            );
+            return Err(nothing_to_do(text));
+        }
+        State::Unreleased(_) => return Err(has_not_failed(&subject)),
+    };
+    let kept = "It is kept as a dead letter. A later redrive delivers it after the messages that went ahead.";
+    preview.effects.push(kept.to_owned());
+    preview.command = subject.command("skip", None);
+    Ok(deciding(preview, subject, Decision::Skip, None))
+}
+
+pub(super) async fn discard(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
+    let subject = Subject::find(visitor, target).await?;
+    let letter = match &subject.state {
+        State::Letter(letter) => letter.clone(),
+        State::Key(_) => return Err(nothing_to_do(KEY_IS_HELD)),
+        _ => {
+            return Err(nothing_to_do(format!(
+                "{} has no dead letter.",
+                subject.name()
+            )));
+        }
+    };
+    check_idle(&letter)?;
+    let mut preview = subject.preview("Discard");
+    preview.danger = true;
+    preview.command = subject.command("", Some("discard"));
+    preview.warnings.push("This cannot be undone.".to_owned());
+    let effect = "The dead letter is deleted and its message is not delivered. The producer may send a correction.";
+    preview.effects.push(effect.to_owned());
+    if subject.has_failed_in_place() {
+        let effect =
+            "Consumers get a skip marker in its place, and the messages behind it are released.";
+        preview.effects.push(effect.to_owned());
+    }
+    Ok(Action::new(preview, move |admin| async move {
+        let result = admin
+            .discard_dead_letter_with(discard_request(&letter))
+            .await;
+        Outcome::of(
+            result.map(|()| format!("The dead letter of {} was discarded.", subject.name())),
+        )
+    }))
+}
+
+/// The action that carries out a decision at the turn or generation of the subject.
+pub(super) fn deciding(
+    preview: Preview,
+    subject: Subject,
+    decision: Decision,
+    edit: Option<MessageEdit>,
+) -> Action {
+    Action::new(preview, move |admin| async move {
+        Outcome::of(decide(&admin, &subject, decision, edit).await)
+    })
+}
+
+async fn decide(
+    admin: &Admin,
+    subject: &Subject,
+    decision: Decision,
+    edit: Option<MessageEdit>,
+) -> Result<String, CallError> {
+    let (interface, destination) = (subject.interface.clone(), subject.destination.clone());
+    let name = subject.name();
+    let done = match decision {
+        Decision::Skip => format!("{name} was skipped"),
+        Decision::Edit => format!("{name} is being retried with the new contents"),
+        _ => format!("{name} is being retried"),
+    };
+    match &subject.state {
+        State::Key(hold) => {
+            let request = ResolveKeyRequest {
+                interface,
+                destination,
+                generation: hold.generation,
+                decision: decision.into(),
+                edit,
+                ..ResolveKeyRequest::default()
+            };
+            let requeued = admin.resolve_key(request).await?;
+            Ok(match requeued.messages {
+                0 => format!("{done}, and its key is no longer held."),
+                count => format!(
+                    "{done}, and its key is no longer held. {} went to the tail, from #{} on.",
+                    counted(count, "message"),
+                    requeued.first_sequence
+                ),
+            })
+        }
+        State::Letter(letter) if decision != Decision::Skip => {
+            let request = RedriveDeadLetterRequest {
+                edit,
+                ..redrive_request(letter)
+            };
+            let redriven = admin.redrive_dead_letter_with(request).await?;
+            Ok(match (redriven.in_place, redriven.overtaken_by_key) {
+                (true, _) => format!("{done}, under its own sequence."),
+                (false, 0) => format!("{done}, at the tail as #{}.", redriven.sequence),
+                (false, count) => format!(
+                    "{done}, at the tail as #{}. It arrives after {} with the same key.",
+                    redriven.sequence,
+                    counted(count, "later message")
+                ),
+            })
+        }
+        _ => {
+            let request = ResolveMessageRequest {
+                interface,
+                sequence: subject.sequence,
+                destination,
+                turn: subject.turn(),
+                decision: decision.into(),
+                edit,
+            };
+            Ok(match admin.resolve_message(request).await?.released {
+                0 => format!("{done}."),
+                count => format!("{done}, which released {}.", counted(count, "sequence")),
+            })
+        }
+    }
+}
+
+/// Redrives a dead letter only where the preview said: in place if it was not released then.
+pub(super) fn redrive_request(letter: &DeadLetter) -> RedriveDeadLetterRequest {
+    RedriveDeadLetterRequest {
+        interface: letter.interface.clone(),
+        sequence: letter.sequence,
+        destination: letter.destination.clone(),
+        in_place_only: letter.turn != 0,
+        edit: None,
+        turn: letter.turn,
+    }
+}
+
+pub(super) fn discard_request(letter: &DeadLetter) -> DiscardDeadLetterRequest {
+    DiscardDeadLetterRequest {
+        interface: letter.interface.clone(),
+        sequence: letter.sequence,
+        destination: letter.destination.clone(),
+        turn: letter.turn,
+    }
+}
+
+fn check_idle(letter: &DeadLetter) -> Result<(), Failure> {
+    match letter.redriven_as {
+        0 if letter.parked => Err(nothing_to_do(KEY_IS_HELD)),
+        0 => Ok(()),
+        sequence => Err(nothing_to_do(format!(
+            "This dead letter is already being redriven as #{sequence}."
+        ))),
+    }
+}
+
+fn has_not_failed(subject: &Subject) -> Failure {
+    nothing_to_do(format!(
+        "{} has not failed, or someone has decided about it already.",
+        subject.name()
+    ))
+}

@@ -1,0 +1,257 @@
+//! Resuming the delivery to a destination, or all deliveries of a problem, and skipping a destination's next message.
+
+use axum::http::{StatusCode, Uri};
+use ordo_cli_support::values::shell_word;
+use ordo_client::proto::{DestinationState, Interface, Role};
+use ordo_model::restored::Ahead;
+use ordo_model::resume::{self, PlanError, ResumeOutcome, ResumePlan, ResumeSelection};
+use serde::Deserialize;
+
+use super::subject::Target;
+use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, decide, nothing_to_do};
+use crate::console::{Failure, link, number, parse_query};
+use crate::session::Visitor;
+
+const MAY_FAIL_AGAIN: &str =
+    "If the receiver still does not accept it, delivery stops again and nothing is lost.";
+
+pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
+    let interface = target.read_interface(visitor).await?;
+    let there = blocked(&interface, target)?;
+    let (name, destination, turn) = (interface.name.clone(), there.name.clone(), there.turn);
+    let state = match (there.held, there.suspended_ms) {
+        (true, _) => "held".to_owned(),
+        (false, 0) => {
+            let text =
+                format!("Delivery to {destination} is neither held nor suspended at the moment.");
+            return Err(nothing_to_do(text));
+        }
+        (false, ms) => format!(
+            "suspended, with the next attempt in {}",
+            ordo_model::span(ms)
+        ),
+    };
+    let next = there.checkpoint + 1;
+    let mut preview = Preview {
+        title: format!("Resume the delivery from {name} to {destination}"),
+        verb: "Resume".to_owned(),
+        interface: name.clone(),
+        facts: vec![
+            ("Destination", destination.clone()),
+            ("State", state),
+            ("Reason", there.reason.clone()),
+            (
+                "Waiting messages",
+                number(interface.watermark.saturating_sub(there.checkpoint)),
+            ),
+            ("Turn", turn.to_string()),
+        ],
+        effects: vec![
+            format!("Message #{next} is sent now, followed by the others. The order is kept."),
+            MAY_FAIL_AGAIN.to_owned(),
+        ],
+        command: format!(
+            "ordo delivery resume {name} --destination {} --turn {turn}",
+            shell_word(&destination)
+        ),
+        back: link("/interface", &[("name", &name)]),
+        ..Preview::default()
+    };
+    preview.facts.retain(|(_, value)| !value.is_empty());
+    if there.repeats > 0 {
+        let text = format!(
+            "An earlier attempt may have reached the receiver, which would then get #{next} twice."
+        );
+        preview.warnings.push(text);
+    }
+    if let Some(ahead) = there.ahead.map(Ahead::from) {
+        let [received, _] = ahead.commands(&name, &destination);
+        preview.danger = true;
+        preview.warnings.push(format!(
+            "Since the restore, {}. Resuming sends it everything from #{next} on, including messages that it already \
+             has. To leave those out, run instead: {received}",
+            ahead.sentence()
+        ));
+    }
+    let is_ahead = there.ahead.is_some();
+    Ok(Action::new(preview, move |admin| async move {
+        let result = match is_ahead {
+            true => admin.resume_delivery(&name, &destination, Some(turn)).await,
+            false => {
+                admin
+                    .resume_delivery_unless_ahead(&name, &destination, turn)
+                    .await
+            }
+        };
+        Outcome::of(
+            result.map(|_| format!("The delivery from {name} to {destination} was resumed.")),
+        )
+    }))
+}
+
+pub(super) async fn skip(visitor: &Visitor, mut target: Target) -> Result<Action, Failure> {
+    if target.destination.is_empty() {
+        let interface = target.read_interface(visitor).await?;
+        target.destination = blocked(&interface, &target)?.name.clone();
+    }
+    decide::skip(visitor, &target).await
+}
+
+/// The destination that an address names, or else the first one that is held or suspended.
+fn blocked<'a>(interface: &'a Interface, target: &Target) -> Result<&'a DestinationState, Failure> {
+    let mut all = interface.destinations.iter();
+    let first = all.find(|there| there.held || there.suspended_ms > 0);
+    let text = || format!("No destination of {} is held or suspended.", interface.name);
+    let named = target.destination_in(interface)?;
+    named.or(first).ok_or_else(|| nothing_to_do(text()))
+}
+
+#[derive(Deserialize)]
+struct Query {
+    problem: String,
+    #[serde(default)]
+    prefix: String,
+}
+
+pub(super) async fn resume_all(visitor: &Visitor, uri: &Uri) -> Result<Action, Failure> {
+    let Query { problem, prefix } = parse_query(uri)?;
+    let mut command = format!("ordo delivery resume --problem {}", shell_word(&problem));
+    if !prefix.is_empty() {
+        command += &format!(" --prefix={}", shell_word(&prefix));
+    }
+    let selection = ResumeSelection {
+        prefix,
+        problem_id: problem,
+        ..ResumeSelection::default()
+    };
+    let mut plan = match resume::plan(&visitor.admin(), &selection).await {
+        Ok(plan) => plan,
+        Err(PlanError::Call(error)) => return Err(error.into()),
+        Err(PlanError::NotFound(_)) => return Err(nothing_to_do("This problem no longer exists.")),
+        Err(PlanError::WrongKind(text)) => return Err(Failure::invalid(text)),
+    };
+    let blocked = plan.deliveries.len();
+    plan.deliveries
+        .retain(|it| visitor.may(Role::Operator, &it.interface));
+    if blocked == 0 {
+        return Err(nothing_to_do(
+            "These deliveries have resumed, or are being attempted right now.",
+        ));
+    }
+    if plan.deliveries.is_empty() {
+        let text = "This needs the role operator on the interfaces of this problem.";
+        return Err(Failure::new(StatusCode::FORBIDDEN, text));
+    }
+    let mut preview = preview_of(&plan);
+    match blocked - plan.deliveries.len() {
+        0 => preview.command = command,
+        denied => preview.warnings.push(format!(
+            "Left out: {} on which you lack the role operator.",
+            counted(denied as u64, "interface")
+        )),
+    }
+    Ok(Action::new(preview, move |admin| async move {
+        outcome(plan.run(&admin).await)
+    }))
+}
+
+fn preview_of(plan: &ResumePlan) -> Preview {
+    let title = format!(
+        "Resume delivery on {}",
+        counted(plan.deliveries.len() as u64, "interface")
+    );
+    let first = plan.deliveries.first().cloned().unwrap_or_default();
+    let rows = plan.deliveries.iter().take(ROWS_MAX).map(|it| Row {
+        interface: it.interface.clone(),
+        sequence: it.sequence,
+        cells: vec![
+            if it.held { "held" } else { "suspended" }.to_owned(),
+            it.turn.to_string(),
+        ],
+    });
+    let effects = [
+        "Each interface sends its next message now, followed by the others. The order is kept.",
+        MAY_FAIL_AGAIN,
+        "An interface whose turn has changed since this preview is left alone.",
+    ];
+    let mut preview = Preview {
+        verb: title.clone(),
+        title,
+        facts: vec![("Destination", first.destination), ("Reason", first.reason)],
+        effects: effects.map(str::to_owned).into(),
+        columns: &["State", ">Turn"],
+        rows: rows.collect(),
+        omitted: plan.deliveries.len().saturating_sub(ROWS_MAX),
+        back: "/".to_owned(),
+        ..Preview::default()
+    };
+    if plan.ahead > 0 {
+        preview.warnings.push(format!(
+            "Left out: {} whose receiver is ahead since a restore. Decide about each on the page of holds.",
+            counted(plan.ahead, "interface")
+        ));
+    }
+    preview
+}
+
+fn outcome(resumed: ResumeOutcome) -> Outcome {
+    let text = format!("The console {}.", resumed.sentence());
+    let failures = resumed.failures.into_iter().map(|failure| Row {
+        interface: failure.interface,
+        sequence: 0,
+        cells: vec![failure.error],
+    });
+    // A delivery that was attempted automatically in the meantime has had what resuming would give it.
+    let has_changed = resumed.resumed + resumed.retried > 0;
+    Outcome::of_many(text, has_changed, failures.collect()).with_failed(resumed.failed as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use ordo_model::resume::BlockedDelivery;
+
+    use super::*;
+
+    #[test]
+    fn without_a_name_the_blocked_destination_is_meant() {
+        let destination = |name: &str, held| DestinationState {
+            name: name.to_owned(),
+            held,
+            ..DestinationState::default()
+        };
+        let mut interface = Interface {
+            destinations: vec![destination("archive", false), destination("lab", true)],
+            ..Interface::default()
+        };
+        let target = |destination: &str| Target {
+            destination: destination.to_owned(),
+            ..Target::default()
+        };
+        assert_eq!(blocked(&interface, &target("")).unwrap().name, "lab");
+        assert_eq!(
+            blocked(&interface, &target("archive")).unwrap().name,
+            "archive"
+        );
+        assert!(blocked(&interface, &target("lba")).is_err());
+        interface.destinations.pop();
+        assert!(blocked(&interface, &target("")).is_err());
+    }
+
+    #[test]
+    fn a_preview_of_many_deliveries_lists_the_first_with_their_turns() {
+        let delivery = BlockedDelivery {
+            turn: 7,
+            ..BlockedDelivery::default()
+        };
+        let preview = preview_of(&ResumePlan {
+            deliveries: vec![delivery; 1_500],
+            ahead: 2,
+        });
+        assert_eq!(preview.title, "Resume delivery on 1,500 interfaces");
+        assert_eq!((preview.rows.len(), preview.omitted), (100, 1_400));
+        assert_eq!(preview.rows[0].cells, ["suspended", "7"]);
+        assert!(preview.warnings[0].contains("2 interfaces"));
+    }
+}

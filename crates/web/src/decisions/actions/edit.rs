@@ -1,0 +1,253 @@
+//! Editing a message: revealing its contents, the editor, and the preview with a diff.
+
+use std::sync::{Arc, Mutex};
+
+use axum::http::{StatusCode, Uri};
+use axum::response::Response;
+use ordo_client::proto::{Decision, MessageEdit, ReadMessageRequest, Role};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::decide::{deciding, retry_preview};
+use super::nothing_to_do;
+use super::subject::{State, Subject, Target};
+use crate::console::{Failure, Page, link, parse_query, respond};
+use crate::decisions::editable::{self, Editable};
+use crate::decisions::{diff, expired, masked, redirect, require};
+use crate::session::{Posted, Visitor, lock};
+
+/// A message that is being edited. The session keeps it, so that the turn is the one at which the contents were read.
+struct Draft {
+    subject: Subject,
+    payload: Editable,
+    /// The contents as they were read.
+    original: Texts,
+    /// What the editor sent last.
+    edited: Mutex<Texts>,
+}
+
+/// The fields of the editor.
+#[derive(Clone, Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(super) struct Texts {
+    draft: String,
+    payload: String,
+    headers: String,
+}
+
+#[derive(Deserialize)]
+struct Query {
+    draft: Option<String>,
+}
+
+/// Shows the editor of a draft, or else asks before the contents are revealed.
+pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
+    respond(&visitor, shown(&visitor, &uri).await)
+}
+
+async fn shown(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
+    if let Some(id) = parse_query::<Query>(uri)?.draft {
+        let draft = kept(visitor, &id)?;
+        let texts = lock(&draft.edited);
+        return Ok(page(&draft.subject, Some((&id, &texts)), ""));
+    }
+    let subject = find(visitor, &parse_query(uri)?).await?;
+    Ok(page(&subject, None, ""))
+}
+
+/// Reads the contents, which is audited, and goes to the editor.
+pub(super) async fn open(visitor: Visitor, uri: Uri, _: Posted<Vec<(String, String)>>) -> Response {
+    let address = opened(&visitor, &uri).await;
+    redirect(&visitor, address.map_err(Failure::no_retry))
+}
+
+async fn opened(visitor: &Visitor, uri: &Uri) -> Result<String, Failure> {
+    let subject = find(visitor, &parse_query(uri)?).await?;
+    let admin = visitor.admin_because("editing in the console");
+    let (interface, destination) = (&subject.interface, &subject.destination);
+    let (payload, headers) = match subject.state {
+        State::Key(_) | State::Letter(_) => {
+            let letter = admin.get_dead_letter(interface, subject.sequence, destination);
+            let letter = letter.await?;
+            (!letter.withheld).then_some((letter.payload, letter.headers))
+        }
+        State::Head(..) | State::Unreleased(_) => {
+            let request = ReadMessageRequest {
+                interface: interface.clone(),
+                sequence: subject.sequence,
+                destination: destination.clone(),
+                payload_bytes_max: 0,
+            };
+            let read = admin.read_message(request).await?;
+            (!read.withheld).then_some((read.payload, read.headers))
+        }
+    }
+    .ok_or_else(|| Failure::new(StatusCode::FORBIDDEN, "Editing needs the role reader."))?;
+    let payload = Editable::new(&payload).map_err(|text| {
+        let command = subject.command("edit", Some("edit"));
+        let text = format!("{text} The command is: {command} --payload FILE");
+        Failure::new(StatusCode::CONFLICT, text).titled("This message is too large to edit here")
+    })?;
+    let original = Texts {
+        draft: String::new(),
+        payload: payload.text(),
+        headers: editable::headers_text(&headers),
+    };
+    Ok(editor_link(&visitor.keep(Draft {
+        subject,
+        payload,
+        edited: Mutex::new(original.clone()),
+        original,
+    })))
+}
+
+/// Goes to the preview of what the editor sent, or back to the editor with an error.
+pub(super) async fn preview(visitor: Visitor, Posted(texts): Posted<Texts>) -> Response {
+    let draft = match kept(&visitor, &texts.draft) {
+        Ok(draft) => draft,
+        Err(failure) => return respond(&visitor, Err(failure)),
+    };
+    let (edit, diffs) = match draft.apply(&texts) {
+        Ok(change) => change,
+        Err(error) => {
+            let page = page(&draft.subject, Some((&texts.draft, &texts)), &error);
+            return page.status(StatusCode::BAD_REQUEST).render(&visitor);
+        }
+    };
+    let editor = editor_link(&texts.draft);
+    *lock(&draft.edited) = texts;
+    let subject = draft.subject.clone();
+    let preview = retry_preview(&masked(&visitor), &subject, "Edit and retry").await;
+    let address = preview.map(|mut preview| {
+        let effect = "The original contents stay in its history, and its idempotency key changes.";
+        preview.effects.push(effect.to_owned());
+        if edit.payload.is_empty() {
+            preview
+                .warnings
+                .push("The new payload is empty.".to_owned());
+        }
+        (preview.diffs, preview.editor, preview.again) = (diffs, editor, subject.link("edit"));
+        deciding(preview, subject, Decision::Edit, Some(edit)).keep(&visitor)
+    });
+    redirect(&visitor, address.map_err(Failure::no_retry))
+}
+
+type Diffs = Vec<(&'static str, Vec<diff::Line>)>;
+
+impl Draft {
+    /// Returns the new contents and how they differ, or a sentence about what is wrong with them.
+    fn apply(&self, texts: &Texts) -> Result<(MessageEdit, Diffs), String> {
+        let edit = MessageEdit {
+            payload: self.payload.payload(&texts.payload)?.into(),
+            headers: editable::headers(&texts.headers)?,
+        };
+        let payload = editable::with_line_feeds(&texts.payload);
+        let headers = editable::headers_text(&edit.headers);
+        let mut diffs = vec![
+            ("Payload", diff::lines(&self.original.payload, &payload)),
+            ("Headers", diff::lines(&self.original.headers, &headers)),
+        ];
+        diffs.retain(|(_, lines)| !lines.is_empty());
+        match diffs.is_empty() {
+            true => Err(
+                "Nothing is changed. To run the message as it is, retry or redrive it.".to_owned(),
+            ),
+            false => Ok((edit, diffs)),
+        }
+    }
+}
+
+async fn find(visitor: &Visitor, target: &Target) -> Result<Subject, Failure> {
+    let subject = Subject::find(visitor, target).await?;
+    require(visitor, Role::Reader, &subject.interface)?;
+    if matches!(subject.state, State::Unreleased(_)) && !subject.has_failed_in_place() {
+        let text = format!("{} has not failed, so it cannot be edited.", subject.name());
+        return Err(nothing_to_do(text));
+    }
+    // Refuses what could not be retried, before anyone has typed an edit.
+    retry_preview(&masked(visitor), &subject, "").await?;
+    Ok(subject)
+}
+
+fn kept(visitor: &Visitor, id: &str) -> Result<Arc<Draft>, Failure> {
+    let draft = visitor.kept::<Draft>(id).ok_or_else(|| expired("edit"))?;
+    require(visitor, Role::Reader, &draft.subject.interface)?;
+    Ok(draft)
+}
+
+fn editor_link(id: &str) -> String {
+    link("/actions/edit", &[("draft", id)])
+}
+
+/// The editor with a draft's id and texts, or without them the question whether to reveal the contents.
+fn page(subject: &Subject, draft: Option<(&str, &Texts)>, error: &str) -> Page {
+    let values = json!({
+        "preview": subject.preview("Edit"),
+        "address": subject.link("edit"),
+        "draft": draft.map(|(id, _)| id),
+        "texts": draft.map(|(_, texts)| texts),
+        "error": error,
+    });
+    Page::new("decisions/edit.html", values)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use ordo_client::proto::DeadLetter;
+
+    use super::*;
+    use crate::console::testing::{MARKUP, render};
+
+    fn subject() -> Subject {
+        Subject {
+            interface: MARKUP.to_owned(),
+            sequence: 17,
+            destination: MARKUP.to_owned(),
+            state: State::Letter(DeadLetter {
+                reason: MARKUP.to_owned(),
+                ..DeadLetter::default()
+            }),
+        }
+    }
+
+    fn texts(payload: &str, headers: &str) -> Texts {
+        Texts {
+            draft: String::new(),
+            payload: payload.to_owned(),
+            headers: headers.to_owned(),
+        }
+    }
+
+    #[test]
+    fn the_line_ends_of_a_browser_are_no_edit() {
+        let draft = Draft {
+            subject: subject(),
+            payload: Editable::new(b"MSH|1\rPID|2\r").unwrap(),
+            original: texts("MSH|1\nPID|2\n", "a=1\nb=2"),
+            edited: Mutex::default(),
+        };
+        let same = draft.apply(&texts("MSH|1\r\nPID|2\r\n", "a=1\r\nb=2\r\n"));
+        assert!(same.unwrap_err().starts_with("Nothing is changed"));
+        let (edit, diffs) = draft
+            .apply(&texts("MSH|1\r\nPID|3\r\n", "a=1\r\nb=2"))
+            .unwrap();
+        assert_eq!(
+            (&edit.payload[..], edit.headers.len()),
+            (&b"MSH|1\rPID|3\r"[..], 2)
+        );
+        assert_eq!(
+            diffs.iter().map(|(of, _)| *of).collect::<Vec<_>>(),
+            ["Payload"]
+        );
+    }
+
+    #[test]
+    fn the_editor_appears_only_with_a_draft_and_keeps_markup_as_text() {
+        assert!(!render(page(&subject(), None, "")).contains("<textarea"));
+        let texts = texts(&format!("</textarea>{MARKUP}"), MARKUP);
+        let html = render(page(&subject(), Some(("id", &texts)), MARKUP));
+        assert_eq!(html.matches("</textarea>").count(), 2);
+    }
+}

@@ -1,0 +1,100 @@
+//! What redriving particular dead letters would do to the order.
+
+use ordo_client::proto::{DeadLetter, DeadLetterFilter, Redrive, RedriveDeadLettersRequest};
+use ordo_client::{Admin, CallError};
+
+/// A dry run reads every earlier dead letter of the interface, so it is made only if there are at most so many.
+const READ_MAX: u64 = 10_000;
+
+/// The warning for a forecast without `overtaken_by_key`.
+pub(super) const KEY_ORDER_UNKNOWN: &str = "The order within keys was not checked, because the interface has too \
+                                            many dead letters. The result will report it.";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Forecast {
+    pub(super) in_place: bool,
+    /// Released messages that it comes behind.
+    pub(super) overtaken_by: u64,
+    /// Those with the same key; `None` if they were not counted.
+    pub(super) overtaken_by_key: Option<u64>,
+}
+
+/// Returns a forecast for each of some dead letters of one interface, or `None` for one that cannot be changed now.
+pub(super) async fn of(
+    admin: &Admin,
+    letters: &[DeadLetter],
+) -> Result<Vec<Option<Forecast>>, CallError> {
+    let Some(last) = letters.iter().max_by_key(|letter| letter.sequence) else {
+        return Ok(Vec::new());
+    };
+    let interface = admin.get_interface(&last.interface).await?;
+    if interface.dead_letters.min(last.sequence) > READ_MAX {
+        let estimated = letters
+            .iter()
+            .map(|letter| estimate(letter, interface.watermark));
+        return Ok(estimated.collect());
+    }
+    // A node makes a dry run only for a filter, so the dead letters are selected by the time in which they failed.
+    let times = || letters.iter().map(|letter| letter.failed_at_ms);
+    let request = RedriveDeadLettersRequest {
+        interface: interface.name,
+        filter: Some(DeadLetterFilter {
+            failed_from_ms: times().min().unwrap_or(0),
+            failed_before_ms: times().max().unwrap_or(0) + 1,
+            through_sequence: last.sequence,
+            ..DeadLetterFilter::default()
+        }),
+        limit: 0,
+        dry_run: true,
+    };
+    let redrives = admin.redrive_dead_letters(request).await?.redrives;
+    Ok(letters
+        .iter()
+        .map(|letter| find(letter, &redrives))
+        .collect())
+}
+
+fn find(letter: &DeadLetter, redrives: &[Redrive]) -> Option<Forecast> {
+    let is_its =
+        |it: &&Redrive| it.sequence == letter.sequence && it.destination == letter.destination;
+    redrives.iter().find(is_its).map(|redrive| Forecast {
+        in_place: redrive.in_place,
+        overtaken_by: redrive.overtaken_by,
+        overtaken_by_key: Some(redrive.overtaken_by_key),
+    })
+}
+
+fn estimate(letter: &DeadLetter, watermark: u64) -> Option<Forecast> {
+    let in_place = letter.turn != 0;
+    (letter.redriven_as == 0 && !letter.parked).then_some(Forecast {
+        in_place,
+        overtaken_by: watermark.saturating_sub(letter.sequence),
+        overtaken_by_key: in_place.then_some(0),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn without_a_dry_run_nothing_is_claimed_about_keys_at_the_tail() {
+        let letter = |turn, redriven_as| DeadLetter {
+            sequence: 17,
+            turn,
+            redriven_as,
+            ..DeadLetter::default()
+        };
+        let forecast = |in_place, overtaken_by, overtaken_by_key| Forecast {
+            in_place,
+            overtaken_by,
+            overtaken_by_key,
+        };
+        assert_eq!(estimate(&letter(0, 0), 20), Some(forecast(false, 3, None)));
+        assert_eq!(
+            estimate(&letter(4, 0), 16),
+            Some(forecast(true, 0, Some(0)))
+        );
+        assert_eq!(estimate(&letter(0, 21), 20), None);
+    }
+}

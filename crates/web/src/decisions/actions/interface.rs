@@ -1,0 +1,70 @@
+//! Pausing and resuming an interface.
+
+use super::subject::Target;
+use super::{Action, Outcome, Preview, nothing_to_do};
+use crate::console::{Failure, link, number};
+use crate::session::Visitor;
+
+/// Prepares to pause the interface, or else to resume it. Either ends a drain.
+pub(super) async fn prepare(
+    visitor: &Visitor,
+    target: &Target,
+    pause: bool,
+) -> Result<Action, Failure> {
+    let interface = target.read_interface(visitor).await?;
+    let (name, version) = (interface.name, interface.config_version);
+    let mut config = interface.config.unwrap_or_default();
+    let state = match (config.paused, config.draining) {
+        (true, _) => "paused",
+        (false, true) => "draining",
+        (false, false) => "running",
+    };
+    let (verb, new_state, effect) = match pause {
+        true => (
+            "Pause",
+            "paused",
+            "New messages are refused, so producers wait and retry. No work is assigned. Released messages are still \
+             delivered.",
+        ),
+        false => (
+            "Resume",
+            "running",
+            "New messages are accepted, and work is assigned.",
+        ),
+    };
+    if state == new_state {
+        return Err(nothing_to_do(format!("{name} is {state} already.")));
+    }
+    let mut warnings = Vec::new();
+    if config.draining {
+        warnings.push("This ends the drain.".to_owned());
+    }
+    if !pause && (interface.ingest_held || interface.delivery_held) {
+        warnings.push(
+            "It stays held since a restore until `ordo interface release` ends that.".to_owned(),
+        );
+    }
+    let preview = Preview {
+        title: format!("{verb} {name}"),
+        verb: verb.to_owned(),
+        interface: name.clone(),
+        facts: vec![
+            ("State", state.to_owned()),
+            (
+                "Unreleased messages",
+                number(interface.last_sequence - interface.watermark),
+            ),
+            ("Configuration version", version.to_string()),
+        ],
+        effects: vec![effect.to_owned(), "The order is kept.".to_owned()],
+        warnings,
+        command: format!("ordo interface {} {name}", verb.to_lowercase()),
+        back: link("/interface", &[("name", &name)]),
+        ..Preview::default()
+    };
+    (config.paused, config.draining) = (pause, false);
+    Ok(Action::new(preview, move |admin| async move {
+        let result = admin.update_interface(&name, version, config).await;
+        Outcome::of(result.map(|_| format!("{name} is {new_state}.")))
+    }))
+}

@@ -1,0 +1,168 @@
+//! A payload as a page shows it: HL7 by segment and field, JSON indented, other text as it is, and the rest in hex.
+
+mod hl7;
+mod hl7_names;
+
+use std::fmt::Write as _;
+
+use ordo_cli_support::escape;
+use serde::Serialize;
+use serde::de::IgnoredAny;
+
+/// Bytes of text that a page shows.
+const TEXT_BYTES_MAX: usize = 128 * 1024;
+/// Bytes of a binary payload that a page shows.
+const BINARY_BYTES_MAX: usize = 4 * 1024;
+/// Levels of JSON that are indented.
+const INDENT_MAX: usize = 32;
+
+/// What is shown of a payload.
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Content {
+    /// "HL7", "JSON", "Text", "Binary" or "Empty".
+    format: &'static str,
+    bytes: usize,
+    /// Empty unless it is HL7.
+    segments: Vec<hl7::Segment>,
+    text: String,
+    /// True if only a part is shown.
+    cut: bool,
+}
+
+impl Content {
+    pub(super) fn of(payload: &[u8]) -> Self {
+        let mut content = Self {
+            bytes: payload.len(),
+            cut: payload.len() > TEXT_BYTES_MAX,
+            ..Self::default()
+        };
+        let head = &payload[..payload.len().min(TEXT_BYTES_MAX)];
+        if let Some(message) = hl7::Message::of(payload) {
+            content.cut |= message.cut;
+            content.format = "HL7";
+            content.text = escape::payload(message.decode(head).as_bytes());
+            content.segments = message.segments;
+        } else if payload.is_empty() {
+            content.format = "Empty";
+        } else if is_json(payload) {
+            content.format = "JSON";
+            content.text = escape::lines(&indented(&String::from_utf8_lossy(head))).into_owned();
+        } else if is_text(head) {
+            content.format = "Text";
+            content.text = escape::payload(head);
+        } else {
+            content.format = "Binary";
+            content.cut = payload.len() > BINARY_BYTES_MAX;
+            content.text = hex_dump(&payload[..payload.len().min(BINARY_BYTES_MAX)]);
+        }
+        content
+    }
+}
+
+fn is_json(payload: &[u8]) -> bool {
+    matches!(payload.trim_ascii_start().first(), Some(b'{' | b'['))
+        && serde_json::from_slice::<IgnoredAny>(payload).is_ok()
+}
+
+/// Returns true for UTF-8 without NUL. The last character may be incomplete, since the payload may have been cut.
+fn is_text(head: &[u8]) -> bool {
+    let is_utf_8 = match std::str::from_utf8(head) {
+        Ok(_) => true,
+        Err(error) => error.error_len().is_none() && head.len() == TEXT_BYTES_MAX,
+    };
+    is_utf_8 && !head.contains(&0)
+}
+
+/// Indents JSON. It is not parsed into a value, which would reorder keys, drop repeated ones and round numbers.
+fn indented(json: &str) -> String {
+    let mut text = String::with_capacity(json.len());
+    let (mut depth, mut in_string, mut escaped) = (0_usize, false, false);
+    let new_line = |text: &mut String, depth: usize| {
+        text.push('\n');
+        text.push_str(&"  ".repeat(depth.min(INDENT_MAX)));
+    };
+    let mut just_opened = false;
+    for character in json.chars() {
+        if in_string {
+            text.push(character);
+            in_string = escaped || character != '"';
+            escaped = !escaped && character == '\\';
+            continue;
+        }
+        if character.is_ascii_whitespace() {
+            continue;
+        }
+        let closes = matches!(character, '}' | ']');
+        depth = depth.saturating_sub(usize::from(closes));
+        if closes != just_opened {
+            new_line(&mut text, depth);
+        }
+        text.push(character);
+        just_opened = matches!(character, '{' | '[');
+        depth += usize::from(just_opened);
+        match character {
+            '"' => in_string = true,
+            ':' => text.push(' '),
+            ',' => new_line(&mut text, depth),
+            _ => {}
+        }
+    }
+    text
+}
+
+fn hex_dump(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for (row, bytes) in bytes.chunks(16).enumerate() {
+        let hex: Vec<_> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let printable = |byte: &u8| match byte.is_ascii_graphic() {
+            true => char::from(*byte),
+            false => '.',
+        };
+        let ascii: String = bytes.iter().map(printable).collect();
+        let _ = writeln!(text, "{:06x}  {:47}  {ascii}", row * 16, hex.join(" "));
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_is_indented_with_its_keys_numbers_and_strings_unchanged() {
+        let content = Content::of(br#" {"z":1.10,"a":[],"z":{"b":"x\\","c":"{,\":"}}"#);
+        assert_eq!(content.format, "JSON");
+        let lines = [
+            "{",
+            r#"  "z": 1.10,"#,
+            r#"  "a": [],"#,
+            r#"  "z": {"#,
+            r#"    "b": "x\\","#,
+            r#"    "c": "{,\":""#,
+            "  }",
+            "}",
+        ];
+        assert_eq!(content.text, lines.join("\n"));
+        assert_eq!(Content::of(b"{\"a\":").format, "Text");
+    }
+
+    #[test]
+    fn text_cannot_reorder_the_page_and_binary_is_shown_in_hex() {
+        let text = Content::of("a\u{202e}b\rc".as_bytes());
+        assert_eq!((text.format, &*text.text), ("Text", "a\\u{202e}b\nc"));
+        let binary = Content::of(b"A\xff\0");
+        assert_eq!(binary.format, "Binary");
+        assert_eq!(binary.text, format!("000000  {:47}  A..\n", "41 ff 00"));
+        assert_eq!(Content::of(b"").format, "Empty");
+    }
+
+    #[test]
+    fn only_the_beginning_of_a_large_payload_is_shown() {
+        let text = Content::of(format!("a{}", "é".repeat(TEXT_BYTES_MAX)).as_bytes());
+        assert_eq!((text.format, text.cut), ("Text", true));
+        assert!(text.text.len() < TEXT_BYTES_MAX + 4);
+        let binary = Content::of(&vec![0; BINARY_BYTES_MAX + 1]);
+        assert!(binary.cut);
+        assert_eq!(binary.text.lines().count(), BINARY_BYTES_MAX / 16);
+    }
+}

@@ -1,0 +1,398 @@
+//! Dead letters across interfaces: their groups, their list, and its export.
+
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use ordo_cli_support::values::shell_word;
+use ordo_client::proto::{DeadLetterCause, DeadLetterFilter, Role};
+use ordo_model::dead_letters::{self, Selection, Summary};
+use ordo_model::{DeadLetterRow, now_ms};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::masked;
+use crate::console::csv::{self, Csv};
+use crate::console::{Failure, Page, link, number, parse_query, respond};
+use crate::session::Visitor;
+
+const PAGE_ROWS: u32 = 50;
+/// Calls that a page makes for its counts, and for its list.
+const CALLS_MAX: usize = 3;
+/// Rows of an export, and the calls that it makes.
+const EXPORT_ROWS_MAX: u32 = 50_000;
+const EXPORT_CALLS_MAX: usize = 200;
+
+/// The values of `within`, with their labels and milliseconds.
+const PERIODS: [(&str, &str, u64); 4] = [
+    ("15m", "In the last 15 minutes", 900_000),
+    ("1h", "In the last hour", 3_600_000),
+    ("24h", "In the last 24 hours", 86_400_000),
+    ("7d", "In the last 7 days", 604_800_000),
+];
+
+/// Selects dead letters in an address. It has no key and no text of a reason, since those may identify a patient.
+#[derive(Debug, Default, Deserialize, Serialize, PartialEq, Eq)]
+#[serde(default)]
+pub(super) struct Filter {
+    prefix: String,
+    interface: String,
+    group: String,
+    stage: String,
+    destination: String,
+    cause: String,
+    within: String,
+}
+
+impl Filter {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// For each field: its parameter, its label, its option on the command line, and its value.
+    fn fields(&self) -> [(&'static str, &'static str, &'static str, &str); 7] {
+        [
+            ("interface", "Interface", "", &self.interface),
+            ("prefix", "Prefix", "--prefix=", &self.prefix),
+            ("group", "Group", "--group=", &self.group),
+            ("stage", "Stage", "--stage=", &self.stage),
+            (
+                "destination",
+                "Destination",
+                "--destination=",
+                &self.destination,
+            ),
+            ("cause", "Cause", "--cause=", &self.cause),
+            ("within", "Failed within", "--newer-than=", &self.within),
+        ]
+    }
+
+    /// An address with this filter, but with another value for one parameter.
+    fn link_with(&self, path: &str, changed: (&str, &str)) -> String {
+        let fields = self.fields().map(|(name, .., value)| (name, value));
+        let mut parameters: Vec<_> = fields
+            .into_iter()
+            .filter(|(name, _)| *name != changed.0)
+            .collect();
+        parameters.push(changed);
+        link(path, &parameters)
+    }
+
+    /// The address of its list.
+    pub(super) fn link(&self) -> String {
+        self.link_with("/dead-letters", ("cursor", ""))
+    }
+
+    pub(super) fn facts(&self) -> Vec<(&'static str, String)> {
+        let given = self
+            .fields()
+            .into_iter()
+            .filter(|(.., value)| !value.is_empty());
+        given
+            .map(|(_, label, _, value)| (label, value.to_owned()))
+            .collect()
+    }
+
+    /// The same selection as arguments of `ordo dlq`.
+    pub(super) fn arguments(&self) -> String {
+        let given = self
+            .fields()
+            .into_iter()
+            .filter(|(.., value)| !value.is_empty());
+        let mut words: Vec<_> = given
+            .map(|(.., option, value)| option.to_owned() + &shell_word(value))
+            .collect();
+        // It stands for all interfaces, or after an interface's name for all its dead letters.
+        if self.prefix.is_empty() && (self.interface.is_empty() || words.len() == 1) {
+            words.push("--all".to_owned());
+        }
+        words.join(" ")
+    }
+
+    pub(super) fn selection(&self) -> Result<Selection, Failure> {
+        let unknown = |name: &str, value: &str, allowed: Vec<String>| {
+            Failure::invalid(format!(
+                "{name} is {value:?}; allowed: {}",
+                allowed.join(", ")
+            ))
+        };
+        let mut filter = DeadLetterFilter {
+            group: self.group.clone(),
+            stage: self.stage.clone(),
+            destination: self.destination.clone(),
+            ..DeadLetterFilter::default()
+        };
+        if !self.cause.is_empty() {
+            let cause = causes().find(|(_, word)| *word == self.cause);
+            let allowed = || causes().map(|(_, word)| word).collect();
+            filter.set_cause(
+                cause
+                    .ok_or_else(|| unknown("cause", &self.cause, allowed()))?
+                    .0,
+            );
+        }
+        if !self.within.is_empty() {
+            let period = PERIODS.iter().find(|(value, ..)| *value == self.within);
+            let allowed = || PERIODS.map(|(value, ..)| value.to_owned()).into();
+            let (.., ms) = period.ok_or_else(|| unknown("within", &self.within, allowed()))?;
+            filter.failed_from_ms = now_ms().saturating_sub(*ms);
+        }
+        Ok(Selection {
+            prefix: self.prefix.clone(),
+            interface: self.interface.clone(),
+            filter,
+        })
+    }
+}
+
+fn causes() -> impl Iterator<Item = (DeadLetterCause, String)> {
+    let causes = (1..).map_while(|number| DeadLetterCause::try_from(number).ok());
+    causes.map(|cause| {
+        (
+            cause,
+            ordo_model::word(cause.as_str_name(), "DEAD_LETTER_CAUSE_"),
+        )
+    })
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Position {
+    cursor: String,
+}
+
+pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
+    respond(&visitor, load(&visitor, &uri).await)
+}
+
+async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
+    let (filter, Position { cursor }): (Filter, _) = (parse_query(uri)?, parse_query(uri)?);
+    let (admin, selection) = (masked(visitor), filter.selection()?);
+    let (summary, list) = tokio::try_join!(
+        selection.summarize(&admin, CALLS_MAX),
+        selection.page(&admin, &cursor, PAGE_ROWS, CALLS_MAX),
+    )?;
+    let may_operate = |interface: &str| visitor.may(Role::Operator, interface);
+    Ok(page(
+        &filter,
+        cursor.is_empty(),
+        &summary,
+        &list,
+        &may_operate,
+    ))
+}
+
+fn page(
+    filter: &Filter,
+    is_first: bool,
+    summary: &Summary,
+    list: &dead_letters::Page,
+    may_operate: &dyn Fn(&str) -> bool,
+) -> Page {
+    let groups = summary.groups.iter().map(|group| {
+        let link = |path| filter.link_with(path, ("group", &group.id));
+        json!({
+            "group": group,
+            "list": link("/dead-letters"),
+            "redrive": link("/actions/redrive"),
+            "discard": link("/actions/discard"),
+        })
+    });
+    let letters = list.dead_letters.iter();
+    let letters = letters
+        .map(|letter| json!({ "letter": letter, "may_operate": may_operate(&letter.interface) }));
+    let any = |label: &str| std::iter::once((String::new(), label.to_owned()));
+    let causes = causes().map(|(_, word)| (word.clone(), word.replace('_', " ")));
+    let periods = PERIODS.map(|(value, label, _)| (value.to_owned(), label.to_owned()));
+    let all = ("all", if filter.is_empty() { "1" } else { "" });
+    let next = &list.next_cursor;
+    let values = json!({
+        "filter": filter,
+        "is_filtered": !filter.is_empty(),
+        "causes": any("Any").chain(causes).collect::<Vec<_>>(),
+        "periods": any("At any time").chain(periods).collect::<Vec<_>>(),
+        "total": summary.dead_letters,
+        "interfaces": summary.interfaces.len(),
+        "other": summary.other,
+        "complete": summary.complete,
+        "groups": groups.collect::<Vec<_>>(),
+        "letters": letters.collect::<Vec<_>>(),
+        "may_operate": summary.interfaces.iter().any(|there| may_operate(&there.interface)),
+        "links": {
+            "redrive": filter.link_with("/actions/redrive", all),
+            "discard": filter.link_with("/actions/discard", all),
+            "selected": filter.link_with("/actions/selected", ("cursor", "")),
+            "export": filter.link_with("/dead-letters.csv", ("cursor", "")),
+            "all_groups": filter.link_with("/dead-letters", ("group", "")),
+            "first": (!is_first).then(|| filter.link()),
+            "next": (!next.is_empty()).then(|| filter.link_with("/dead-letters", ("cursor", next))),
+        },
+    });
+    Page::new("decisions/dead_letters.html", values).section("dead-letters")
+}
+
+pub(super) async fn export(visitor: Visitor, uri: Uri) -> Response {
+    match exported(&visitor, &uri).await {
+        Ok(csv) => csv.into_response(),
+        Err(failure) => respond(&visitor, Err(failure.no_retry())),
+    }
+}
+
+/// A file that is cut off would look complete, so a selection that is too large is refused.
+async fn exported(visitor: &Visitor, uri: &Uri) -> Result<Csv, Failure> {
+    let filter: Filter = parse_query(uri)?;
+    let (admin, selection) = (masked(visitor), filter.selection()?);
+    let too_many = || {
+        let text = format!(
+            "The console exports at most {} dead letters. Narrow the filter, or use `ordo dlq list -o json`.",
+            number(EXPORT_ROWS_MAX.into())
+        );
+        Failure::new(StatusCode::CONFLICT, text).titled("There are too many to export")
+    };
+    if selection.summarize(&admin, CALLS_MAX).await?.dead_letters > EXPORT_ROWS_MAX.into() {
+        return Err(too_many());
+    }
+    let list = selection
+        .page(&admin, "", EXPORT_ROWS_MAX + 1, EXPORT_CALLS_MAX)
+        .await?;
+    if !list.next_cursor.is_empty() {
+        return Err(too_many());
+    }
+    let mut file = Csv::new("dead-letters", &COLUMNS);
+    for letter in list.dead_letters {
+        file.row(&cells(letter));
+    }
+    Ok(file)
+}
+
+const COLUMNS: [&str; 11] = [
+    "interface",
+    "sequence",
+    "message_id",
+    "stage",
+    "destination",
+    "cause",
+    "reason",
+    "attempts",
+    "failed_at",
+    "origin",
+    "redriven_as",
+];
+
+fn cells(letter: DeadLetterRow) -> [String; COLUMNS.len()] {
+    [
+        letter.interface,
+        letter.sequence.to_string(),
+        letter.message_id,
+        letter.stage,
+        letter.destination,
+        letter.cause,
+        letter.reason,
+        letter.attempts.to_string(),
+        csv::time(letter.failed_at_ms),
+        letter.origin.to_string(),
+        ordo_model::unless_zero(letter.redriven_as),
+    ]
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use ordo_client::proto::DeadLetter;
+    use ordo_model::dead_letters::{DeadLetterGroup, InterfaceDeadLetters};
+
+    use super::*;
+    use crate::console::testing::{MARKUP, render};
+
+    fn filter(query: &str) -> Filter {
+        serde_urlencoded::from_str(query).unwrap()
+    }
+
+    #[test]
+    fn a_filter_is_the_same_in_a_link_a_command_and_a_request() {
+        let some = filter("cause=delivery_rejected&prefix=lab/&within=1h");
+        assert_eq!(
+            some.link(),
+            "/dead-letters?prefix=lab%2F&cause=delivery_rejected&within=1h"
+        );
+        assert_eq!(
+            some.arguments(),
+            "--prefix=lab/ --cause=delivery_rejected --newer-than=1h"
+        );
+        let request = some.selection().unwrap().filter;
+        assert_eq!(request.cause(), DeadLetterCause::DeliveryRejected);
+        assert!(request.failed_from_ms > 0);
+        assert_eq!(filter("").arguments(), "--all");
+        assert_eq!(filter("interface=rad").arguments(), "rad --all");
+        assert_eq!(filter("stage=a b").arguments(), "--stage='a b' --all");
+        for wrong in ["cause=unspecified", "cause=luck", "within=2h"] {
+            assert!(filter(wrong).selection().is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn the_page_keeps_markup_as_text_and_offers_actions_only_to_operators() {
+        let text = || MARKUP.to_owned();
+        let summary = Summary {
+            dead_letters: 3,
+            groups: vec![DeadLetterGroup {
+                id: text(),
+                stage: text(),
+                destination: text(),
+                cause: text(),
+                reason: text(),
+                dead_letters: 2,
+                interfaces: 1,
+                first_failed_at_ms: 1,
+                last_failed_at_ms: 2,
+                example_interface: text(),
+                example_sequence: 17,
+            }],
+            other: 1,
+            interfaces: vec![InterfaceDeadLetters {
+                interface: text(),
+                dead_letters: 3,
+                through_sequence: 17,
+                last_failed_at_ms: 2,
+            }],
+            complete: false,
+        };
+        let letter = |redriven_as, parked| {
+            let letter = DeadLetter {
+                interface: text(),
+                stage: text(),
+                reason: text(),
+                redriven_as,
+                parked,
+                ..DeadLetter::default()
+            };
+            DeadLetterRow::new(letter, true)
+        };
+        let list = dead_letters::Page {
+            dead_letters: vec![letter(0, false), letter(18, false), letter(0, true)],
+            next_cursor: text(),
+        };
+        let filter = Filter {
+            interface: text(),
+            group: text(),
+            stage: text(),
+            ..Filter::default()
+        };
+        let html = render(page(&filter, false, &summary, &list, &|_| true));
+        assert_eq!(html.matches("name=\"letter\"").count(), 1);
+        assert!(html.contains("Discard"));
+        let html = render(page(&filter, true, &summary, &list, &|_| false));
+        assert!(!html.contains("name=\"letter\"") && !html.contains("Discard"));
+        let none = Summary {
+            complete: true,
+            ..Summary::default()
+        };
+        let html = render(page(
+            &Filter::default(),
+            true,
+            &none,
+            &Default::default(),
+            &|_| true,
+        ));
+        assert!(html.contains("No dead letters"));
+    }
+}

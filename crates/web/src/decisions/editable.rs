@@ -1,0 +1,289 @@
+//! A payload and its headers as the text of a form, and back.
+//!
+//! A browser turns every line end into CRLF and cannot carry bytes that are not text. So such bytes are written as
+//! `«E9»`, and each line gets the end back that it had. What was not edited stays the same, byte for byte.
+
+use std::fmt::Write as _;
+
+use ordo_cli_support::escape::is_special;
+use ordo_client::Header;
+use ordo_gateway::charset::Charset;
+use ordo_gateway::msh::Msh;
+use similar::{Algorithm, DiffTag, capture_diff_slices};
+
+const OPEN: char = '«';
+const CLOSE: char = '»';
+
+/// Size of the text that can be edited, which also bounds the time for a diff.
+const TEXT_BYTES_MAX: usize = 128 * 1024;
+const LINES_MAX: usize = 2_000;
+
+/// A payload that can be edited.
+pub(super) struct Editable {
+    /// Each line's text and its end. The last one has no end.
+    lines: Vec<(String, &'static [u8])>,
+    /// The set in which typed characters are written; `None` for UTF-8.
+    charset: Option<Charset>,
+}
+
+impl Editable {
+    /// Fails, with a sentence, if the payload is too large for a form.
+    pub(super) fn new(payload: &[u8]) -> Result<Self, String> {
+        check_size("the payload", payload.len(), 0)?;
+        let declared = Msh::scan(payload).map_or(Charset::ASCII, |header| header.charset());
+        let may_be_utf_8 = declared == Charset::ASCII || Some(declared) == Charset::named(b"UTF-8");
+        let is_utf_8 = may_be_utf_8 && std::str::from_utf8(payload).is_ok();
+        let mut lines = Vec::new();
+        let mut rest = payload;
+        loop {
+            let length = rest.iter().position(|byte| matches!(byte, b'\r' | b'\n'));
+            let (line, after) = rest.split_at(length.unwrap_or(rest.len()));
+            let end: &[u8] = match after {
+                [] => b"",
+                [b'\r', b'\n', ..] => b"\r\n",
+                [b'\r', ..] => b"\r",
+                _ => b"\n",
+            };
+            lines.push((escaped(line, is_utf_8, &[]), end));
+            if end.is_empty() {
+                break;
+            }
+            rest = &after[end.len()..];
+        }
+        let editable = Self {
+            lines,
+            charset: (!is_utf_8).then_some(declared),
+        };
+        check_size("the payload", editable.text().len(), editable.lines.len())?;
+        Ok(editable)
+    }
+
+    /// The text for the form.
+    pub(super) fn text(&self) -> String {
+        self.line_texts().join("\n")
+    }
+
+    fn line_texts(&self) -> Vec<&str> {
+        self.lines.iter().map(|(text, _)| text.as_str()).collect()
+    }
+
+    /// Converts the text that the form sent back. A new line ends like the payload's first one.
+    pub(super) fn payload(&self, edited: &str) -> Result<Vec<u8>, String> {
+        let edited = with_line_feeds(edited);
+        let new: Vec<_> = edited.split('\n').collect();
+        check_size("the edited payload", edited.len(), new.len())?;
+        let mut ends: Vec<&[u8]> = vec![b""; new.len()];
+        for change in capture_diff_slices(Algorithm::Myers, &self.line_texts(), &new) {
+            if let (DiffTag::Equal | DiffTag::Replace, old, new) = change.as_tag_tuple() {
+                for (old, new) in old.zip(new) {
+                    ends[new] = self.lines[old].1;
+                }
+            }
+        }
+        let usual_end: &[u8] = match &self.lines[..] {
+            [(_, end), _, ..] => end,
+            [(text, _)] if text.starts_with("MSH") => b"\r",
+            _ => b"\n",
+        };
+        let mut payload = Vec::new();
+        for (number, (line, end)) in (1..).zip(new.iter().zip(ends)) {
+            let bytes = unescaped(line, self.charset);
+            payload.extend(bytes.map_err(|text| format!("Line {number} of the payload {text}."))?);
+            if number < new.len() {
+                payload.extend(if end.is_empty() { usual_end } else { end });
+            }
+        }
+        Ok(payload)
+    }
+}
+
+/// Writes headers as lines of `name=value`.
+pub(super) fn headers_text(headers: &[Header]) -> String {
+    let line = |header: &Header| {
+        let name = escaped(header.name.as_bytes(), true, &['=']);
+        format!("{name}={}", escaped(header.value.as_bytes(), true, &[]))
+    };
+    headers.iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
+/// Reads what [`headers_text`] wrote.
+pub(super) fn headers(edited: &str) -> Result<Vec<Header>, String> {
+    let edited = with_line_feeds(edited);
+    check_size(
+        "the text of the headers",
+        edited.len(),
+        edited.lines().count(),
+    )?;
+    let header = |line: &str| -> Result<Header, String> {
+        let named = line.split_once('=').filter(|(name, _)| !name.is_empty());
+        let (name, value) = named.ok_or("is not of the form name=value")?;
+        let text =
+            |part| String::from_utf8(unescaped(part, None)?).map_err(|_| "is not UTF-8".to_owned());
+        Ok(Header {
+            name: text(name)?,
+            value: text(value)?,
+        })
+    };
+    let lines = (1..).zip(edited.split('\n'));
+    let lines = lines.filter(|(_, line)| !line.trim().is_empty());
+    let located = |(number, line): (usize, &str)| {
+        header(line).map_err(|text| format!("Line {number} of the headers {text}."))
+    };
+    lines.map(located).collect()
+}
+
+pub(super) fn with_line_feeds(text: &str) -> String {
+    text.replace("\r\n", "\n").replace('\r', "\n")
+}
+
+fn check_size(what: &str, bytes: usize, lines: usize) -> Result<(), String> {
+    let (count, unit, limit) = match bytes > TEXT_BYTES_MAX {
+        true => (bytes, "bytes", TEXT_BYTES_MAX),
+        false if lines > LINES_MAX => (lines, "lines", LINES_MAX),
+        false => return Ok(()),
+    };
+    Err(format!(
+        "The console edits at most {limit} {unit}, and {what} has {count}. Use the command line instead."
+    ))
+}
+
+/// Writes bytes as text. `reserved` characters are escaped too, and so is all that is not ASCII unless it is UTF-8.
+fn escaped(bytes: &[u8], is_utf_8: bool, reserved: &[char]) -> String {
+    let mut text = String::with_capacity(bytes.len());
+    let escape = |text: &mut String, bytes: &[u8]| {
+        for byte in bytes {
+            let _ = write!(text, "{OPEN}{byte:02X}{CLOSE}");
+        }
+    };
+    for chunk in bytes.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            let is_hidden = character != '\t' && is_special(character) || character == '\u{feff}';
+            let is_reserved = character == OPEN || reserved.contains(&character);
+            match is_hidden || is_reserved || !(is_utf_8 || character.is_ascii()) {
+                true => escape(&mut text, character.encode_utf8(&mut [0; 4]).as_bytes()),
+                false => text.push(character),
+            }
+        }
+        escape(&mut text, chunk.invalid());
+    }
+    text
+}
+
+/// Reads one line. The error continues a sentence about it, and quotes none of it.
+fn unescaped(line: &str, charset: Option<Charset>) -> Result<Vec<u8>, String> {
+    let mut bytes = Vec::with_capacity(line.len());
+    let mut characters = line.chars();
+    while let Some(character) = characters.next() {
+        if character == OPEN {
+            let mut digit = || characters.next()?.to_digit(16);
+            let byte = digit()
+                .zip(digit())
+                .map(|(high, low)| (high * 16 + low) as u8);
+            let byte = byte.filter(|_| characters.next() == Some(CLOSE));
+            bytes.push(byte.ok_or_else(|| {
+                format!("has {OPEN} without two hex digits and {CLOSE}; a byte is written as {OPEN}E9{CLOSE}")
+            })?);
+        } else if let Some(charset) = charset.filter(|_| !character.is_ascii()) {
+            bytes.extend(charset.encode(character).ok_or_else(|| {
+                format!(
+                    "has a character that the message's character set lacks, or that set is not declared; write \
+                     its bytes, such as {OPEN}E9{CLOSE}"
+                )
+            })?);
+        } else {
+            bytes.extend(character.encode_utf8(&mut [0; 4]).as_bytes());
+        }
+    }
+    Ok(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Edits a payload as a browser does.
+    fn edited(payload: &[u8], from: &str, to: &str) -> Result<Vec<u8>, String> {
+        let editable = Editable::new(payload)?;
+        editable.payload(&editable.text().replace(from, to).replace('\n', "\r\n"))
+    }
+
+    #[test]
+    fn an_edit_keeps_line_ends_and_bytes_that_are_not_text() {
+        let payload = b"MSH|^~\\&\rPID|1|M\xfcller|x\r\nOBR|1\nNTE|\0\r";
+        assert_eq!(
+            Editable::new(payload).unwrap().text(),
+            "MSH|^~\\&\nPID|1|M«FC»ller|x\nOBR|1\nNTE|«00»\n"
+        );
+        assert_eq!(
+            edited(payload, "|x", "|77").unwrap(),
+            b"MSH|^~\\&\rPID|1|M\xfcller|77\r\nOBR|1\nNTE|\0\r"
+        );
+        assert_eq!(
+            edited(payload, "OBR", "PV1|1\nOBR").unwrap(),
+            b"MSH|^~\\&\rPID|1|M\xfcller|x\r\nPV1|1\rOBR|1\nNTE|\0\r"
+        );
+        assert_eq!(
+            edited(b"MSH|^~\\&", "&", "&\nPID").unwrap(),
+            b"MSH|^~\\&\rPID"
+        );
+    }
+
+    #[test]
+    fn typed_characters_are_written_in_the_character_set_of_the_message() {
+        let latin = format!("MSH|^~\\&{}8859/1\rPID|x", "|".repeat(16));
+        assert!(
+            edited(latin.as_bytes(), "x", "ü")
+                .unwrap()
+                .ends_with(b"|\xfc")
+        );
+        assert!(
+            edited(latin.as_bytes(), "x", "ポ")
+                .unwrap_err()
+                .starts_with("Line 2")
+        );
+        assert_eq!(
+            edited("é x".as_bytes(), "x", "ü").unwrap(),
+            "é ü".as_bytes()
+        );
+        assert!(edited(b"\xe9 x", "x", "ü").is_err());
+        assert!(
+            edited(b"x", "x", "«G1»")
+                .unwrap_err()
+                .contains("two hex digits")
+        );
+    }
+
+    #[test]
+    fn what_is_too_large_for_a_form_is_refused_with_the_limit() {
+        let error = edited(&vec![b'\r'; LINES_MAX], "x", "y").unwrap_err();
+        assert!(error.contains("at most 2000 lines") && error.contains("2001"));
+        let error = edited(b"x", "x", &"y".repeat(TEXT_BYTES_MAX + 1)).unwrap_err();
+        assert!(error.contains("at most 131072 bytes"));
+    }
+
+    #[test]
+    fn headers_come_back_as_they_were() {
+        let given = [("a=b", " x=\r\ny "), ("empty", "")].map(|(name, value)| Header {
+            name: name.to_owned(),
+            value: value.to_owned(),
+        });
+        assert_eq!(headers(&(headers_text(&given) + "\r\n")).unwrap(), given);
+        assert!(headers("a=1\r\nb").unwrap_err().starts_with("Line 2"));
+    }
+
+    proptest! {
+        #[test]
+        fn a_payload_that_is_not_edited_stays_the_same(
+            bytes in proptest::collection::vec(any::<u8>(), 0..60),
+            text in "[a\r\n«»é\u{202e}0-9]{0,30}",
+        ) {
+            for payload in [bytes, text.into_bytes()] {
+                prop_assert_eq!(edited(&payload, "a", "a").unwrap(), payload);
+            }
+        }
+    }
+}

@@ -1,0 +1,335 @@
+//! One message: its state, its history, and, once a reader asks for them, its contents.
+
+use axum::http::Uri;
+use axum::response::Response;
+use ordo_cli_support::escape::one_line;
+use ordo_cli_support::values::key_text;
+use ordo_client::proto::{
+    DeadLetter, FindMessagesRequest, Interface, Message, MessageEvent, MessageEventKind,
+    MessageStatus, ReadMessageRequest, Role,
+};
+use ordo_client::{Admin, CallError, Header, MessageSelector, Reason};
+use ordo_model::DeadLetterRow;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use super::content::Content;
+use super::{letters_of, masked, require, timeline};
+use crate::console::{Failure, Page, parse_query, respond};
+use crate::session::{Posted, Visitor};
+
+/// Messages of one origin that the timeline covers.
+const RELATED_MAX: u32 = 50;
+/// Bytes of a payload that are read.
+const READ_BYTES_MAX: u32 = 1024 * 1024;
+
+#[derive(Deserialize)]
+struct Query {
+    interface: String,
+    sequence: u64,
+}
+
+#[derive(Deserialize)]
+pub(super) struct Reveal {
+    /// Asks for the version that was edited for this destination.
+    #[serde(default)]
+    destination: String,
+}
+
+/// What is known of a message without its contents.
+struct Found {
+    interface: Interface,
+    message: Message,
+    letters: Vec<DeadLetter>,
+    /// The messages of its origin, itself included, in order.
+    related: Vec<Message>,
+    has_more_related: bool,
+}
+
+#[derive(Serialize)]
+struct Revealed {
+    destination: String,
+    key: String,
+    headers: Vec<(String, String)>,
+    /// `None` if the payload is no longer kept; `missing` then says why.
+    content: Option<Content>,
+    missing: String,
+    /// True if the payload is longer than what was read.
+    is_partial: bool,
+}
+
+pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
+    respond(&visitor, load(&visitor, &uri, None).await)
+}
+
+/// Shows the contents in this one response. They are not kept, so each view leaves its own audit row.
+pub(super) async fn reveal(visitor: Visitor, uri: Uri, Posted(form): Posted<Reveal>) -> Response {
+    let page = load(&visitor, &uri, Some(form)).await;
+    respond(&visitor, page.map_err(Failure::no_retry))
+}
+
+async fn load(visitor: &Visitor, uri: &Uri, reveal: Option<Reveal>) -> Result<Page, Failure> {
+    let query: Query = parse_query(uri)?;
+    let found = find(&masked(visitor), &query).await?;
+    let revealed = match reveal {
+        Some(Reveal { destination }) => {
+            require(visitor, Role::Reader, &query.interface)?;
+            Some(read(&visitor.admin(), &query, destination).await?)
+        }
+        None => None,
+    };
+    let may = |role| visitor.may(role, &query.interface);
+    Ok(page(
+        found,
+        revealed,
+        may(Role::Operator),
+        may(Role::Reader),
+    ))
+}
+
+async fn find(admin: &Admin, query: &Query) -> Result<Found, CallError> {
+    let (name, sequence) = (query.interface.as_str(), query.sequence);
+    let (interface, letters, message) = tokio::join!(
+        admin.get_interface(name),
+        letters_of(admin, name, sequence),
+        admin.get_message(name, MessageSelector::Sequence(sequence)),
+    );
+    let (interface, letters) = (interface?, letters?);
+    let message = match (message, letters.first()) {
+        (Err(error), Some(letter)) if error.refusal().reason == Reason::UnknownMessage => {
+            from_letter(admin, letter).await?
+        }
+        (message, _) => message?,
+    };
+    let request = FindMessagesRequest {
+        interface: name.to_owned(),
+        origin: message.origin,
+        limit: RELATED_MAX,
+        ..FindMessagesRequest::default()
+    };
+    let mut found = admin.find_messages(request).await?;
+    found.messages.retain(|other| other.sequence != sequence);
+    found.messages.push(message.clone());
+    found.messages.sort_by_key(|other| other.sequence);
+    Ok(Found {
+        interface,
+        message,
+        letters,
+        related: found.messages,
+        has_more_related: found.more,
+    })
+}
+
+/// Describes a message whose dead letter has outlived its record.
+async fn from_letter(admin: &Admin, letter: &DeadLetter) -> Result<Message, CallError> {
+    let whole = admin.get_dead_letter(&letter.interface, letter.sequence, &letter.destination);
+    Ok(Message {
+        interface: letter.interface.clone(),
+        sequence: letter.sequence,
+        message_id: letter.message_id.clone(),
+        status: MessageStatus::Skipped.into(),
+        released: true,
+        payload_bytes: letter.payload_bytes,
+        origin: letter.origin,
+        redrive_of: letter.redrive_of,
+        edits: letter.edits,
+        events: whole.await?.events,
+        ..Message::default()
+    })
+}
+
+async fn read(admin: &Admin, query: &Query, destination: String) -> Result<Revealed, CallError> {
+    let request = ReadMessageRequest {
+        interface: query.interface.clone(),
+        sequence: query.sequence,
+        destination: destination.clone(),
+        payload_bytes_max: READ_BYTES_MAX,
+    };
+    let revealed = |key: &[u8], headers: &[Header]| {
+        let pair = |header: &Header| {
+            (
+                one_line(&header.name).into_owned(),
+                one_line(&header.value).into_owned(),
+            )
+        };
+        Revealed {
+            destination,
+            key: key_text(key),
+            headers: headers.iter().map(pair).collect(),
+            content: None,
+            missing: String::new(),
+            is_partial: false,
+        }
+    };
+    match admin.read_message(request).await {
+        Ok(read) => Ok(Revealed {
+            content: Some(Content::of(&read.payload)),
+            is_partial: read.payload_bytes > read.payload.len() as u64,
+            ..revealed(&read.key, &read.headers)
+        }),
+        // The record may still have the key.
+        Err(error) if error.refusal().reason == Reason::Trimmed => {
+            let selector = MessageSelector::Sequence(query.sequence);
+            let message = admin.get_message(&query.interface, selector).await?;
+            Ok(Revealed {
+                missing: error.refusal().text.clone(),
+                ..revealed(&message.key, &message.headers)
+            })
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn page(found: Found, revealed: Option<Revealed>, may_operate: bool, may_read: bool) -> Page {
+    let Found {
+        interface, message, ..
+    } = found;
+    let destinations = interface.destinations.iter().map(|there| {
+        let is_edit = |event: &MessageEvent| {
+            event.kind() == MessageEventKind::Edited && event.place == there.name
+        };
+        json!({
+            "name": there.name,
+            "is_done": there.checkpoint >= message.sequence,
+            "is_next": message.released && there.checkpoint + 1 == message.sequence,
+            "head": there.checkpoint + 1,
+            "held": there.held,
+            "suspended_ms": there.suspended_ms,
+            "has_consumer": !there.holder.is_empty(),
+            "reason": there.reason,
+            "has_letter": found.letters.iter().any(|letter| letter.destination == there.name),
+            "is_edited": message.events.iter().any(is_edit),
+        })
+    });
+    let destinations: Vec<_> = destinations.collect();
+    let related = found.related.iter().map(|other| {
+        let status = ordo_model::word(other.status().as_str_name(), "MESSAGE_STATUS_");
+        (other.sequence, status)
+    });
+    let letters = found.letters.into_iter();
+    let values = json!({
+        "message": ordo_model::Message::new(message, true),
+        "watermark": interface.watermark,
+        "destinations": destinations,
+        "letters": letters.map(|letter| DeadLetterRow::new(letter, true)).collect::<Vec<_>>(),
+        "related": related.collect::<Vec<_>>(),
+        "has_more_related": found.has_more_related,
+        "timeline": timeline::of(&found.related),
+        "revealed": revealed,
+        "may_operate": may_operate,
+        "may_read": may_read,
+    });
+    Page::new("decisions/message.html", values)
+}
+
+#[cfg(test)]
+mod tests {
+    use ordo_client::proto::DestinationState;
+
+    use super::*;
+    use crate::console::testing::{MARKUP, render};
+
+    fn found(status: MessageStatus, released: bool) -> Found {
+        let text = || MARKUP.to_owned();
+        let message = Message {
+            interface: text(),
+            sequence: 17,
+            origin: 3,
+            status: status.into(),
+            released,
+            stage: text(),
+            worker: text(),
+            retry_in_ms: 500,
+            events: vec![MessageEvent {
+                kind: MessageEventKind::Edited.into(),
+                at_ms: 1,
+                place: text(),
+                reason: text(),
+            }],
+            ..Message::default()
+        };
+        let destination = |checkpoint| DestinationState {
+            name: text(),
+            checkpoint,
+            held: true,
+            reason: text(),
+            ..DestinationState::default()
+        };
+        let letter = |turn, redriven_as, parked| DeadLetter {
+            interface: text(),
+            stage: text(),
+            reason: text(),
+            turn,
+            redriven_as,
+            parked,
+            ..DeadLetter::default()
+        };
+        Found {
+            interface: Interface {
+                destinations: [2, 16, 17].map(destination).into(),
+                ..Interface::default()
+            },
+            related: vec![Message::default(), message.clone()],
+            has_more_related: true,
+            letters: match status {
+                MessageStatus::Failed => vec![
+                    letter(4, 0, false),
+                    letter(0, 18, false),
+                    letter(0, 0, true),
+                ],
+                _ => Vec::new(),
+            },
+            message,
+        }
+    }
+
+    #[test]
+    fn only_a_reader_can_reveal_and_only_an_operator_can_decide() {
+        for (status, released) in [
+            (MessageStatus::Pending, false),
+            (MessageStatus::Failed, false),
+            (MessageStatus::Ready, true),
+        ] {
+            let html = |may_operate, may_read| {
+                render(page(found(status, released), None, may_operate, may_read))
+            };
+            let (viewer, reader, operator) =
+                (html(false, false), html(false, true), html(true, false));
+            assert!(!viewer.contains("Reveal") && reader.contains("Reveal"));
+            let action = "&#x2f;actions&#x2f;";
+            assert!(operator.contains(action) && !reader.contains(action));
+            assert!(operator.contains(">Cancel") && !operator.contains(">Edit<"));
+            assert_eq!(
+                html(true, true).contains(">Edit<"),
+                status != MessageStatus::Pending
+            );
+        }
+    }
+
+    #[test]
+    fn revealed_contents_stay_text() {
+        let hl7 = format!("MSH|^~\\&|{MARKUP}\rPID|||{MARKUP}^{MARKUP}\r{MARKUP}");
+        let json = json!({ MARKUP: MARKUP }).to_string();
+        for (payload, expected) in [
+            (Some(hl7.as_str()), "Patient identifier list"),
+            (Some(json.as_str()), "JSON"),
+            (Some(MARKUP), "Text"),
+            (Some(""), "The payload is empty"),
+            (None, "no longer kept"),
+        ] {
+            let revealed = Revealed {
+                destination: MARKUP.to_owned(),
+                key: MARKUP.to_owned(),
+                headers: vec![(MARKUP.to_owned(), MARKUP.to_owned())],
+                content: payload.map(|payload| Content::of(payload.as_bytes())),
+                missing: MARKUP.to_owned(),
+                is_partial: true,
+            };
+            let found = found(MessageStatus::Delivered, true);
+            assert!(
+                render(page(found, Some(revealed), true, true)).contains(expected),
+                "{expected}"
+            );
+        }
+    }
+}

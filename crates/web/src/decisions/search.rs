@@ -1,0 +1,161 @@
+//! The search for messages. Its text may identify a patient, so it stays in the session and the address has only an id.
+
+use axum::http::Uri;
+use axum::response::Response;
+use ordo_client::proto::SearchMessagesRequest;
+use ordo_model::search::SearchResults;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use tokio::sync::Mutex;
+
+use super::{expired, masked, redirect};
+use crate::console::{Failure, Page, link, parse_query, respond};
+use crate::session::{Posted, Visitor};
+
+/// Hits that a search looks for at first and with each "more", and in all.
+const PAGE_HITS: usize = 50;
+const HITS_MAX: usize = 500;
+/// Calls that one request makes. The page then continues by itself.
+const CALLS_MAX: usize = 2;
+/// The nodes' limit for a text.
+const TEXT_BYTES_MAX: usize = 1_024;
+
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default)]
+pub(super) struct Form {
+    q: String,
+    prefix: String,
+}
+
+/// A search that the session keeps.
+struct Search {
+    form: Form,
+    /// `None` before the first response.
+    results: Mutex<Option<SearchResults>>,
+}
+
+#[derive(Deserialize)]
+struct Query {
+    id: Option<String>,
+    limit: Option<usize>,
+}
+
+pub(super) async fn start(visitor: Visitor, Posted(form): Posted<Form>) -> Response {
+    let form = Form {
+        q: form.q.trim().to_owned(),
+        prefix: form.prefix.trim().to_owned(),
+    };
+    let address = match form.q.len().max(form.prefix.len()) {
+        // To the nodes, an empty text would mean every message.
+        _ if form.q.is_empty() => Ok("/search".to_owned()),
+        ..=TEXT_BYTES_MAX => {
+            let results = Mutex::new(None);
+            Ok(link(
+                "/search",
+                &[("id", &visitor.keep(Search { form, results }))],
+            ))
+        }
+        bytes => Err(Failure::invalid(format!(
+            "The search has {bytes} bytes; at most {TEXT_BYTES_MAX} are allowed."
+        ))),
+    };
+    redirect(&visitor, address)
+}
+
+pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
+    respond(&visitor, load(&visitor, &uri).await)
+}
+
+async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
+    let Query { id, limit } = parse_query(uri)?;
+    let limit = limit.unwrap_or(PAGE_HITS).clamp(1, HITS_MAX);
+    let Some(id) = id else {
+        return Ok(page("", &Form::default(), None, limit));
+    };
+    let search = visitor
+        .kept::<Search>(&id)
+        .ok_or_else(|| expired("search"))?;
+    let (admin, mut results) = (masked(visitor), search.results.lock().await);
+    for _ in 0..CALLS_MAX {
+        let (cursor, found) = match &*results {
+            Some(results) if !is_searching(results, limit) => break,
+            Some(results) => (results.next_cursor.clone(), results.hits.len()),
+            None => (String::new(), 0),
+        };
+        let request = SearchMessagesRequest {
+            text: search.form.q.clone(),
+            prefix: search.form.prefix.clone(),
+            limit: (limit - found) as u32,
+            cursor,
+            ..SearchMessagesRequest::default()
+        };
+        let response = admin.search_messages(request).await?;
+        results.get_or_insert_default().add(response);
+    }
+    Ok(page(&id, &search.form, results.as_ref(), limit))
+}
+
+fn is_searching(results: &SearchResults, limit: usize) -> bool {
+    !results.next_cursor.is_empty() && results.hits.len() < limit
+}
+
+fn page(id: &str, form: &Form, results: Option<&SearchResults>, limit: usize) -> Page {
+    let found = results.map_or(0, |results| results.hits.len());
+    let values = json!({
+        "id": id,
+        "form": form,
+        "results": results,
+        "limit": limit,
+        "is_searching": results.is_some_and(|results| is_searching(results, limit)),
+        "next_limit": (found < HITS_MAX).then_some(found + PAGE_HITS),
+    });
+    Page::new("decisions/search.html", values)
+}
+
+#[cfg(test)]
+mod tests {
+    use ordo_client::proto::{Message, MessageEvent, MessageHit, SearchMessagesResponse};
+
+    use super::*;
+    use crate::console::testing::{MARKUP, render};
+
+    fn html(next_cursor: &str, hits: u64, limit: usize) -> String {
+        let hit = |sequence| MessageHit {
+            message: Some(Message {
+                interface: MARKUP.to_owned(),
+                sequence,
+                stage: MARKUP.to_owned(),
+                events: vec![MessageEvent::default(); sequence as usize],
+                ..Message::default()
+            }),
+            header: MARKUP.to_owned(),
+            ..MessageHit::default()
+        };
+        let mut results = SearchResults::default();
+        results.add(SearchMessagesResponse {
+            hits: (0..hits).map(hit).collect(),
+            next_cursor: next_cursor.to_owned(),
+            interfaces_ids_only: 2,
+            interfaces_not_indexed: 1,
+            not_indexed_examples: vec![MARKUP.to_owned()],
+            ..SearchMessagesResponse::default()
+        });
+        let form = Form {
+            q: MARKUP.to_owned(),
+            prefix: MARKUP.to_owned(),
+        };
+        render(page("id", &form, Some(&results), limit))
+    }
+
+    #[test]
+    fn a_search_continues_by_itself_until_it_has_enough_or_is_complete() {
+        let unfinished = html("cursor", 0, 2);
+        assert!(unfinished.contains("data-continue") && !unfinished.contains("No message found"));
+        let enough = html("cursor", 2, 2);
+        assert!(!enough.contains("data-continue") && enough.contains("limit=52"));
+        let complete = html("", 0, 2);
+        assert!(complete.contains("No message found") && !complete.contains("data-continue"));
+        assert!(complete.contains("only by message id and sequence"));
+        assert!(render(page("", &Form::default(), None, 1)).contains("name=\"prefix\""));
+    }
+}

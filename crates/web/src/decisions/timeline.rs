@@ -1,0 +1,202 @@
+//! One history for all messages of an origin: the original, its redrives and its resends.
+
+use std::collections::BTreeSet;
+
+use ordo_client::proto::{DeliveryTryKind, Message, MessageEvent, MessageEventKind as Kind};
+use serde::Serialize;
+
+/// Entries that are shown of the beginning and of the end of a long history.
+const FIRST_MAX: usize = 100;
+const LAST_MAX: usize = 400;
+
+#[derive(Debug, Serialize)]
+pub(super) struct Entry {
+    sequence: u64,
+    /// 0 if it is not known.
+    at_ms: u64,
+    title: &'static str,
+    tone: &'static str,
+    /// The stage or destination; may be empty.
+    place: String,
+    reason: String,
+    /// The sequence under which the message continues; 0 if it is the same.
+    next_sequence: u64,
+}
+
+/// Merges the histories of `messages`, which are in order of their sequences. Oldest first.
+pub(super) fn of(messages: &[Message]) -> Vec<Entry> {
+    let (mut entries, mut completed) = (Vec::new(), BTreeSet::new());
+    for (index, message) in messages.iter().enumerate() {
+        let mut at_ms = 0;
+        for event in &message.events {
+            // A message that was made from another repeats how it came to be.
+            let is_repeated = match event.kind() {
+                Kind::Accepted => index > 0,
+                Kind::Completed => !completed.insert((event.at_ms, &event.place)),
+                Kind::Redriven | Kind::Resent => sequence_in(event, "from sequence ")
+                    .is_some_and(|source| messages.iter().any(|it| it.sequence == source)),
+                _ => false,
+            };
+            // An event without a time stays behind the one before it.
+            at_ms = at_ms.max(event.at_ms);
+            if !is_repeated {
+                entries.push((at_ms, entry(message.sequence, event)));
+            }
+        }
+        for destination in &message.waiting {
+            for attempt in &destination.tries {
+                let title = match attempt.kind() {
+                    DeliveryTryKind::Unavailable => "Receiver unreachable",
+                    DeliveryTryKind::Sent => "Sent without an answer",
+                    DeliveryTryKind::Lost => "Consumer lost",
+                    // The history has the others.
+                    _ => continue,
+                };
+                let entry = Entry {
+                    sequence: message.sequence,
+                    at_ms: attempt.at_ms,
+                    title,
+                    tone: "warning",
+                    place: destination.name.clone(),
+                    reason: attempt.reason.clone(),
+                    next_sequence: 0,
+                };
+                entries.push((attempt.at_ms, entry));
+            }
+        }
+    }
+    entries.sort_by_key(|(at_ms, _)| *at_ms);
+    let mut entries: Vec<_> = entries.into_iter().map(|(_, entry)| entry).collect();
+    if entries.len() > FIRST_MAX + LAST_MAX {
+        let gap = entry(entries[FIRST_MAX].sequence, &MessageEvent::default());
+        entries.splice(FIRST_MAX..entries.len() - LAST_MAX, [gap]);
+    }
+    entries
+}
+
+fn sequence_in(event: &MessageEvent, prefix: &str) -> Option<u64> {
+    event.reason.strip_prefix(prefix)?.parse().ok()
+}
+
+fn entry(sequence: u64, event: &MessageEvent) -> Entry {
+    let (title, tone) = match event.kind() {
+        Kind::Unspecified => ("Further events are not shown", "neutral"),
+        Kind::Accepted => ("Accepted", "info"),
+        Kind::Completed => ("Stage completed", "ok"),
+        Kind::Retried => ("Attempt failed", "warning"),
+        Kind::Rejected => ("Rejected", "critical"),
+        Kind::Filtered => ("Filtered", "neutral"),
+        Kind::Lost => ("Worker lost", "warning"),
+        Kind::TimedOut => ("Lease expired", "warning"),
+        Kind::Deferred => ("Deferred", "neutral"),
+        Kind::Unavailable => ("Stage suspended", "warning"),
+        Kind::Expired => ("Deadline passed", "critical"),
+        Kind::Parked => ("Parked behind its key", "warning"),
+        Kind::DeliveryRetried => ("Delivery attempt failed", "warning"),
+        Kind::DeliveryRejected => ("Delivery rejected", "critical"),
+        Kind::DeliveryHeld => ("Delivery rejected and held", "critical"),
+        Kind::DeliveryRepeated => ("Acknowledged after repeats", "warning"),
+        Kind::Delivered => ("Delivered", "ok"),
+        Kind::Skipped => ("Skipped", "neutral"),
+        Kind::Noted => ("Note from the receiver", "info"),
+        Kind::Redriven => ("Redriven", "info"),
+        Kind::Resent => ("Resent", "info"),
+        Kind::Edited => ("Edited", "info"),
+        Kind::Corrected => ("Corrected by the producer", "info"),
+        Kind::GivenUp => ("Given up", "neutral"),
+        Kind::Discarded => ("Dead letter discarded", "neutral"),
+        Kind::Cancelled => ("Canceled", "neutral"),
+    };
+    let continues = matches!(
+        event.kind(),
+        Kind::Redriven | Kind::Resent | Kind::Corrected
+    );
+    let next = sequence_in(event, "as sequence ").filter(|_| continues);
+    Entry {
+        sequence,
+        at_ms: event.at_ms,
+        title,
+        tone,
+        place: event.place.clone(),
+        reason: match next {
+            Some(next) if next == sequence => "in place".to_owned(),
+            Some(_) => String::new(),
+            None => event.reason.clone(),
+        },
+        next_sequence: next.filter(|next| *next != sequence).unwrap_or(0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ordo_client::proto::{DeliveryTry, DestinationState};
+
+    use super::*;
+
+    fn message(sequence: u64, events: &[(Kind, u64, &str, &str)]) -> Message {
+        let event = |(kind, at_ms, place, reason): &(Kind, u64, &str, &str)| MessageEvent {
+            kind: (*kind).into(),
+            at_ms: *at_ms,
+            place: (*place).to_owned(),
+            reason: (*reason).to_owned(),
+        };
+        Message {
+            sequence,
+            events: events.iter().map(event).collect(),
+            ..Message::default()
+        }
+    }
+
+    #[test]
+    fn a_redrive_continues_the_history_without_repeating_it() {
+        let original = message(
+            17,
+            &[
+                (Kind::Accepted, 10, "", ""),
+                (Kind::Completed, 11, "parse", ""),
+                (Kind::Rejected, 12, "enrich", "as sequence 3"),
+                (Kind::Redriven, 20, "enrich", "as sequence 40"),
+            ],
+        );
+        let mut redrive = message(
+            40,
+            &[
+                (Kind::Accepted, 10, "", "as sequence 17"),
+                (Kind::Completed, 11, "parse", ""),
+                (Kind::Redriven, 20, "enrich", "from sequence 17"),
+                (Kind::Completed, 21, "enrich", ""),
+            ],
+        );
+        redrive.waiting.push(DestinationState {
+            name: "lab".to_owned(),
+            tries: vec![DeliveryTry {
+                kind: DeliveryTryKind::Unavailable.into(),
+                at_ms: 22,
+                reason: "refused".to_owned(),
+            }],
+            ..DestinationState::default()
+        });
+        let entries = of(&[original, redrive]);
+        let told = entries
+            .iter()
+            .map(|it| (it.sequence, it.title, &*it.place, it.next_sequence));
+        let expected = [
+            (17, "Accepted", "", 0),
+            (17, "Stage completed", "parse", 0),
+            (17, "Rejected", "enrich", 0),
+            (17, "Redriven", "enrich", 40),
+            (40, "Stage completed", "enrich", 0),
+            (40, "Receiver unreachable", "lab", 0),
+        ];
+        assert_eq!(told.collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn a_long_history_keeps_its_beginning_and_its_end() {
+        let events: Vec<_> = (1..=900).map(|at| (Kind::Retried, at, "", "")).collect();
+        let entries = of(&[message(1, &events)]);
+        let times: Vec<_> = entries.iter().map(|entry| entry.at_ms).collect();
+        assert_eq!(times[FIRST_MAX - 1..FIRST_MAX + 2], [100, 0, 501]);
+        assert_eq!(times.last(), Some(&900));
+    }
+}
