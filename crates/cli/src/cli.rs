@@ -9,9 +9,9 @@ use ordo_demo as demo;
 
 use crate::args::Global;
 use crate::commands::{
-    access, audit, backup, cancel, cert, cluster, completions, config, consume, context, delivery,
-    dlq, gateway, held, interface, manpages, message, order, produce, resend, resolve, restore,
-    serve, token, watch, why, work,
+    access, apply, audit, backup, cancel, cert, cluster, completions, config, consume, context,
+    delivery, dlq, gateway, held, interface, manpages, message, order, produce, resend, resolve,
+    restore, serve, token, watch, why, work,
 };
 
 /// What `--version` prints after the name. The number comes last, where scripts look for it; `-V` prints only that.
@@ -55,6 +55,8 @@ pub enum Command {
     /// Create, list, show and change interfaces.
     #[command(subcommand)]
     Interface(interface::Command),
+    /// Create, update and optionally delete interfaces to match a TOML or CSV file.
+    Apply(apply::Args),
     /// Send messages to an interface.
     Produce(produce::Args),
     /// Build one message from several items: begin an order, add items, finish it.
@@ -129,6 +131,7 @@ impl Cli {
             Command::Access(command) => return access::run(global, command).await,
             Command::Serve(args) => serve::run(args).await?,
             Command::Interface(command) => interface::run(global, command).await?,
+            Command::Apply(args) => apply::run(global, args).await?,
             Command::Produce(args) => produce::run(global, args).await?,
             Command::Order(command) => order::run(global, command).await?,
             Command::Work(args) => work::run(global, args).await?,

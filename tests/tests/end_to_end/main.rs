@@ -5,6 +5,7 @@
 mod bad_input;
 mod bench;
 mod cli;
+mod cli_apply;
 mod cli_decisions;
 mod cli_exec;
 mod cli_input;

@@ -1,5 +1,7 @@
 //! `ordo interface`.
 
+pub mod bulk;
+mod export;
 mod parts;
 mod release;
 mod settings;
@@ -8,8 +10,11 @@ mod update;
 use anyhow::{Result, bail};
 use ordo_client::proto::{FailureAction, FailurePolicy, InterfaceConfig};
 use ordo_client::{Admin, Reason};
+use ordo_model::changes::{self, Options, State};
 use serde_json::json;
 
+use self::bulk::Selection;
+use self::export::Export;
 use self::parts::Part;
 use self::release::Release;
 use self::settings::Settings;
@@ -27,19 +32,21 @@ pub enum Command {
     List(List),
     /// Show an interface's configuration and state.
     Show(Name),
+    /// Print the settings of interfaces as a file for `ordo apply`.
+    Export(Export),
     /// Change an interface's settings. Settings that are not given keep their values.
     Update(Box<Update>),
     /// Stop accepting messages and assigning work. Released messages are still delivered.
-    Pause(Name),
+    Pause(Selection),
     /// Resume a paused or draining interface.
-    Resume(Name),
+    Resume(Selection),
     /// End the hold that a restore puts on the ingest and the delivery of every interface.
     ///
     /// Release delivery once the consumers have reconnected and `ordo delivery received` has been run for receivers
     /// without a position. Release ingest once the senders are ready to resend. A pause or a drain stays as it is.
     Release(Release),
     /// Stop accepting messages, and finish processing and delivering those already accepted.
-    Drain(Name),
+    Drain(Selection),
     /// Delete an interface that is drained and has no dead letters. Its name can then be reused.
     Delete(Delete),
     /// Count the retained sequences by outcome for each destination, and verify that none is missing.
@@ -107,31 +114,20 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
         }
         Command::Update(update) => update.run(&admin, output).await,
         Command::Release(release) => release.run(&admin, output).await,
-        Command::Pause(Name { name }) => {
-            output.card(&with_state(&admin, name, State::Paused).await?)
-        }
-        Command::Resume(Name { name }) => {
-            output.card(&with_state(&admin, name, State::Open).await?)
-        }
-        Command::Drain(Name { name }) => {
-            output.card(&with_state(&admin, name, State::Draining).await?)
-        }
+        Command::Export(export) => export.run(&admin).await,
+        Command::Pause(selection) => set_state(&admin, output, &selection, State::Paused).await,
+        Command::Resume(selection) => set_state(&admin, output, &selection, State::Open).await,
+        Command::Drain(selection) => set_state(&admin, output, &selection, State::Draining).await,
         Command::Delete(Delete { name, discard }) => {
             let interface = admin.get_interface(&name).await?;
-            let config = interface.config.unwrap_or_default();
-            let is_open = !config.draining && !config.paused;
-            // One that is empty at the moment would go with its history, though its clients are at work.
-            if !discard && is_open && interface.last_sequence > 0 {
+            if !discard && changes::is_in_use(&interface) {
                 let text = format!(
                     "{name:?} still accepts messages; run `ordo interface drain {name}` first, or add --discard"
                 );
                 bail!(Conflict(text));
             }
             admin.delete_interface(&name, discard).await?;
-            let checkpoints = interface.destinations.iter().map(|there| there.checkpoint);
-            let undelivered = interface
-                .last_sequence
-                .saturating_sub(checkpoints.min().unwrap_or(0));
+            let undelivered = changes::undelivered(&interface);
             if discard && undelivered + interface.dead_letters > 0 {
                 output.remark(&format!(
                     "discarded {undelivered} undelivered messages and {} dead letters",
@@ -144,27 +140,34 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
     }
 }
 
-/// What an interface takes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
-    Open,
-    Paused,
-    Draining,
+async fn set_state(
+    admin: &Admin,
+    output: Output,
+    selection: &Selection,
+    state: State,
+) -> Result<()> {
+    if let Some(name) = selection.single() {
+        return output.card(&with_state(admin, name, state).await?);
+    }
+    let edit = |config: &mut InterfaceConfig| {
+        state.set(config);
+        Ok(())
+    };
+    selection
+        .edit(admin, output, &Options::default(), edit)
+        .await
 }
 
-async fn with_state(admin: &Admin, name: String, state: State) -> Result<Interface> {
-    let current = admin.get_interface(&name).await?;
+async fn with_state(admin: &Admin, name: &str, state: State) -> Result<Interface> {
+    let current = admin.get_interface(name).await?;
     let before = current.config.clone().unwrap_or_default();
-    let config = InterfaceConfig {
-        paused: state == State::Paused,
-        draining: state == State::Draining,
-        ..before.clone()
-    };
+    let mut config = before.clone();
+    state.set(&mut config);
     if config == before {
         return Ok(current.into());
     }
     let updated = admin
-        .update_interface(&name, current.config_version, config)
+        .update_interface(name, current.config_version, config)
         .await?;
     match state {
         State::Paused if before.draining => {

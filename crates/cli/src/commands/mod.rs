@@ -12,6 +12,7 @@ use crate::output;
 pub use ordo_model::now_ms;
 
 pub mod access;
+pub mod apply;
 pub mod audit;
 pub mod backup;
 pub mod cancel;

@@ -2,94 +2,9 @@
 
 use std::marker::PhantomData;
 
-use ordo_client::proto::{DestinationConfig, StageConfig};
-use ordo_wire::units;
+pub use ordo_model::settings::Part;
 
 use crate::exit::{Conflict, NotFound, UsageError};
-use crate::values;
-
-/// The value that gives a setting its default again.
-const DEFAULT: &str = "default";
-
-/// A stage or a destination.
-pub trait Part: Clone + Default {
-    /// Its noun.
-    const KIND: &'static str;
-    /// Creates one with default settings.
-    fn named(name: String) -> Self;
-    fn name(&self) -> &str;
-    /// Changes one setting.
-    fn set(&mut self, key: &str, value: &str) -> Result<(), String>;
-}
-
-impl Part for StageConfig {
-    const KIND: &'static str = "stage";
-
-    fn named(name: String) -> Self {
-        Self {
-            name,
-            ..Self::default()
-        }
-    }
-
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
-        match key {
-            "max_attempts" => self.max_attempts = number(key, value, 1)?,
-            "max_losses" => self.max_losses = number(key, value, 1)?,
-            "lease_ms" => self.lease_ms = milliseconds(key, value, 1)?,
-            "backoff_ms" => self.backoff_ms = milliseconds(key, value, 1)?,
-            "backoff_ms_max" => self.backoff_ms_max = milliseconds(key, value, 1)?,
-            "work_ms_max" => self.work_ms_max = milliseconds(key, value, 0)?,
-            "deadline_ms" => self.deadline_ms = milliseconds(key, value, 1)?,
-            "pause_ms_max" => self.pause_ms_max = milliseconds(key, value, 1)?,
-            _ => {
-                return Err(unknown_key(
-                    key,
-                    "max_attempts, max_losses, lease_ms, backoff_ms, backoff_ms_max, work_ms_max, deadline_ms, \
-                     pause_ms_max",
-                ));
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Part for DestinationConfig {
-    const KIND: &'static str = "destination";
-
-    fn named(name: String) -> Self {
-        Self {
-            name,
-            ..Self::default()
-        }
-    }
-
-    fn name(&self) -> &str {
-        &self.name
-    }
-
-    fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
-        match key {
-            "max_attempts" => self.max_attempts = number(key, value, 1)?,
-            "max_in_flight" => self.max_in_flight = number(key, value, 1)?,
-            "on_failure" if value == DEFAULT => self.on_failure = Some(values::on_failure("skip")?),
-            "on_failure" => self.on_failure = Some(values::on_failure(value)?),
-            "max_losses" => self.max_losses = Some(number(key, value, 0)?),
-            "halt_after_failures" => self.halt_after_failures = Some(number(key, value, 0)?),
-            _ => {
-                return Err(unknown_key(
-                    key,
-                    "max_attempts, max_in_flight, on_failure, max_losses, halt_after_failures",
-                ));
-            }
-        }
-        Ok(())
-    }
-}
 
 /// `NAME[,KEY=VALUE…]`: a part's name and the valid settings that were given for it.
 #[derive(Clone, Debug)]
@@ -165,6 +80,23 @@ pub fn configure<T: Part>(list: &mut Vec<T>, specs: &[Spec<T>]) -> Result<(), Us
     Ok(())
 }
 
+/// Fails if `specs` all have settings and `list` lacks one of them, so that [`configure`] would replace the list.
+pub fn check_exist<T: Part>(list: &[T], specs: &[Spec<T>]) -> Result<(), NotFound> {
+    if specs.iter().any(|spec| spec.settings.is_empty()) {
+        return Ok(());
+    }
+    match specs
+        .iter()
+        .find(|spec| position(list, &spec.name).is_none())
+    {
+        Some(Spec { name, .. }) => Err(NotFound(format!(
+            "the interface has no {0} {name:?}; use --add-{0} to add it",
+            T::KIND
+        ))),
+        None => Ok(()),
+    }
+}
+
 /// Appends new parts, then removes existing ones.
 pub fn add_and_remove<T: Part>(
     list: &mut Vec<T>,
@@ -203,43 +135,14 @@ fn position<T: Part>(list: &[T], name: &str) -> Option<usize> {
     list.iter().position(|part| part.name() == name)
 }
 
-/// A node reads 0 as the default.
-fn number(key: &str, value: &str, least: u32) -> Result<u32, String> {
-    match value.parse() {
-        Ok(number) if number >= least => Ok(number),
-        _ if value == DEFAULT => Ok(0),
-        _ => Err(format!(
-            "{key} is {value:?}; allowed: a number from {least} to {}",
-            u32::MAX
-        )),
-    }
-}
-
-/// Parses a number of milliseconds, or a time span with its unit.
-fn milliseconds<T: TryFrom<u64> + Default>(
-    key: &str,
-    value: &str,
-    least: u64,
-) -> Result<T, String> {
-    if value == DEFAULT {
-        return Ok(T::default());
-    }
-    match units::milliseconds(value).map_err(|error| format!("{key}: {error}"))? {
-        ms if ms < least => Err(format!("{key} is {value:?}; allowed: at least {least} ms")),
-        ms => T::try_from(ms)
-            .map_err(|_| format!("{key} is {value:?}; allowed: at most {} ms", u32::MAX)),
-    }
-}
-
-fn unknown_key(key: &str, allowed: &str) -> String {
-    format!("unknown setting {key:?}; allowed: {allowed}")
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
+    use ordo_client::proto::{DestinationConfig, StageConfig};
+
     use super::*;
+    use crate::values;
 
     fn configured<T: Part>(mut list: Vec<T>, specs: &[&str]) -> Vec<T> {
         let specs: Vec<_> = specs

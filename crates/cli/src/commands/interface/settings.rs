@@ -1,5 +1,7 @@
 //! Options that `create` and `update` share.
 
+use std::time::Duration;
+
 use anyhow::{Result, bail};
 use ordo_client::proto::{self, FailureAction};
 
@@ -78,6 +80,10 @@ pub struct Settings {
     /// messages accepted from now on. Default: false.
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     index_ids: Option<bool>,
+    /// Report the interface as silent if it accepts no message for this long, from 1s to 366d, such as 30m. The alarm
+    /// is off while the interface is paused, draining or held after a restore. Default: 0 (no alarm).
+    #[arg(long, value_name = "TIME", value_parser = values::span)]
+    expect_every: Option<Duration>,
 }
 
 impl Settings {
@@ -101,6 +107,13 @@ impl Settings {
         set(&mut config.keep_payload_hours, self.keep_payload);
         set(&mut config.keep_record_hours, self.keep_records);
         set(&mut config.index_message_ids, self.index_ids);
+        if let Some(time) = self.expect_every {
+            let ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+            // A node sends no value for 0, and an unchanged configuration must stay equal to the one that it sent.
+            if ms != config.silence_ms() {
+                config.silence_ms = Some(ms);
+            }
+        }
         if !self.indexed_headers.is_empty() {
             config.indexed_headers.clone_from(&self.indexed_headers);
         }
@@ -114,6 +127,15 @@ impl Settings {
             config.payload_bytes_max = bytes;
         }
         Ok(())
+    }
+
+    /// Fails if settings are given for a stage or a destination that the configuration lacks.
+    pub fn check_parts_exist(&self, config: &proto::InterfaceConfig) -> Result<()> {
+        parts::check_exist(&config.stages, &self.stages)?;
+        Ok(parts::check_exist(
+            &config.destinations,
+            &self.destinations,
+        )?)
     }
 
     /// Says on standard error where a given setting has no effect in the resulting configuration.

@@ -5,7 +5,9 @@ use ordo_client::proto::{
     DestinationConfig, FailureAction, InterfaceConfig, StageConfig, UpdateInterfaceRequest,
 };
 use ordo_client::{Admin, CallError, Reason};
+use ordo_model::changes::Options;
 
+use super::bulk::Selection;
 use super::parts::{self, Spec};
 use super::settings::Settings;
 use crate::args;
@@ -18,12 +20,13 @@ use crate::views::Interface;
     after_help = "If every --stage option names an existing stage and has at least one KEY=VALUE, only those \
                   stages change. Otherwise the options replace the list of stages, in the given order, and removed \
                   stages are printed. The same applies to --destination. A stage or destination that remains keeps \
-                  the settings that are not given.\n\n\
+                  the settings that are not given. With --prefix or --all, options that all have a KEY=VALUE never \
+                  replace a list: an interface that lacks one of the names is reported as a failure.\n\n\
                   The defaults above apply on create. On update, an omitted option keeps its current value."
 )]
 pub struct Update {
-    /// The interface's name.
-    name: String,
+    #[command(flatten)]
+    selection: Selection,
     #[command(flatten)]
     pub(super) settings: Settings,
     /// Add a stage after the existing ones.
@@ -58,14 +61,17 @@ pub struct Update {
     #[arg(long)]
     release_held: bool,
     /// Apply the change only if the configuration is still at this version.
-    #[arg(long, value_name = "VERSION")]
+    #[arg(long, value_name = "VERSION", conflicts_with_all = ["prefix", "all", "dry_run"])]
     config_version: Option<u64>,
 }
 
 impl Update {
     /// Changes the configuration, and says what that has removed.
     pub async fn run(self, admin: &Admin, output: Output) -> Result<()> {
-        let current = admin.get_interface(&self.name).await?;
+        let Some(name) = self.selection.single() else {
+            return self.run_planned(admin, output).await;
+        };
+        let current = admin.get_interface(name).await?;
         let before = current.config.clone().unwrap_or_default();
         let config = self.changed(before.clone())?;
         let removed = parts::missing(&before.destinations, &config.destinations);
@@ -79,14 +85,14 @@ impl Update {
             return output.card(&Interface::from(current));
         }
         let request = UpdateInterfaceRequest {
-            name: self.name.clone(),
+            name: name.to_owned(),
             config_version: self.config_version.unwrap_or(current.config_version),
             config: Some(config.clone()),
             release_held: self.release_held,
             discard: self.discard,
         };
         let updated = admin.update_interface_with(request).await;
-        let updated = updated.map_err(|error| self.explained(error, &before, &config))?;
+        let updated = updated.map_err(|error| self.explained(name, error, &before, &config))?;
         for name in parts::missing(&before.stages, &config.stages) {
             output.remark(&format!("removed stage {name}"))?;
         }
@@ -114,6 +120,27 @@ impl Update {
         self.settings.note_limits(&config);
         self.note_key_holds(&before, &config);
         output.card(&Interface::from(updated))
+    }
+
+    /// Updates many interfaces, or previews an update.
+    async fn run_planned(&self, admin: &Admin, output: Output) -> Result<()> {
+        let options = Options {
+            discard: self.discard,
+            release_held: self.release_held,
+            ..Options::default()
+        };
+        let edit = |config: &mut InterfaceConfig| {
+            if self.selection.is_many() {
+                self.settings
+                    .check_parts_exist(config)
+                    .map_err(|error| error.to_string())?;
+            }
+            *config = self
+                .changed(config.clone())
+                .map_err(|error| error.to_string())?;
+            Ok(())
+        };
+        self.selection.edit(admin, output, &options, edit).await
     }
 
     fn changed(&self, mut config: InterfaceConfig) -> Result<InterfaceConfig> {
@@ -147,11 +174,11 @@ impl Update {
     /// Adds to a refusal what the update would have removed, and the option that allows it.
     fn explained(
         &self,
+        name: &str,
         error: CallError,
         before: &InterfaceConfig,
         after: &InterfaceConfig,
     ) -> anyhow::Error {
-        let name = &self.name;
         let stages = parts::missing(&before.stages, &after.stages).join(", ");
         let destinations = parts::missing(&before.destinations, &after.destinations).join(", ");
         let hint = match error.refusal().reason {

@@ -1,0 +1,167 @@
+//! `ordo apply`.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Result, bail};
+use ordo_model::changes::{Options, Plan};
+use ordo_model::counted;
+use ordo_model::declarations::{self, Declaration, Format};
+
+use super::interface::bulk;
+use crate::args::{self, Global};
+use crate::exit::UsageError;
+use crate::input;
+use crate::output::{self, Output};
+
+const AFTER_HELP: &str = r#"A TOML file has templates for shared settings, and interfaces:
+
+  [template.lab]
+  stages = ["validate", { name = "enrich", max_attempts = 5 }]
+  destinations = ["lis"]
+  expect_every = "30m"
+
+  [[interface]]
+  name = "lab/north"
+  template = "lab"
+  destination.lis.max_in_flight = 1
+
+A CSV file has a `name` column and one column for each setting. An empty cell means the default:
+
+  name,stages,destinations,expect_every,stage.enrich.max_attempts
+  lab/north,validate enrich,lis,30m,5
+
+The settings are the options of `ordo interface create`: stages, destinations, expect_every, on_failure, halt_after_failures, hold_key, window, backlog, dedup_messages, payload_max, dead_letters_max, dead_letter_bytes_max, keep_payload, keep_records, index_headers, index_ids, stage.NAME.KEY and destination.NAME.KEY. A setting that is not named gets its default; hold_key does not change the default of a destination's on_failure. `paused` and `draining` change only if the file names them.
+
+Nothing is changed if the file has an error, or if the cluster would refuse one of the changes."#;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = AFTER_HELP)]
+pub struct Args {
+    /// The file that declares the interfaces, or `-` for standard input.
+    file: PathBuf,
+    /// The file's format. Default: csv for names that end in .csv, .tsv or .txt, otherwise toml.
+    #[arg(long, value_enum)]
+    format: Option<FileFormat>,
+    /// Show what would change and what the cluster would refuse, without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+    /// Only validate the file and print its interfaces. This needs no cluster.
+    #[arg(long, conflicts_with_all = ["dry_run", "prune", "discard", "release_held"])]
+    check: bool,
+    /// The file is responsible only for names that start with this prefix: other names in it are errors, and --prune
+    /// deletes no others.
+    #[arg(long, value_parser = args::not_blank)]
+    prefix: Option<String>,
+    /// Delete the interfaces that the file does not declare. Those that have had messages must be drained.
+    #[arg(long)]
+    prune: bool,
+    /// Delete interfaces and remove destinations even if they have undelivered messages or dead letters. Those are
+    /// lost.
+    #[arg(long)]
+    discard: bool,
+    /// Allow changes that release messages which are held for an operator.
+    #[arg(long)]
+    release_held: bool,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub enum FileFormat {
+    Toml,
+    Csv,
+}
+
+impl From<FileFormat> for Format {
+    fn from(format: FileFormat) -> Self {
+        match format {
+            FileFormat::Toml => Self::Toml,
+            FileFormat::Csv => Self::Csv,
+        }
+    }
+}
+
+pub async fn run(global: &Global, args: Args) -> Result<()> {
+    let output = Output::new(global.output);
+    let declared = args.read()?;
+    if args.check {
+        return output.rows(&declared, "the file declares no interfaces");
+    }
+    let options = Options {
+        prefix: args.prefix.unwrap_or_default(),
+        prune: args.prune,
+        discard: args.discard,
+        release_held: args.release_held,
+    };
+    let admin = global.admin()?;
+    let current = admin.all_interfaces(&options.prefix).await?;
+    let plan = Plan::declared(declared, current, &options);
+    let mut report = plan.check(&admin).await?;
+    if !args.dry_run && report.failures.is_empty() {
+        report = bulk::execute(&admin, &plan).await?;
+    }
+    bulk::show(output, &report)?;
+    if report.undeclared > 0 {
+        output::note(&format!(
+            "note: the file does not declare {} of the cluster; only --prune deletes interfaces",
+            counted(report.undeclared, "interface")
+        ));
+    }
+    Ok(())
+}
+
+impl Args {
+    fn read(&self) -> Result<Vec<Declaration>> {
+        let name = match self.file == Path::new("-") {
+            true => "standard input".to_owned(),
+            false => self.file.display().to_string(),
+        };
+        let bytes = input::payload(&self.file)?;
+        let known = self
+            .format
+            .map(Format::from)
+            .or_else(|| format_of(&self.file));
+        let prefix = self.prefix.as_deref().unwrap_or_default();
+        let file = declarations::read(&bytes, known.unwrap_or(Format::Toml), prefix).map_err(
+            |errors| {
+                let assumed = known.map_or(" (read as TOML; use --format csv for CSV)", |_| "");
+                UsageError(format!("{name}{assumed}: {errors}"))
+            },
+        )?;
+        if file.ignored_rows > 0 {
+            let rows = counted(file.ignored_rows as u64, "row");
+            output::note(&format!("note: ignored {rows} above the header"));
+        }
+        if self.prune && file.interfaces.is_empty() {
+            bail!(UsageError(format!(
+                "{name} declares no interfaces, so --prune would delete all; nothing was changed"
+            )));
+        }
+        Ok(file.interfaces)
+    }
+}
+
+fn format_of(path: &Path) -> Option<Format> {
+    match path.extension()?.to_str()?.to_ascii_lowercase().as_str() {
+        "toml" => Some(Format::Toml),
+        "csv" | "tsv" | "txt" => Some(Format::Csv),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    #[test]
+    fn the_examples_in_the_help_declare_the_same_stages() {
+        let paragraphs: Vec<&str> = AFTER_HELP.split("\n\n").collect();
+        let read = |text: &str, format| {
+            let mut file = declarations::read(text.as_bytes(), format, "").unwrap();
+            file.interfaces.remove(0).config
+        };
+        let toml = read(&paragraphs[1..3].join("\n"), Format::Toml);
+        assert_eq!(toml.stages[1].max_attempts, 5);
+        assert_eq!(toml.stages, read(paragraphs[4], Format::Csv).stages);
+    }
+}

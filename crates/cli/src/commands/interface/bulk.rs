@@ -1,0 +1,120 @@
+//! Changes to many interfaces: how they are selected, and how the outcome is shown.
+
+use anyhow::{Result, bail};
+use clap::ArgGroup;
+use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use ordo_client::proto::{Interface, InterfaceConfig};
+use ordo_client::{Admin, CallError, Reason, Refusal};
+use ordo_model::changes::{Options, Plan, Report};
+use ordo_model::counted;
+use ordo_wire::status::Failure;
+
+use crate::args;
+use crate::exit::NotFound;
+use crate::output::Output;
+
+// The interfaces that a command changes.
+#[derive(Debug, clap::Args)]
+#[command(group(ArgGroup::new("interfaces").required(true).args(["name", "prefix", "all"])))]
+pub struct Selection {
+    /// The interface's name.
+    name: Option<String>,
+    /// Change the interfaces whose names start with this prefix.
+    #[arg(long, value_parser = args::not_blank)]
+    prefix: Option<String>,
+    /// Change all interfaces.
+    #[arg(long)]
+    all: bool,
+    /// Show what would change and what the cluster would refuse, without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Selection {
+    /// The name, if one interface is to be changed now.
+    pub fn single(&self) -> Option<&str> {
+        self.name.as_deref().filter(|_| !self.dry_run)
+    }
+
+    pub fn is_many(&self) -> bool {
+        self.all || self.prefix.is_some()
+    }
+
+    /// Makes or previews the same edit for each selected interface.
+    pub async fn edit(
+        &self,
+        admin: &Admin,
+        output: Output,
+        options: &Options,
+        edit: impl Fn(&mut InterfaceConfig) -> Result<(), String>,
+    ) -> Result<()> {
+        let current = match &self.name {
+            Some(name) => vec![admin.get_interface(name).await?],
+            None => with_prefix(admin, self.prefix.as_deref()).await?,
+        };
+        let plan = Plan::edited(current, options, edit);
+        let report = match self.dry_run {
+            true => plan.check(admin).await?,
+            false => execute(admin, &plan).await?,
+        };
+        show(output, &report)
+    }
+}
+
+/// All interfaces, or those with a prefix, of which there must be one.
+pub async fn with_prefix(admin: &Admin, prefix: Option<&str>) -> Result<Vec<Interface>> {
+    let interfaces = admin.all_interfaces(prefix.unwrap_or_default()).await?;
+    if let Some(prefix) = prefix.filter(|_| interfaces.is_empty()) {
+        bail!(NotFound(format!(
+            "no interface name starts with {prefix:?}"
+        )));
+    }
+    Ok(interfaces)
+}
+
+/// Executes a plan, and meanwhile draws its progress if standard error is a terminal.
+pub async fn execute(admin: &Admin, plan: &Plan) -> Result<Report> {
+    let style = ProgressStyle::with_template("changing interfaces {wide_bar} {pos}/{len}  {eta}");
+    let bar = ProgressBar::new(plan.changes() as u64)
+        .with_style(style.expect("the template is well formed"))
+        .with_finish(ProgressFinish::AndClear);
+    bar.tick();
+    Ok(plan.execute(admin, &|done| bar.inc(done as u64)).await?)
+}
+
+/// Prints a report, and fails if one of its changes did. If none was made, the first failure decides the exit status.
+pub fn show(output: Output, report: &Report) -> Result<()> {
+    let printed = output.done(&report.text(), report);
+    let Some(first) = report.failures.first() else {
+        return printed;
+    };
+    let has = |reason: Reason| {
+        report
+            .failures
+            .iter()
+            .any(|it| it.reason == reason.as_str_name())
+    };
+    let hints = [
+        (
+            Reason::NotDrained,
+            "; `ordo interface drain` empties an interface, and --discard drops what a deleted interface or a removed destination has",
+        ),
+        (
+            Reason::Held,
+            "; resolve the held messages (`ordo held`), or add --release-held",
+        ),
+    ];
+    let hints: String = hints
+        .into_iter()
+        .filter(|(reason, _)| has(*reason))
+        .map(|(_, hint)| hint)
+        .collect();
+    let failed = counted(report.failed, "change");
+    if !report.dry_run && (!report.groups.is_empty() || has(Reason::OutcomeUnknown)) {
+        bail!("{failed} did not succeed, and any others were made{hints}");
+    }
+    let reason = Reason::from_str_name(&first.reason).unwrap_or(Reason::Unspecified);
+    let text = format!("nothing was changed: {failed} cannot be made{hints}");
+    let refusal = Refusal::from(Failure::new(reason, text).to_status());
+    Err(CallError::Refused(Box::new(refusal)).into())
+}

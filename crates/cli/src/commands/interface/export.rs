@@ -1,0 +1,31 @@
+//! `ordo interface export`.
+
+use anyhow::Result;
+use ordo_client::Admin;
+use ordo_model::declarations;
+
+use super::bulk;
+use crate::commands::apply::FileFormat;
+use crate::{args, output};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Only settings that differ from their defaults are written, so `paused` and `draining` appear only \
+                  where they are true. In TOML, interfaces with equal settings share a template. --output does not \
+                  apply."
+)]
+pub struct Export {
+    /// Export only the interfaces whose names start with this prefix.
+    #[arg(long, value_parser = args::not_blank)]
+    prefix: Option<String>,
+    /// The file's format.
+    #[arg(long, value_enum, default_value = "toml")]
+    format: FileFormat,
+}
+
+impl Export {
+    pub async fn run(self, admin: &Admin) -> Result<()> {
+        let interfaces = bulk::with_prefix(admin, self.prefix.as_deref()).await?;
+        output::line(declarations::export(&interfaces, self.format.into()).trim_end())
+    }
+}
