@@ -11,6 +11,7 @@ mod extras;
 mod held_keys;
 mod kept_bodies;
 mod known;
+mod letter_groups;
 mod letter_ids;
 mod orders;
 mod reentered;
@@ -32,6 +33,9 @@ pub use details::{Details, GivenUp};
 pub use extras::InterfaceExtras;
 pub use held_keys::HeldKey;
 pub use kept_bodies::KeptBody;
+pub use letter_groups::{
+    LetterGroup, LetterGroupId, LetterGroupKey, LetterPlace, normalize as normalize_reason,
+};
 pub use orders::{Order, OrderItem, OrderRow};
 pub use restored::{Branch, Receiver, ReceiverAhead, Restored};
 pub use slot::{FailCause, Slot, Status};
@@ -228,6 +232,12 @@ impl Interface {
             rare: ExtrasParts::default(),
             dirty: Dirty::default(),
         }
+    }
+
+    /// The parts of the search index that have rows, by their first hours.
+    #[must_use]
+    pub fn index_hours(&self) -> Vec<u32> {
+        self.term_hours.to_vec().iter().map(|it| it.hour).collect()
     }
 
     /// The last sequence that every destination is done with.

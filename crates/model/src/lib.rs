@@ -2,11 +2,15 @@
 //! see them. The names of the fields are an interface: scripts read them.
 
 pub mod access;
+pub mod activity;
+pub mod attention;
 pub mod audit;
 pub mod audit_cursor;
 pub mod changes;
+pub mod clients;
 pub mod cluster;
 pub mod dead_letter;
+pub mod dead_letters;
 pub mod declarations;
 pub mod destination;
 pub mod explanation;
@@ -14,7 +18,11 @@ pub mod held;
 pub mod interface;
 pub mod message;
 pub mod order;
+pub mod pipeline;
+pub mod query;
 pub mod restored;
+pub mod resume;
+pub mod search;
 pub mod settings;
 mod text;
 pub mod watch;

@@ -2,6 +2,7 @@
 
 pub mod bulk;
 mod export;
+mod list;
 mod parts;
 mod release;
 mod settings;
@@ -15,6 +16,7 @@ use serde_json::json;
 
 use self::bulk::Selection;
 use self::export::Export;
+use self::list::List;
 use self::parts::Part;
 use self::release::Release;
 use self::settings::Settings;
@@ -22,14 +24,14 @@ use self::update::Update;
 use crate::args::Global;
 use crate::exit::Conflict;
 use crate::output::{self, Output};
-use crate::views::{Account, Interface, InterfaceRow};
+use crate::views::{Account, Interface};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
     /// Create an interface.
     Create(Box<Create>),
-    /// List interfaces.
-    List(List),
+    /// List interfaces, optionally filtered and sorted.
+    List(Box<List>),
     /// Show an interface's configuration and state.
     Show(Name),
     /// Print the settings of interfaces as a file for `ordo apply`.
@@ -67,13 +69,6 @@ pub struct Create {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct List {
-    /// List only interfaces whose names start with this prefix.
-    #[arg(default_value = "")]
-    prefix: String,
-}
-
-#[derive(Debug, clap::Args)]
 pub struct Name {
     /// The interface's name.
     name: String,
@@ -93,14 +88,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
     let output = Output::new(global.output);
     match command {
         Command::Create(args) => output.card(&create(&admin, *args).await?),
-        Command::List(list) => {
-            let interfaces = admin.all_interfaces(&list.prefix).await?;
-            let rows: Vec<_> = interfaces
-                .into_iter()
-                .map(|wire| InterfaceRow(wire.into()))
-                .collect();
-            output.rows(&rows, "no interfaces")
-        }
+        Command::List(list) => list.run(&admin, output).await,
         Command::Show(show) => {
             let interface = admin.get_interface(&show.name).await?;
             output.card(&Interface::from(interface))

@@ -17,12 +17,14 @@ pub mod audit;
 pub mod backup;
 pub mod cancel;
 pub mod cert;
+pub mod clients;
 pub mod cluster;
 pub mod completions;
 pub mod config;
 pub mod consume;
 pub mod context;
 pub mod delivery;
+pub mod dev;
 pub mod dlq;
 pub mod exec;
 pub mod gateway;
@@ -36,6 +38,7 @@ pub mod resend;
 pub mod resolve;
 pub mod restore;
 pub mod serve;
+pub mod status;
 pub mod token;
 pub mod watch;
 pub mod why;
@@ -58,6 +61,19 @@ pub fn needs_reader(action: &str) -> anyhow::Error {
     );
     let refusal = Refusal::from(Failure::new(Reason::PermissionDenied, text).to_status());
     CallError::Refused(Box::new(refusal)).into()
+}
+
+/// Fails if no interface has a prefix, which is then probably mistyped. An empty prefix stands for all.
+pub async fn require_interfaces(admin: &Admin, prefix: &str) -> anyhow::Result<()> {
+    let request = ListInterfacesRequest {
+        prefix: prefix.to_owned(),
+        limit: 1,
+        ..ListInterfacesRequest::default()
+    };
+    if prefix.is_empty() || !admin.list_interfaces(request).await?.interfaces.is_empty() {
+        return Ok(());
+    }
+    Err(crate::exit::NotFound(format!("no interface name starts with {prefix:?}")).into())
 }
 
 /// Returns true if a node and this client do not accept each other's TLS settings. Streams would retry that silently.

@@ -24,9 +24,18 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
     (&[Consumer, Operator], "ResumeDelivery"),
     (&[Producer, Operator], "SetProducerSequence"),
     (&[Producer, Reader], "ListItems"),
+    (&[Reader], "ReadMessage"),
+    (
+        &[Viewer, Reader, Operator],
+        "SummarizeDeadLetters SearchDeadLetters SearchMessages AccountForInterfaces",
+    ),
     (
         &[Producer, Viewer, Reader, Operator],
         "Watch ListOrders GetProducerSequence",
+    ),
+    (
+        &[Viewer, Reader, Operator],
+        "ListProblems QueryInterfaces ListClients GetPipeline GetActivity",
     ),
     (&ROLES, "GetInterface ListInterfaces GetClusterStatus"),
     (
@@ -241,11 +250,27 @@ async fn no_role_reaches_or_learns_of_an_interface_outside_its_scope() {
                         .unwrap()
                         .interfaces
                         .len(),
+                    // An empty response has no bytes.
+                    "SummarizeDeadLetters"
+                    | "SearchDeadLetters"
+                    | "SearchMessages"
+                    | "AccountForInterfaces" => response.len(),
                     "ListHeld" => v1::ListHeldResponse::decode(response).unwrap().held.len(),
                     "ListAuditRows" => v1::ListAuditRowsResponse::decode(response)
                         .unwrap()
                         .rows
                         .len(),
+                    "ListProblems" => {
+                        let response = v1::ListProblemsResponse::decode(response).unwrap();
+                        (response.total + response.totals.unwrap().interfaces) as usize
+                    }
+                    "QueryInterfaces" => {
+                        v1::QueryInterfacesResponse::decode(response).unwrap().total as usize
+                    }
+                    // Consumers are counted by their subscriptions within the scope.
+                    "ListClients" => {
+                        v1::ListClientsResponse::decode(response).unwrap().consumers as usize
+                    }
                     // Any role needs it to find the leader.
                     "GetClusterStatus" => 0,
                     _ => panic!("{call} was served"),
