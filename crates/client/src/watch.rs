@@ -61,15 +61,30 @@ impl Watch {
     /// it, or a refusal of the credentials. The text of the first two names the cursor to start a new watch from.
     pub async fn next(&mut self) -> Result<WatchEvent, CallError> {
         loop {
+            if let Some(event) = self.advance().await? {
+                return Ok(event);
+            }
+        }
+    }
+
+    /// Like [`Watch::next`], but returns `None` when a node reports that nothing of interest has happened, which it does
+    /// once a second. The [cursor](Self::cursor) may have moved then.
+    ///
+    /// # Errors
+    /// See [`Watch::next`].
+    pub async fn advance(&mut self) -> Result<Option<WatchEvent>, CallError> {
+        loop {
             if let Some(event) = self.events.pop_front() {
                 match self.events.is_empty() {
                     true => self.returned.clone_from(&self.received),
                     false => self.returned.clone_from(&event.cursor),
                 }
-                return Ok(event);
+                return Ok(Some(event));
             }
-            let Err(refusal) = self.receive().await else {
-                continue;
+            let refusal = match self.receive().await {
+                Ok(()) if self.events.is_empty() => return Ok(None),
+                Ok(()) => continue,
+                Err(refusal) => refusal,
             };
             if !refusal.is_transient() {
                 return Err(CallError::Refused(Box::new(refusal)));
