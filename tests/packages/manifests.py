@@ -43,7 +43,7 @@ class Case(unittest.TestCase):
 
 class Debian(Case):
     def test_the_units_are_valid_and_sandboxed(self):
-        for name in "ordo.service", "ordo-gateway.service":
+        for name in "ordo.service", "ordo-gateway.service", "ordo-web.service":
             unit = self.work / name
             # systemd-analyze looks for the program.
             unit.write_text((CLUSTER / "debian" / name).read_text().replace("/usr/bin/ordo", ORDO))
@@ -54,6 +54,8 @@ class Debian(Case):
     def test_the_configurations_are_valid(self):
         self.assertEqual(node_settings(CLUSTER / "debian/node.toml", {})["data_dir"], "/var/lib/ordo")
         run(ORDO, "gateway", "check", "--config", CLUSTER / "debian/gateway.toml", env={})
+        for file in "debian/web.toml", "web.toml":
+            run(ORDO, "web", "--check", "--config", CLUSTER / file, env={})
 
 
 class Container(Case):

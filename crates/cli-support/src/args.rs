@@ -71,7 +71,7 @@ pub struct Global {
     )]
     pub actor: String,
     /// Log filter, such as `info` or `warn,ordo_node=debug`. Logs go to standard error. The default level is `info` for
-    /// `serve` and `gateway`, and `error` for other commands.
+    /// `serve`, `gateway` and `web`, and `error` for other commands.
     #[arg(long, global = true, env = "ORDO_LOG", value_name = "FILTER")]
     pub log: Option<String>,
     /// Format of log lines.

@@ -11,7 +11,7 @@ use crate::args::Global;
 use crate::commands::{
     access, audit, backup, cancel, cert, cluster, completions, config, consume, context, delivery,
     dlq, gateway, held, interface, manpages, message, order, produce, resend, resolve, restore,
-    serve, token, watch, why, work,
+    serve, token, watch, web, why, work,
 };
 
 /// What `--version` prints after the name. The number comes last, where scripts look for it; `-V` prints only that.
@@ -110,6 +110,8 @@ pub enum Command {
     Context(context::Command),
     /// Run a gateway that receives and sends HL7 messages over MLLP.
     Gateway(gateway::Args),
+    /// Serve the web console and the HTTP API.
+    Web(web::Args),
     /// Check a node's configuration.
     #[command(subcommand)]
     Config(config::Command),
@@ -150,6 +152,7 @@ impl Cli {
             Command::Token(command) => token::run(global, command).await?,
             Command::Context(command) => context::run(global, command)?,
             Command::Gateway(args) => gateway::run(global, args).await?,
+            Command::Web(args) => web::run(global, args).await?,
             Command::Config(command) => config::run(global, command)?,
             Command::Completions(args) => completions::run(&args, Self::command())?,
             Command::Manpages(args) => manpages::run(global, &args, Self::command())?,

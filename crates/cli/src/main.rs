@@ -51,6 +51,7 @@ fn run(cli: Cli) -> Result<ExitCode> {
         // The details of consensus are for its developers; an unreachable node is logged by Ordo itself, once. h2 warns
         // of every connection that it closes for a flood of resets.
         Command::Serve(_) | Command::Gateway(_) => "info,openraft=error,h2=error",
+        Command::Web(_) => "info,h2=error",
         _ => "error",
     };
     logs::init(&cli.global, default)?;

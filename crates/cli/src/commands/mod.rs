@@ -37,6 +37,7 @@ pub mod restore;
 pub mod serve;
 pub mod token;
 pub mod watch;
+pub mod web;
 pub mod why;
 pub mod work;
 
