@@ -9,6 +9,7 @@ pub mod audit_cursor;
 pub mod clients;
 pub mod cluster;
 pub mod dead_letter;
+pub mod dead_letters;
 pub mod destination;
 pub mod explanation;
 pub mod held;
@@ -19,6 +20,7 @@ pub mod pipeline;
 pub mod query;
 pub mod restored;
 pub mod resume;
+pub mod search;
 mod text;
 pub mod watch;
 
