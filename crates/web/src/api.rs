@@ -1,9 +1,105 @@
-//! The HTTP API.
+//! The HTTP API under `/api/v1`.
+//!
+//! An interface is named in the query or the body, never in the path: names contain `/`, and may be `..`, which clients
+//! and proxies rewrite. Keys and search texts are accepted only in bodies, because URLs end up in logs.
+
+/// Declares the words that a request may use for the values of a protocol enum.
+macro_rules! words {
+    ($(#[$doc:meta])* $name:ident for $wire:ty { $($variant:ident),+ $(,)? }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, serde::Deserialize, utoipa::ToSchema)]
+        #[serde(rename_all = "snake_case")]
+        pub(super) enum $name { $($variant),+ }
+
+        impl From<$name> for i32 {
+            fn from(word: $name) -> Self {
+                match word { $($name::$variant => <$wire>::$variant.into()),+ }
+            }
+        }
+    };
+}
+
+mod access;
+mod audit;
+mod bulk;
+mod caller;
+mod changes;
+mod cluster;
+mod dead_letters;
+mod deliveries;
+mod document;
+mod extract;
+mod holds;
+mod ingest;
+mod interfaces;
+mod messages;
+mod orders;
+mod producers;
+mod settings;
+mod status;
+#[cfg(test)]
+mod tests;
+mod values;
+mod watch;
 
 use axum::Router;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::routing::{any, get};
+use bytes::Bytes;
+use utoipa_axum::router::OpenApiRouter;
 
 use crate::app::App;
+use crate::problem::Problem;
+
+/// The response of a call.
+type Answer<T> = Result<extract::Json<T>, Problem>;
+
+/// The OpenAPI document of the HTTP API, as JSON.
+#[must_use]
+pub fn openapi() -> String {
+    document::complete(&operations().into_openapi())
+}
 
 pub(crate) fn routes() -> Router<App> {
-    Router::new()
+    let (router, operations) = operations().split_for_parts();
+    let document = Bytes::from(document::complete(&operations));
+    let document = move || async move { ([(CONTENT_TYPE, "application/json")], document) };
+    router
+        .route("/api/openapi.json", get(document))
+        .method_not_allowed_fallback(|| async {
+            let text =
+                "this path does not take this method; the header Allow lists those that it takes";
+            Problem::new(StatusCode::METHOD_NOT_ALLOWED, text)
+        })
+        .route("/api", any(unknown))
+        .route("/api/", any(unknown))
+        .route("/api/{*unknown}", any(unknown))
+}
+
+fn operations() -> OpenApiRouter<App> {
+    let all = [
+        access::routes(),
+        audit::routes(),
+        changes::routes(),
+        cluster::routes(),
+        dead_letters::routes(),
+        deliveries::routes(),
+        holds::routes(),
+        ingest::routes(),
+        interfaces::routes(),
+        messages::routes(),
+        orders::routes(),
+        status::routes(),
+        watch::routes(),
+    ];
+    all.into_iter().fold(
+        OpenApiRouter::with_openapi(document::base()),
+        OpenApiRouter::merge,
+    )
+}
+
+async fn unknown() -> Problem {
+    let text = "the API has no such path; /api/openapi.json lists its paths";
+    Problem::new(StatusCode::NOT_FOUND, text)
 }

@@ -4,28 +4,64 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::StatusCode;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::StreamExt;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
 use crate::problem::Problem;
 
 /// Time within which a whole body must arrive.
 const BODY_WITHIN: Duration = Duration::from_secs(30);
+/// Bytes of each body that do not count against [`BUDGET`], so that large uploads cannot lock out forms and small calls.
+const FREE_BYTES: usize = 64 << 10;
 
-/// Reads a body of at most `bytes_max` bytes.
+/// Memory for all bodies together. They are read before the cluster has checked the caller.
+static BUDGET: Semaphore = Semaphore::const_new(256 << 20);
+
+/// A body, and its part of the budget.
+#[derive(Default)]
+struct Buffer {
+    bytes: Vec<u8>,
+    permit: Option<SemaphorePermit<'static>>,
+}
+
+impl Buffer {
+    fn push(&mut self, chunk: &[u8], budget: &'static Semaphore) -> Result<(), Problem> {
+        let beyond = (self.bytes.len() + chunk.len()).saturating_sub(FREE_BYTES);
+        let cost = u32::try_from(beyond.min(chunk.len())).unwrap_or(u32::MAX);
+        let permit = budget.try_acquire_many(cost).map_err(|_| {
+            let text = "the server has no memory left for large requests; retry shortly";
+            Problem::new(StatusCode::TOO_MANY_REQUESTS, text)
+        })?;
+        match &mut self.permit {
+            Some(held) => held.merge(permit),
+            none => *none = Some(permit),
+        }
+        self.bytes.extend_from_slice(chunk);
+        Ok(())
+    }
+}
+
+impl AsRef<[u8]> for Buffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Reads a body of at most `bytes_max` bytes. It counts against the budget until the result is dropped.
 pub(crate) async fn read(body: Body, bytes_max: usize) -> Result<Bytes, Problem> {
     let collect = async {
-        let (mut chunks, mut bytes) = (body.into_data_stream(), BytesMut::new());
+        let (mut chunks, mut buffer) = (body.into_data_stream(), Buffer::default());
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk.map_err(|_| Problem::invalid("body", "the body is incomplete"))?;
-            if bytes.len() + chunk.len() > bytes_max {
+            if buffer.bytes.len() + chunk.len() > bytes_max {
                 let text = format!("the body exceeds the limit of {bytes_max} bytes");
                 return Err(Problem::new(StatusCode::PAYLOAD_TOO_LARGE, text));
             }
-            bytes.extend_from_slice(&chunk);
+            buffer.push(&chunk, &BUDGET)?;
         }
-        Ok(bytes.freeze())
+        Ok(Bytes::from_owner(buffer))
     };
     timeout(BODY_WITHIN, collect).await.unwrap_or_else(|_| {
         let text = format!("the body did not arrive within {} s", BODY_WITHIN.as_secs());
@@ -49,5 +85,18 @@ mod tests {
         let silent = Body::from_stream(stream::pending::<std::io::Result<Bytes>>());
         let late = read(silent, 3).await.unwrap_err();
         assert_eq!(late.status, StatusCode::REQUEST_TIMEOUT);
+    }
+
+    #[test]
+    fn large_bodies_share_a_budget_that_small_ones_do_not_need() {
+        static SMALL: Semaphore = Semaphore::const_new(10);
+        let (mut first, large) = (Buffer::default(), vec![0; FREE_BYTES + 10]);
+        first.push(&large, &SMALL).unwrap();
+        assert!(Buffer::default().push(&large, &SMALL).is_err());
+        Buffer::default()
+            .push(&large[..FREE_BYTES], &SMALL)
+            .unwrap();
+        drop(first);
+        Buffer::default().push(&large, &SMALL).unwrap();
     }
 }

@@ -16,6 +16,7 @@ mod login;
 mod problem;
 mod server;
 
+pub use api::openapi;
 pub use config::Config;
 pub use error::StartError;
 pub use server::{Server, check, start};

@@ -1,0 +1,85 @@
+//! Who makes a call, and why.
+
+use axum::extract::FromRequestParts;
+use axum::http::header::AUTHORIZATION;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
+use ordo_client::{Admin, Cluster, Orders, Reason, Secret};
+use ordo_wire::limits::REASON_BYTES_MAX;
+
+use super::extract::header;
+use crate::app::App;
+use crate::problem::Problem;
+
+/// Name in the audit trail of a caller without an identity.
+const ACTOR: &str = "http-api";
+
+/// The caller of the API. Cookies are ignored, so a browser's login never authorizes a call.
+pub(super) struct Caller {
+    pub(super) app: App,
+    /// Sends the caller's token.
+    pub(super) cluster: Cluster,
+    pub(super) token: Option<Secret>,
+    why: String,
+}
+
+impl Caller {
+    pub(super) fn admin(&self) -> Admin {
+        let admin = self.cluster.admin().timeout(self.app.config.timeout);
+        admin.on_behalf_of(ACTOR, &self.why)
+    }
+
+    pub(super) fn orders(&self) -> Orders {
+        let orders = self.cluster.orders().timeout(self.app.config.timeout);
+        orders.on_behalf_of(ACTOR, &self.why)
+    }
+}
+
+impl FromRequestParts<App> for Caller {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, app: &App) -> Result<Self, Problem> {
+        let token = token(&parts.headers)?;
+        let cluster = match &token {
+            Some(token) => app.cluster_as(token.clone()),
+            None => app.anonymous_cluster().ok_or_else(|| {
+                unauthenticated("the call has no token; send `Authorization: Bearer TOKEN`")
+            })?,
+        };
+        let why = header(&parts.headers, "Ordo-Why")?.unwrap_or_default();
+        if why.len() > REASON_BYTES_MAX {
+            let text = format!(
+                "the text has {} bytes; the limit is {REASON_BYTES_MAX}",
+                why.len()
+            );
+            return Err(Problem::invalid("Ordo-Why", text));
+        }
+        Ok(Self {
+            app: app.clone(),
+            cluster,
+            token,
+            why,
+        })
+    }
+}
+
+fn token(headers: &HeaderMap) -> Result<Option<Secret>, Problem> {
+    let Some(value) = header(headers, AUTHORIZATION.as_str())? else {
+        return Ok(None);
+    };
+    match value.split_once(' ') {
+        Some((scheme, token)) if scheme.eq_ignore_ascii_case("bearer") => {
+            let secret = token.parse::<Secret>();
+            Ok(Some(
+                secret.map_err(|error| unauthenticated(&error.to_string()))?,
+            ))
+        }
+        _ => Err(unauthenticated(
+            "the header Authorization must be `Bearer TOKEN`",
+        )),
+    }
+}
+
+fn unauthenticated(text: &str) -> Problem {
+    Problem::new(StatusCode::UNAUTHORIZED, text).because(Reason::Unauthenticated)
+}

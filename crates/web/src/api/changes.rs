@@ -1,0 +1,291 @@
+//! Changes to many interfaces, and interfaces as a file.
+
+use axum::body::Body;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use ordo_client::{Admin, proto};
+use ordo_model::changes::{Options, Plan, Report};
+use ordo_model::declarations::{self, Format};
+use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::bulk::{self, BulkAnswer};
+use super::caller::Caller;
+use super::extract::{Json, Query};
+use super::settings::InterfaceSettings;
+use super::{Answer, values};
+use crate::app::App;
+use crate::body;
+use crate::problem::Problem;
+
+const FILE_BYTES_MAX: usize = 16 << 20;
+
+pub(super) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::default()
+        .routes(routes!(update_interfaces))
+        .routes(routes!(apply_interfaces))
+        .routes(routes!(export_interfaces))
+        .routes(routes!(release_interfaces))
+}
+
+/// Give either `prefix` or `all`.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct UpdateInterfaces {
+    /// The interfaces whose names begin with this.
+    prefix: Option<String>,
+    /// All interfaces in the caller's scope.
+    #[serde(default)]
+    all: bool,
+    settings: InterfaceSettings,
+    /// Allow changes that release held messages.
+    #[serde(default)]
+    release_held: bool,
+    /// Allow removing destinations that have unacknowledged messages or dead letters.
+    #[serde(default)]
+    discard: bool,
+    /// Change nothing, and only report the differences.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// Change settings of many interfaces
+///
+/// This also pauses, drains and resumes them. If the cluster would refuse a change, none is made.
+#[utoipa::path(post, path = "/api/v1/interfaces/update", tag = "interfaces", request_body = UpdateInterfaces,
+    responses((status = 200, description = "The changes.", body = Report),
+        (status = 207, description = "Some changes were refused. If `dry_run` is true, none was made.", body = Report)))]
+async fn update_interfaces(
+    caller: Caller,
+    Json(body): Json<UpdateInterfaces>,
+) -> BulkAnswer<Report> {
+    bulk::run(update(caller.admin(), body).boxed()).await
+}
+
+async fn update(admin: Admin, body: UpdateInterfaces) -> BulkAnswer<Report> {
+    let options = Options {
+        prefix: values::prefix(body.prefix, body.all)?,
+        prune: false,
+        discard: body.discard,
+        release_held: body.release_held,
+    };
+    body.settings
+        .apply(&mut proto::InterfaceConfig::default())?;
+    bulk::require_operator(&admin).await?;
+    let interfaces = admin.all_interfaces(&options.prefix).await?;
+    if interfaces.is_empty() && !body.all {
+        let text = "no interface name begins with the prefix";
+        return Err(Problem::new(StatusCode::NOT_FOUND, text));
+    }
+    let plan = Plan::edited(interfaces, &options, |config| {
+        body.settings
+            .apply(config)
+            .map_err(|problem| problem.detail)
+    });
+    carry_out(&admin, plan, body.dry_run).await
+}
+
+async fn carry_out(admin: &Admin, plan: Plan, dry_run: bool) -> BulkAnswer<Report> {
+    let mut report = plan.check(admin).await?;
+    if report.failed == 0 && !dry_run {
+        report = plan.execute(admin, &|_| {}).await?;
+    }
+    Ok(bulk::answer(report.failed > 0, report))
+}
+
+/// The format of a file of interfaces.
+#[derive(Clone, Copy, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum FileFormat {
+    Toml,
+    Csv,
+}
+
+impl From<FileFormat> for Format {
+    fn from(format: FileFormat) -> Self {
+        match format {
+            FileFormat::Toml => Self::Toml,
+            FileFormat::Csv => Self::Csv,
+        }
+    }
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct ApplyQuery {
+    /// The file's format.
+    #[param(inline)]
+    format: FileFormat,
+    /// The file is about the interfaces whose names begin with this. Default: all.
+    #[param(min_length = 1)]
+    prefix: Option<String>,
+    /// Delete the interfaces that the file does not have.
+    #[serde(default)]
+    prune: bool,
+    /// Allow changes and deletions that lose messages.
+    #[serde(default)]
+    discard: bool,
+    /// Allow changes that release held messages.
+    #[serde(default)]
+    release_held: bool,
+    /// Change nothing, and only report the differences.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// Make the interfaces match a file, as `ordo apply` does
+///
+/// If the file is invalid, or the cluster would refuse a change, none is made.
+#[utoipa::path(post, path = "/api/v1/interfaces/apply", tag = "interfaces", params(ApplyQuery),
+    request_body(description = "The file, at most 16 MiB.", content(("application/octet-stream"))),
+    responses((status = 200, description = "The changes.", body = Report),
+        (status = 207, description = "Some changes were refused. If `dry_run` is true, none was made.", body = Report)))]
+async fn apply_interfaces(
+    caller: Caller,
+    Query(query): Query<ApplyQuery>,
+    file: Body,
+) -> BulkAnswer<Report> {
+    let file = body::read(file, FILE_BYTES_MAX).await?;
+    bulk::run(apply(caller.admin(), query, file).boxed()).await
+}
+
+async fn apply(admin: Admin, query: ApplyQuery, file: Bytes) -> BulkAnswer<Report> {
+    let all = query.prefix.is_none();
+    let options = Options {
+        prefix: values::prefix(query.prefix, all)?,
+        prune: query.prune,
+        discard: query.discard,
+        release_held: query.release_held,
+    };
+    // Before the file is parsed, which takes long if it is large.
+    bulk::require_operator(&admin).await?;
+    let (format, prefix) = (query.format.into(), options.prefix.clone());
+    let read = spawn_blocking(move || declarations::read(&file, format, &prefix)).await;
+    let declared = read.expect("the reader does not panic");
+    let declared = declared
+        .map_err(|errors| Problem::invalid("body", errors.to_string()))?
+        .interfaces;
+    if declared.is_empty() && options.prune {
+        return Err(Problem::invalid(
+            "prune",
+            "the file has no interfaces, so all would be deleted",
+        ));
+    }
+    let interfaces = admin.all_interfaces(&options.prefix).await?;
+    carry_out(
+        &admin,
+        Plan::declared(declared, interfaces, &options),
+        query.dry_run,
+    )
+    .await
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct ExportQuery {
+    /// The file's format.
+    #[param(inline)]
+    format: FileFormat,
+    /// Only interfaces whose names begin with this.
+    #[serde(default)]
+    prefix: String,
+}
+
+/// Export the settings of interfaces as a file that can be applied
+#[utoipa::path(get, path = "/api/v1/interfaces/export", tag = "interfaces", params(ExportQuery),
+    responses((status = 200, description = "The file.", content((String = "application/toml"), (String = "text/csv")))))]
+async fn export_interfaces(
+    caller: Caller,
+    Query(query): Query<ExportQuery>,
+) -> Result<Response, Problem> {
+    let _place = bulk::place()?;
+    let interfaces = caller.admin().all_interfaces(&query.prefix).await?;
+    let content_type = match query.format {
+        FileFormat::Toml => "application/toml",
+        FileFormat::Csv => "text/csv; charset=utf-8",
+    };
+    let file = declarations::export(&interfaces, query.format.into());
+    Ok(([(CONTENT_TYPE, content_type)], file).into_response())
+}
+
+/// Give exactly one of `interface`, `prefix` and `all`, and at least one of `ingest` and `delivery`.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ReleaseInterfaces {
+    interface: Option<String>,
+    /// The interfaces whose names begin with this.
+    prefix: Option<String>,
+    /// All interfaces in the caller's scope.
+    #[serde(default)]
+    all: bool,
+    /// Accept new messages again.
+    #[serde(default)]
+    ingest: bool,
+    /// Assign work and deliver again.
+    #[serde(default)]
+    delivery: bool,
+    /// Change nothing, and only count.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// Numbers of interfaces.
+#[derive(Serialize, ToSchema)]
+struct InterfacesReleased {
+    dry_run: bool,
+    /// Those that were examined.
+    interfaces: u64,
+    ingest_released: u64,
+    delivery_released: u64,
+    /// Those whose ingest stays held.
+    ingest_held: u64,
+    /// Those whose delivery stays held.
+    delivery_held: u64,
+    /// Destinations that stay held because their receivers are ahead.
+    receivers_ahead: u64,
+}
+
+/// End the hold that a restore has put on interfaces
+#[utoipa::path(post, path = "/api/v1/interfaces/release", tag = "interfaces", request_body = ReleaseInterfaces,
+    responses((status = 200, description = "The counts.", body = InterfacesReleased)))]
+async fn release_interfaces(
+    caller: Caller,
+    Json(body): Json<ReleaseInterfaces>,
+) -> Answer<InterfacesReleased> {
+    let ReleaseInterfaces {
+        interface,
+        prefix,
+        all,
+        ingest,
+        delivery,
+        dry_run,
+    } = body;
+    let (name, prefix) = values::scope(interface, prefix, all)?;
+    let request = proto::ReleaseInterfacesRequest {
+        name,
+        prefix,
+        all,
+        ingest,
+        delivery,
+        dry_run,
+        after: String::new(),
+    };
+    let done = caller.admin().release_interfaces(request).await?;
+    Ok(Json(InterfacesReleased {
+        dry_run,
+        interfaces: done.interfaces,
+        ingest_released: done.ingest_released,
+        delivery_released: done.delivery_released,
+        ingest_held: done.ingest_held,
+        delivery_held: done.delivery_held,
+        receivers_ahead: done.receivers_ahead,
+    }))
+}

@@ -1,0 +1,331 @@
+//! Dead letters: one at a time, and across interfaces.
+
+use axum::http::StatusCode;
+use futures_util::FutureExt;
+use ordo_client::proto;
+use ordo_model::DeadLetter;
+use ordo_model::dead_letters::{Action, Outcome, Page, Plan, Selection, Summary};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::bulk::{self, BulkAnswer};
+use super::caller::Caller;
+use super::extract::{Json, LargeJson, Query};
+use super::values::{CALLS_PER_PAGE, ContentsEdit};
+use super::{Answer, values};
+use crate::app::App;
+use crate::problem::Problem;
+
+const PAGE_DEFAULT: u32 = 100;
+const PAGE_MAX: u32 = 1_000;
+/// Most calls to the cluster for a summary, which has no next page.
+const CALLS_PER_SUMMARY: usize = 200;
+
+pub(super) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::default()
+        .routes(routes!(search_dead_letters))
+        .routes(routes!(summarize_dead_letters))
+        .routes(routes!(redrive_dead_letters))
+        .routes(routes!(discard_dead_letters))
+        .routes(routes!(get_dead_letter))
+        .routes(routes!(redrive_dead_letter))
+        .routes(routes!(discard_dead_letter))
+}
+
+words! {
+    /// Why a message became a dead letter.
+    CauseName for proto::DeadLetterCause {
+        Rejected, Attempts, Losses, Deadline, HeldKey, DeliveryRejected, DeliveryAttempts, DeliveryLosses,
+    }
+}
+
+/// Selects dead letters. Every field that is given has to match.
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct LetterFilter {
+    /// The id of a group, from a summary or a problem.
+    group: Option<String>,
+    /// The stage in which they failed.
+    stage: Option<String>,
+    /// The destination that refused them.
+    destination: Option<String>,
+    cause: Option<CauseName>,
+    /// A part of the reason, in lower or upper case.
+    reason: Option<String>,
+    /// Needs the role `reader`, and is audited.
+    key: Option<String>,
+    /// Failed at or after this time.
+    #[serde(default)]
+    failed_from_ms: u64,
+    /// Failed before this time. Use it to change only what a dry run has shown.
+    #[serde(default)]
+    failed_before_ms: u64,
+    /// Only this sequence and earlier ones.
+    #[serde(default)]
+    through_sequence: u64,
+}
+
+impl LetterFilter {
+    fn select(self, prefix: String, interface: String) -> Result<Selection, Problem> {
+        // The protocol reads an empty text as no condition, which would widen a change.
+        let text = |field, text: Option<String>| match text.as_deref() {
+            Some("") => Err(Problem::invalid(
+                field,
+                "it is empty; give a value or omit it",
+            )),
+            _ => Ok(text.unwrap_or_default()),
+        };
+        let filter = proto::DeadLetterFilter {
+            group: text("filter.group", self.group)?,
+            stage: text("filter.stage", self.stage)?,
+            destination: text("filter.destination", self.destination)?,
+            reason: text("filter.reason", self.reason)?,
+            cause: self.cause.map_or(0, i32::from),
+            key: values::key("filter.key", self.key.as_deref())?,
+            failed_from_ms: self.failed_from_ms,
+            failed_before_ms: self.failed_before_ms,
+            through_sequence: self.through_sequence,
+        };
+        Ok(Selection {
+            prefix,
+            interface,
+            filter,
+        })
+    }
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct SearchDeadLetters {
+    /// Only interfaces whose names begin with this.
+    #[serde(default)]
+    prefix: String,
+    /// Only this interface.
+    #[serde(default)]
+    interface: String,
+    #[serde(default)]
+    filter: LetterFilter,
+    /// About this many; default 100, at most 1,000.
+    #[serde(default)]
+    limit: u32,
+    /// The `next_cursor` of the previous page.
+    #[serde(default)]
+    cursor: String,
+}
+
+/// List dead letters, by interface and sequence
+///
+/// Continue while there is a `next_cursor`: a page may be empty although later ones are not.
+#[utoipa::path(post, path = "/api/v1/dead-letters/search", tag = "dead letters", request_body = SearchDeadLetters,
+    responses((status = 200, description = "A page.", body = Page)))]
+async fn search_dead_letters(caller: Caller, Json(body): Json<SearchDeadLetters>) -> Answer<Page> {
+    let selection = body.filter.select(body.prefix, body.interface)?;
+    let limit = match body.limit {
+        0 => PAGE_DEFAULT,
+        limit => limit.min(PAGE_MAX),
+    };
+    Ok(Json(
+        selection
+            .page(&caller.admin(), &body.cursor, limit, CALLS_PER_PAGE)
+            .await?,
+    ))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct SummarizeDeadLetters {
+    /// Only interfaces whose names begin with this.
+    #[serde(default)]
+    prefix: String,
+    /// Only this interface.
+    #[serde(default)]
+    interface: String,
+    #[serde(default)]
+    filter: LetterFilter,
+}
+
+/// Count dead letters by reason and by interface
+#[utoipa::path(post, path = "/api/v1/dead-letters/summary", tag = "dead letters", request_body = SummarizeDeadLetters,
+    responses((status = 200, description = "The counts.", body = Summary)))]
+async fn summarize_dead_letters(
+    caller: Caller,
+    Json(body): Json<SummarizeDeadLetters>,
+) -> Answer<Summary> {
+    let selection = body.filter.select(body.prefix, body.interface)?;
+    Ok(Json(
+        selection
+            .summarize(&caller.admin(), CALLS_PER_SUMMARY)
+            .await?,
+    ))
+}
+
+/// Give exactly one of `interface`, `prefix` and `all`.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ChangeDeadLetters {
+    interface: Option<String>,
+    /// The interfaces whose names begin with this.
+    prefix: Option<String>,
+    /// All interfaces in the caller's scope.
+    #[serde(default)]
+    all: bool,
+    #[serde(default)]
+    filter: LetterFilter,
+    /// Change nothing, and only report the effect.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+/// Redrive the dead letters that match a filter
+///
+/// Those that are not released keep their place. The others enter at the tail, in their order.
+#[utoipa::path(post, path = "/api/v1/dead-letters/redrive", tag = "dead letters", request_body = ChangeDeadLetters,
+    responses((status = 200, description = "The effect.", body = Outcome),
+        (status = 207, description = "It failed on some or all interfaces.", body = Outcome)))]
+async fn redrive_dead_letters(
+    caller: Caller,
+    Json(body): Json<ChangeDeadLetters>,
+) -> BulkAnswer<Outcome> {
+    bulk::run(change(caller, Action::Redrive, body).boxed()).await
+}
+
+/// Discard the dead letters that match a filter
+#[utoipa::path(post, path = "/api/v1/dead-letters/discard", tag = "dead letters", request_body = ChangeDeadLetters,
+    responses((status = 200, description = "The effect.", body = Outcome),
+        (status = 207, description = "It failed on some or all interfaces.", body = Outcome)))]
+async fn discard_dead_letters(
+    caller: Caller,
+    Json(body): Json<ChangeDeadLetters>,
+) -> BulkAnswer<Outcome> {
+    bulk::run(change(caller, Action::Discard, body).boxed()).await
+}
+
+async fn change(caller: Caller, action: Action, body: ChangeDeadLetters) -> BulkAnswer<Outcome> {
+    let (interface, prefix) = values::scope(body.interface, body.prefix, body.all)?;
+    let (admin, selection) = (caller.admin(), body.filter.select(prefix, interface)?);
+    bulk::require_operator(&admin).await?;
+    let plan = Plan::new(&admin, action, selection).await?;
+    let outcome = match body.dry_run {
+        true => plan.preview(&admin, usize::MAX).await,
+        false => plan.execute(&admin, |_| {}).await,
+    };
+    Ok(bulk::answer(outcome.failed > 0, outcome))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct DeadLetterQuery {
+    /// Name of the interface.
+    interface: String,
+    /// The message's sequence.
+    sequence: u64,
+    /// The destination that refused it; empty if it failed in a stage.
+    #[serde(default)]
+    destination: String,
+}
+
+/// Show a dead letter and its events
+///
+/// A reader also gets its contents, which is audited. For others `withheld` is true.
+#[utoipa::path(get, path = "/api/v1/dead-letter", tag = "dead letters", params(DeadLetterQuery),
+    responses((status = 200, description = "The dead letter.", body = DeadLetter)))]
+async fn get_dead_letter(
+    caller: Caller,
+    Query(query): Query<DeadLetterQuery>,
+) -> Answer<DeadLetter> {
+    let found = caller
+        .admin()
+        .get_dead_letter(&query.interface, query.sequence, &query.destination)
+        .await?;
+    let with_payload = !found.withheld;
+    Ok(Json(DeadLetter::new(found, with_payload)))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RedriveDeadLetter {
+    interface: String,
+    sequence: u64,
+    /// The destination that refused it; empty if it failed in a stage.
+    #[serde(default)]
+    destination: String,
+    /// The turn as it was read. The call fails with 409 if another decision came first. 0: any turn.
+    #[serde(default)]
+    turn: u32,
+    /// Fail with 409 instead of redriving it at the tail.
+    #[serde(default)]
+    in_place_only: bool,
+    edit: Option<ContentsEdit>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct DeadLetterRedriven {
+    /// True if it kept its sequence; false if it is a new message at the tail.
+    in_place: bool,
+    /// Its sequence now.
+    sequence: u64,
+    /// Later messages of its key that are delivered before it.
+    overtaken_by_key: u64,
+}
+
+/// Redrive a dead letter, optionally with new contents
+#[utoipa::path(post, path = "/api/v1/dead-letter/redrive", tag = "dead letters", request_body = RedriveDeadLetter,
+    responses((status = 200, description = "Where it is now.", body = DeadLetterRedriven)))]
+async fn redrive_dead_letter(
+    caller: Caller,
+    LargeJson(body): LargeJson<RedriveDeadLetter>,
+) -> Answer<DeadLetterRedriven> {
+    let request = proto::RedriveDeadLetterRequest {
+        interface: body.interface,
+        sequence: body.sequence,
+        destination: body.destination,
+        in_place_only: body.in_place_only,
+        edit: values::edit(body.edit)?,
+        turn: body.turn,
+    };
+    let answer = caller.admin().redrive_dead_letter_with(request).await?;
+    Ok(Json(DeadLetterRedriven {
+        in_place: answer.in_place,
+        sequence: answer.sequence,
+        overtaken_by_key: answer.overtaken_by_key,
+    }))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct DiscardDeadLetter {
+    interface: String,
+    sequence: u64,
+    /// The destination that refused it; empty if it failed in a stage.
+    #[serde(default)]
+    destination: String,
+    /// The turn as it was read. The call fails with 409 if another decision came first. 0: any turn.
+    #[serde(default)]
+    turn: u32,
+}
+
+/// Discard a dead letter
+#[utoipa::path(post, path = "/api/v1/dead-letter/discard", tag = "dead letters", request_body = DiscardDeadLetter,
+    responses((status = 204, description = "It is discarded.")))]
+async fn discard_dead_letter(
+    caller: Caller,
+    Json(body): Json<DiscardDeadLetter>,
+) -> Result<StatusCode, Problem> {
+    let DiscardDeadLetter {
+        interface,
+        sequence,
+        destination,
+        turn,
+    } = body;
+    let request = proto::DiscardDeadLetterRequest {
+        interface,
+        sequence,
+        destination,
+        turn,
+    };
+    caller.admin().discard_dead_letter_with(request).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

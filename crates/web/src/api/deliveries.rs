@@ -1,0 +1,245 @@
+//! Decisions about the deliveries to a destination.
+
+use axum::http::StatusCode;
+use futures_util::FutureExt;
+use ordo_client::proto;
+use ordo_model::resume::{self, BlockedDelivery, PlanError, ResumeOutcome, ResumeSelection};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::bulk::{self, BulkAnswer};
+use super::caller::Caller;
+use super::extract::Json;
+use super::{Answer, values};
+use crate::app::App;
+use crate::problem::Problem;
+
+pub(super) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::default()
+        .routes(routes!(resume_delivery))
+        .routes(routes!(resume_deliveries))
+        .routes(routes!(skip_delivery))
+        .routes(routes!(mark_received))
+        .routes(routes!(note_delivery))
+}
+
+#[derive(Serialize, ToSchema)]
+struct DestinationTurn {
+    /// The destination's turn now.
+    turn: u32,
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ResumeDelivery {
+    interface: String,
+    destination: String,
+    /// The destination's turn as it was read. The call fails with 409 if it has changed. 0: any turn.
+    #[serde(default)]
+    turn: u32,
+    /// Also end the hold of a receiver that is ahead after a restore, which then receives messages again.
+    #[serde(default)]
+    even_if_ahead: bool,
+}
+
+/// End a destination's suspension or hold, so that its next message is sent now
+#[utoipa::path(post, path = "/api/v1/delivery/resume", tag = "deliveries", request_body = ResumeDelivery,
+    responses((status = 200, description = "It is resumed.", body = DestinationTurn)))]
+async fn resume_delivery(
+    caller: Caller,
+    Json(body): Json<ResumeDelivery>,
+) -> Answer<DestinationTurn> {
+    let (admin, interface, destination) = (caller.admin(), &body.interface, &body.destination);
+    let turn = match body.even_if_ahead {
+        true => {
+            admin
+                .resume_delivery(interface, destination, Some(body.turn))
+                .await?
+        }
+        false => {
+            admin
+                .resume_delivery_unless_ahead(interface, destination, body.turn)
+                .await?
+        }
+    };
+    Ok(Json(DestinationTurn { turn }))
+}
+
+/// Give `problem`, `prefix` or `all`. A prefix also narrows a problem.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ResumeDeliveries {
+    /// The id of a problem.
+    problem: Option<String>,
+    /// The interfaces whose names begin with this.
+    prefix: Option<String>,
+    /// All interfaces in the caller's scope.
+    #[serde(default)]
+    all: bool,
+    /// Only destinations of this name.
+    #[serde(default)]
+    destination: String,
+    /// Change nothing, and only list the deliveries.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct DeliveriesResumed {
+    /// The suspended and held destinations that were selected.
+    deliveries: Vec<BlockedDelivery>,
+    /// Number of destinations that were left out because their receivers are ahead.
+    ahead: u64,
+    /// Null for a dry run.
+    outcome: Option<ResumeOutcome>,
+}
+
+/// Resume the suspended and held destinations of many interfaces
+#[utoipa::path(post, path = "/api/v1/deliveries/resume", tag = "deliveries", request_body = ResumeDeliveries,
+    responses((status = 200, description = "The result.", body = DeliveriesResumed),
+        (status = 207, description = "It failed for some or all.", body = DeliveriesResumed)))]
+async fn resume_deliveries(
+    caller: Caller,
+    Json(body): Json<ResumeDeliveries>,
+) -> BulkAnswer<DeliveriesResumed> {
+    bulk::run(resume_all(caller, body).boxed()).await
+}
+
+async fn resume_all(caller: Caller, body: ResumeDeliveries) -> BulkAnswer<DeliveriesResumed> {
+    if body.problem.as_deref() == Some("") {
+        return Err(Problem::invalid(
+            "problem",
+            "it is empty; give an id or omit it",
+        ));
+    }
+    let all = body.all || (body.problem.is_some() && body.prefix.is_none());
+    let selection = ResumeSelection {
+        prefix: values::prefix(body.prefix, all)?,
+        problem_id: body.problem.unwrap_or_default(),
+        destination: body.destination,
+    };
+    let admin = caller.admin();
+    bulk::require_operator(&admin).await?;
+    let plan = resume::plan(&admin, &selection)
+        .await
+        .map_err(|error| match error {
+            PlanError::Call(error) => error.into(),
+            PlanError::NotFound(text) => Problem::new(StatusCode::NOT_FOUND, text),
+            PlanError::WrongKind(text) => Problem::new(StatusCode::CONFLICT, text),
+        })?;
+    let outcome = match body.dry_run {
+        true => None,
+        false => Some(plan.run(&admin).await),
+    };
+    let has_failures = outcome
+        .as_ref()
+        .is_some_and(|it| it.failed + it.unfinished > 0);
+    Ok(bulk::answer(
+        has_failures,
+        DeliveriesResumed {
+            deliveries: plan.deliveries,
+            ahead: plan.ahead,
+            outcome,
+        },
+    ))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct SkipDelivery {
+    interface: String,
+    destination: String,
+    /// The destination's checkpoint + 1.
+    sequence: u64,
+    /// The destination's turn as it was read. The call fails with 409 if it has changed.
+    turn: u32,
+}
+
+/// Give up the message that blocks a destination, which makes it a dead letter
+#[utoipa::path(post, path = "/api/v1/delivery/skip", tag = "deliveries", request_body = SkipDelivery,
+    responses((status = 200, description = "It is skipped.", body = DestinationTurn)))]
+async fn skip_delivery(caller: Caller, Json(body): Json<SkipDelivery>) -> Answer<DestinationTurn> {
+    let turn = caller
+        .admin()
+        .skip_delivery(&body.interface, &body.destination, body.sequence, body.turn)
+        .await?;
+    Ok(Json(DestinationTurn { turn }))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct MarkReceived {
+    interface: String,
+    destination: String,
+    /// The receiver has every message through this sequence.
+    through_sequence: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+struct MarkedReceived {
+    /// The destination's checkpoint now.
+    checkpoint: u64,
+    /// Sequences through this one count as acknowledged once they are released; 0 if the checkpoint has reached it.
+    received_through: u64,
+}
+
+/// Declare that a receiver already has messages, so that they are not sent
+///
+/// This also ends the hold of a receiver that is ahead after a restore.
+#[utoipa::path(post, path = "/api/v1/delivery/received", tag = "deliveries", request_body = MarkReceived,
+    responses((status = 200, description = "The destination's position.", body = MarkedReceived)))]
+async fn mark_received(caller: Caller, Json(body): Json<MarkReceived>) -> Answer<MarkedReceived> {
+    let state = caller
+        .admin()
+        .mark_received(&body.interface, &body.destination, body.through_sequence)
+        .await?;
+    Ok(Json(MarkedReceived {
+        checkpoint: state.checkpoint,
+        received_through: state.received_through,
+    }))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NoteDelivery {
+    interface: String,
+    destination: String,
+    sequence: u64,
+    /// The epoch under which it was delivered.
+    epoch: u64,
+    /// The name of the receiver's reply, such as `AE`; at most 32 bytes.
+    code: String,
+    /// What it says, without patient data. It is cut to 1,024 bytes.
+    text: String,
+}
+
+/// Add a receiver's late reply to the events of a delivered message
+///
+/// Needs the role `consumer`.
+#[utoipa::path(post, path = "/api/v1/delivery/note", tag = "deliveries", request_body = NoteDelivery,
+    responses((status = 204, description = "It is stored.")))]
+async fn note_delivery(
+    caller: Caller,
+    Json(body): Json<NoteDelivery>,
+) -> Result<StatusCode, Problem> {
+    let NoteDelivery {
+        interface,
+        destination,
+        sequence,
+        epoch,
+        code,
+        text,
+    } = body;
+    let request = proto::NoteDeliveryRequest {
+        interface,
+        destination,
+        sequence,
+        epoch,
+        code,
+        text,
+    };
+    caller.admin().note_delivery(request).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,119 @@
+//! Queries, headers and JSON bodies. Their errors name the field, but never repeat a value, which may be a patient's.
+
+use std::fmt::Display;
+
+use axum::extract::{FromRequest, FromRequestParts, Request};
+use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use ordo_wire::limits::BODY_BYTES_MAX;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::body;
+use crate::problem::Problem;
+
+/// Limit of a JSON body, unless it is a [`LargeJson`].
+const JSON_BYTES_MAX: usize = 256 << 10;
+/// Most characters of an unknown field's name, or of a parser's message, in an error.
+const QUOTED_CHARS_MAX: usize = 512;
+
+/// The parameters in the query.
+pub(super) struct Query<T>(pub(super) T);
+
+/// The JSON body of a request or a response.
+pub(super) struct Json<T>(pub(super) T);
+
+/// The JSON body of a request that may contain payloads.
+pub(super) struct LargeJson<T>(pub(super) T);
+
+impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for Query<T> {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        let pairs = url::form_urlencoded::parse(parts.uri.query().unwrap_or("").as_bytes());
+        let parsed = serde_path_to_error::deserialize(serde_urlencoded::Deserializer::new(pairs));
+        parsed
+            .map(Self)
+            .map_err(|error| invalid("query", error.path(), error.inner()))
+    }
+}
+
+impl<T: DeserializeOwned, S: Sync> FromRequest<S> for Json<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
+        parse(&read_json(request, JSON_BYTES_MAX).await?).map(Self)
+    }
+}
+
+impl<T: DeserializeOwned, S: Sync> FromRequest<S> for LargeJson<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
+        parse(&read_json(request, BODY_BYTES_MAX).await?).map(Self)
+    }
+}
+
+impl<T: Serialize> IntoResponse for Json<T> {
+    fn into_response(self) -> Response {
+        let body = serde_json::to_vec(&self.0).expect("the model's maps have text keys");
+        ([(CONTENT_TYPE, "application/json")], body).into_response()
+    }
+}
+
+/// The value of a header that may be given once. Clients send text as UTF-8 or as ISO 8859-1.
+pub(super) fn header(headers: &HeaderMap, name: &str) -> Result<Option<String>, Problem> {
+    let mut values = headers.get_all(name).iter().map(|value| value.as_bytes());
+    match (values.next(), values.next()) {
+        (None, _) => Ok(None),
+        (Some(bytes), None) => Ok(Some(match std::str::from_utf8(bytes) {
+            Ok(text) => text.to_owned(),
+            Err(_) => bytes.iter().copied().map(char::from).collect(),
+        })),
+        _ => Err(Problem::invalid(name, "the header is given more than once")),
+    }
+}
+
+async fn read_json(request: Request, bytes_max: usize) -> Result<Bytes, Problem> {
+    let given = header(request.headers(), CONTENT_TYPE.as_str())?.unwrap_or_default();
+    let media_type = given.split(';').next().unwrap_or("").trim();
+    if !media_type.eq_ignore_ascii_case("application/json") {
+        let text = "the body must be JSON, with `Content-Type: application/json`";
+        return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, text));
+    }
+    let bytes = body::read(request.into_body(), bytes_max).await?;
+    // serde would also read a struct from an array.
+    match bytes.trim_ascii_start().starts_with(b"{") {
+        true => Ok(bytes),
+        false => Err(Problem::invalid("body", "expected a JSON object")),
+    }
+}
+
+fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
+    let mut reader = serde_json::Deserializer::from_slice(bytes);
+    let parsed = serde_path_to_error::deserialize(&mut reader);
+    let parsed = parsed.map_err(|error| invalid("body", error.path(), error.inner()))?;
+    reader
+        .end()
+        .map_err(|error| Problem::invalid("body", error.to_string()))?;
+    Ok(parsed)
+}
+
+fn invalid(whole: &str, path: &serde_path_to_error::Path, error: &dyn Display) -> Problem {
+    let (path, message) = (path.to_string(), error.to_string());
+    let field = if matches!(path.as_str(), "." | "?") {
+        whole
+    } else {
+        &path
+    };
+    // serde's messages have the form "invalid type: VALUE, expected TYPE".
+    let message = match message.rfind(", expected ") {
+        Some(at) if !message.starts_with("unknown field") => &message[at + 2..],
+        _ => &message,
+    };
+    let cut = |text: &str| text.chars().take(QUOTED_CHARS_MAX).collect::<String>();
+    Problem::invalid(&cut(field), cut(message))
+}

@@ -1,0 +1,187 @@
+//! What waits for an operator, and the decisions about it.
+
+use ordo_client::proto;
+use ordo_model::HeldRow;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::caller::Caller;
+use super::extract::{Json, LargeJson};
+use super::values::ContentsEdit;
+use super::{Answer, values};
+use crate::app::App;
+
+pub(super) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::default()
+        .routes(routes!(list_holds))
+        .routes(routes!(resolve_message))
+        .routes(routes!(resolve_key))
+}
+
+words! {
+    /// What to do with a failed message: try it again, give it up, or try it again with the contents in `edit`.
+    HoldDecision for proto::Decision { Retry, Skip, Edit }
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ListHolds {
+    /// Only interfaces whose names begin with this.
+    #[serde(default)]
+    prefix: String,
+    /// About this many; default 1,000.
+    #[serde(default)]
+    limit: u32,
+    /// The `next` of the previous page.
+    after: Option<HoldCursor>,
+}
+
+/// The last hold of a page.
+#[derive(Default, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct HoldCursor {
+    interface: String,
+    key: Option<String>,
+    destination: String,
+    generation: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+struct HoldPage {
+    holds: Vec<HeldRow>,
+    /// The `after` of the next request; null on the last page.
+    next: Option<HoldCursor>,
+    /// On the first page: the number of interfaces whose ingest is held since a restore.
+    ingest_held: u64,
+    /// The same for delivery.
+    delivery_held: u64,
+}
+
+/// List held messages, destinations and keys, and expired orders
+///
+/// This is a POST because the cursor may contain a key.
+#[utoipa::path(post, path = "/api/v1/holds/search", tag = "holds", request_body = ListHolds,
+    responses((status = 200, description = "A page.", body = HoldPage)))]
+async fn list_holds(caller: Caller, Json(body): Json<ListHolds>) -> Answer<HoldPage> {
+    let after = body.after.unwrap_or_default();
+    let request = proto::ListHeldRequest {
+        prefix: body.prefix,
+        limit: body.limit,
+        after_key: values::key("after.key", after.key.as_deref())?,
+        after: after.interface,
+        after_destination: after.destination,
+        after_generation: after.generation,
+    };
+    let page = caller.admin().list_held(request).await?;
+    let next = page.held.last().filter(|_| page.more).map(|last| {
+        let key = (!last.key.is_empty()).then(|| ordo_cli_support::values::key_text(&last.key));
+        HoldCursor {
+            interface: last.interface.clone(),
+            destination: if key.is_some() {
+                last.destination.clone()
+            } else {
+                String::new()
+            },
+            key,
+            generation: last.generation,
+        }
+    });
+    Ok(Json(HoldPage {
+        holds: values::list(page.held),
+        next,
+        ingest_held: page.ingest_held,
+        delivery_held: page.delivery_held,
+    }))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ResolveMessage {
+    interface: String,
+    sequence: u64,
+    /// The destination that refused it; empty if it failed in a stage.
+    #[serde(default)]
+    destination: String,
+    /// The turn as it was read. The call fails with 409 if another decision came first. 0: any turn.
+    #[serde(default)]
+    turn: u32,
+    decision: HoldDecision,
+    edit: Option<ContentsEdit>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct MessageResolved {
+    /// The turn now.
+    turn: u32,
+    /// Number of sequences that the decision released.
+    released: u64,
+}
+
+/// Retry, skip or edit a held message
+#[utoipa::path(post, path = "/api/v1/message/resolve", tag = "holds", request_body = ResolveMessage,
+    responses((status = 200, description = "The result.", body = MessageResolved)))]
+async fn resolve_message(
+    caller: Caller,
+    LargeJson(body): LargeJson<ResolveMessage>,
+) -> Answer<MessageResolved> {
+    let request = proto::ResolveMessageRequest {
+        interface: body.interface,
+        sequence: body.sequence,
+        destination: body.destination,
+        turn: body.turn,
+        decision: body.decision.into(),
+        edit: values::edit(body.edit)?,
+    };
+    let answer = caller.admin().resolve_message(request).await?;
+    Ok(Json(MessageResolved {
+        turn: answer.turn,
+        released: answer.released,
+    }))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ResolveKey {
+    interface: String,
+    /// The number of the hold, as it was read.
+    generation: u64,
+    /// The destination for which the key is held; empty after a failure in a stage.
+    #[serde(default)]
+    destination: String,
+    decision: HoldDecision,
+    edit: Option<ContentsEdit>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct KeyResolved {
+    /// Where the key's messages entered again.
+    first_sequence: u64,
+    /// Their number.
+    messages: u64,
+}
+
+/// End the hold of a key
+///
+/// The decision is about the message that failed. The key's other messages enter again at the tail, in their order.
+#[utoipa::path(post, path = "/api/v1/key/resolve", tag = "holds", request_body = ResolveKey,
+    responses((status = 200, description = "The result.", body = KeyResolved)))]
+async fn resolve_key(
+    caller: Caller,
+    LargeJson(body): LargeJson<ResolveKey>,
+) -> Answer<KeyResolved> {
+    let request = proto::ResolveKeyRequest {
+        interface: body.interface,
+        generation: body.generation,
+        destination: body.destination,
+        decision: body.decision.into(),
+        edit: values::edit(body.edit)?,
+        ..proto::ResolveKeyRequest::default()
+    };
+    let answer = caller.admin().resolve_key(request).await?;
+    Ok(Json(KeyResolved {
+        first_sequence: answer.first_sequence,
+        messages: answer.messages,
+    }))
+}

@@ -1,0 +1,276 @@
+//! Sending a message.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Extension;
+use axum::body::Body;
+use axum::http::{HeaderMap, StatusCode};
+use bytes::Bytes;
+use ordo_client::{Accepted, Header, Message, Producer, Reason, SendError, Uuid};
+use serde::Serialize;
+use tokio::time::{Instant, timeout};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::caller::Caller;
+use super::extract::{Json, Query, header};
+use super::producers::Producers;
+use super::values::OfInterface;
+use super::{Answer, values};
+use crate::app::App;
+use crate::body;
+use crate::problem::Problem;
+
+/// The largest `payload_bytes_max` of an interface.
+const PAYLOAD_BYTES_MAX: usize = 16 << 20;
+const IDEMPOTENCY_KEY_BYTES_MAX: usize = 255;
+/// Name space of the ids made from idempotency keys that are not UUIDs. Clients rely on it, so it is permanent.
+const IDEMPOTENCY_KEYS: Uuid = Uuid::from_u128(0x5b1f_6c0e_83d4_4a79_b2c6_7e90_d41a_38f5);
+/// The headers of W3C Trace Context.
+const TRACE_HEADERS: [&str; 2] = ["traceparent", "tracestate"];
+/// Time beyond the configured limit in which the producer reports the cause of a failure.
+const GRACE: Duration = Duration::from_secs(2);
+
+pub(super) fn routes() -> OpenApiRouter<App> {
+    let router = OpenApiRouter::default().routes(routes!(send_message));
+    router.layer(Extension(Arc::new(Producers::default())))
+}
+
+/// A message that is on disk on a quorum.
+#[derive(Serialize, ToSchema)]
+struct AcceptedMessage {
+    /// The message's id, as a UUID.
+    message_id: String,
+    /// Its position in the interface.
+    sequence: u64,
+    /// True if it was known already, and this repeats the first response.
+    duplicate: bool,
+}
+
+/// Send a message
+///
+/// The body is the payload, whatever its content type. Needs the role `producer`. A message is ordered after those whose
+/// responses had arrived before it was sent. After 429, 503, 504 or a broken connection, repeat the request with the same
+/// `Idempotency-Key`: it is accepted once, as long as the interface's `dedup_messages` still covers it.
+#[utoipa::path(post, path = "/api/v1/messages", tag = "ingest",
+    params(
+        OfInterface,
+        ("Idempotency-Key" = Option<String>, Header, nullable = false, min_length = 1, max_length = 255,
+            description = "Becomes the message id: a UUID as it is, any other text as a UUID derived from it. Default: a random id."),
+        ("Ordo-Key" = Option<String>, Header, nullable = false, min_length = 1,
+            description = "The message's key, such as a patient id."),
+        ("Ordo-Headers" = Option<String>, Header, nullable = false,
+            description = "The message's headers, encoded like a form: `MSH-10=4711&ward=3B`."),
+        ("Ordo-Producer" = Option<String>, Header, nullable = false,
+            description = "The name of a producer that numbers its messages. Needs Ordo-Producer-Sequence and Idempotency-Key."),
+        ("Ordo-Producer-Sequence" = Option<u64>, Header, nullable = false,
+            description = "The producer's number for the message, counted from 1 without gaps."),
+        ("traceparent" = Option<String>, Header, nullable = false,
+            description = "Becomes a header of the message, as does `tracestate`. A repetition may have other values."),
+    ),
+    request_body(description = "The payload, at most 16 MiB.", content(("application/octet-stream"))),
+    responses((status = 200, description = "Accepted, now or before.", body = AcceptedMessage)))]
+async fn send_message(
+    caller: Caller,
+    Extension(producers): Extension<Arc<Producers>>,
+    Query(query): Query<OfInterface>,
+    headers: HeaderMap,
+    body: Body,
+) -> Answer<AcceptedMessage> {
+    let message = message(&headers, body::read(body, PAYLOAD_BYTES_MAX).await?)?;
+    let id = message.message_id.unwrap_or_else(Uuid::new_v4);
+    let (producer, limit) = (producers.of(&caller), caller.app.config.timeout);
+    let sent = send(&producer, &query.interface, message.with_id(id), limit);
+    let problem = match timeout(limit + GRACE, sent).await {
+        Ok(Ok(Accepted {
+            sequence,
+            duplicate,
+        })) => {
+            return Ok(Json(AcceptedMessage {
+                message_id: id.to_string(),
+                sequence,
+                duplicate,
+            }));
+        }
+        Ok(Err(error)) => problem(&error, id),
+        Err(_) => outcome_unknown("the cluster did not respond in time", id),
+    };
+    if !matches!(
+        problem.status,
+        StatusCode::CONFLICT | StatusCode::PAYLOAD_TOO_LARGE
+    ) && !is_back_pressure(problem.reason)
+    {
+        producers.retire(&caller);
+    }
+    Err(problem)
+}
+
+async fn send(
+    producer: &Producer,
+    interface: &str,
+    message: Message,
+    limit: Duration,
+) -> Result<Accepted, SendError> {
+    let begin = Instant::now();
+    match producer.send(interface, message.clone()).await {
+        // A producer counts its time without a leader from the end of its last stream, which may be long ago.
+        Err(SendError::Unsent(_)) if begin.elapsed() < limit / 2 => {
+            producer.send(interface, message).await
+        }
+        result => result,
+    }
+}
+
+const fn is_back_pressure(reason: Reason) -> bool {
+    matches!(
+        reason,
+        Reason::WindowFull | Reason::BacklogFull | Reason::Paused | Reason::NodeFull
+    )
+}
+
+fn message(headers: &HeaderMap, payload: Bytes) -> Result<Message, Problem> {
+    let encoded = header(headers, "Ordo-Headers")?.unwrap_or_default();
+    let own = values::headers(url::form_urlencoded::parse(encoded.as_bytes()).into_owned());
+    let mut message = Message {
+        message_id: header(headers, "Idempotency-Key")?
+            .as_deref()
+            .map(message_id)
+            .transpose()?,
+        key: values::key("Ordo-Key", header(headers, "Ordo-Key")?.as_deref())?,
+        // Taken before the trace headers are added: each try of a request has its own span, and is the same message.
+        digest: Some(ordo_wire::convert::digest(&payload, &own).0),
+        payload,
+        headers: own,
+        ..Message::default()
+    };
+    for name in TRACE_HEADERS {
+        let parts = headers
+            .get_all(name)
+            .iter()
+            .filter_map(|value| value.to_str().ok());
+        let value = parts.collect::<Vec<_>>().join(",");
+        if !value.is_empty() && message.headers.iter().all(|header| header.name != name) {
+            message.headers.push(Header {
+                name: name.to_owned(),
+                value,
+            });
+        }
+    }
+    let number = header(headers, "Ordo-Producer-Sequence")?.map(|text| text.parse());
+    match (header(headers, "Ordo-Producer")?, number) {
+        (None, None) => Ok(message),
+        (Some(name), Some(Ok(number))) if message.message_id.is_some() => {
+            Ok(message.numbered_by(name, number))
+        }
+        _ => Err(Problem::invalid(
+            "Ordo-Producer",
+            "a numbered message needs Ordo-Producer, a number in Ordo-Producer-Sequence, and Idempotency-Key",
+        )),
+    }
+}
+
+fn message_id(key: &str) -> Result<Uuid, Problem> {
+    // The IETF draft puts the key in quotes; most clients do not.
+    let unquoted = key
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'));
+    let key = unquoted.unwrap_or(key);
+    if !(1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&key.len()) {
+        let text = format!(
+            "it has {} bytes; allowed: 1 to {IDEMPOTENCY_KEY_BYTES_MAX}",
+            key.len()
+        );
+        return Err(Problem::invalid("Idempotency-Key", text));
+    }
+    Ok(key
+        .parse()
+        .unwrap_or_else(|_| Uuid::new_v5(&IDEMPOTENCY_KEYS, key.as_bytes())))
+}
+
+fn problem(error: &SendError, id: Uuid) -> Problem {
+    match error {
+        SendError::Refused(refusal) => Problem::refused(refusal),
+        SendError::Invalid { field, text } => Problem::invalid(field, text),
+        SendError::QueueFull { limit_bytes } => {
+            let text = format!(
+                "this token has {limit_bytes} bytes of unanswered messages, which is the limit"
+            );
+            Problem::new(StatusCode::TOO_MANY_REQUESTS, text)
+        }
+        SendError::Unsent(last) => Problem::unsent(last, error.to_string()),
+        // The client takes a message for sent when it is handed to a stream, which may then be refused as a whole.
+        SendError::OutcomeUnknown(last)
+            if last.is_about_credentials() && last.reason != Reason::Unspecified =>
+        {
+            Problem::refused(last)
+        }
+        _ => outcome_unknown(&error.to_string(), id),
+    }
+}
+
+fn outcome_unknown(cause: &str, id: Uuid) -> Problem {
+    Problem::outcome_unknown(format!(
+        "{cause}; the message may have been accepted, so repeat the request with the same Idempotency-Key, or with {id} \
+         if it had none"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    fn with(headers: &[(&'static str, &str)]) -> Result<Message, Problem> {
+        let mut map = HeaderMap::new();
+        for (name, value) in headers {
+            map.append(*name, value.parse().unwrap());
+        }
+        message(&map, Bytes::from_static(b"order"))
+    }
+
+    #[test]
+    fn an_idempotency_key_always_gives_the_same_id() {
+        let uuid = "0b9d4e1c-6f5a-4c3b-8a2d-1e0f9c8b7a65";
+        assert_eq!(message_id(uuid).unwrap().to_string(), uuid);
+        assert_eq!(
+            message_id(&format!("\"{uuid}\"")).unwrap().to_string(),
+            uuid
+        );
+        assert_eq!(
+            message_id("order-1").unwrap().to_string(),
+            "1e226d15-7ac0-5e73-9d37-aa851adc3cbe"
+        );
+        assert!(message_id("").is_err() && message_id(&"k".repeat(256)).is_err());
+    }
+
+    #[test]
+    fn a_repetition_with_another_trace_is_the_same_message() {
+        let traced =
+            |span| with(&[("ordo-headers", "MSH-10=a%26b"), ("traceparent", span)]).unwrap();
+        let (first, second) = (traced("00-1-01"), traced("00-2-01"));
+        let pairs = [("MSH-10", "a&b"), ("traceparent", "00-1-01")];
+        assert_eq!(
+            first.headers,
+            values::headers(pairs.map(|(name, value)| (name.into(), value.into())))
+        );
+        assert_eq!(first.digest, second.digest);
+        assert_ne!(
+            first.digest,
+            with(&[("ordo-headers", "MSH-10=c")]).unwrap().digest
+        );
+    }
+
+    #[test]
+    fn a_numbered_message_needs_a_name_a_number_and_an_id() {
+        let all = [
+            ("ordo-producer", "his"),
+            ("ordo-producer-sequence", "7"),
+            ("idempotency-key", "k"),
+        ];
+        assert_eq!(with(&all).unwrap().producer_sequence, Some(7));
+        assert!(with(&all[..2]).is_err() && with(&all[1..]).is_err());
+    }
+}

@@ -1,0 +1,304 @@
+//! Finding, reading, canceling and resending messages.
+
+use ordo_client::{Header, MessageSelector, proto};
+use ordo_model::Message;
+use ordo_model::search::{MessageContents, SearchResults};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+use super::caller::Caller;
+use super::extract::{Json, Query};
+use super::values::CALLS_PER_PAGE;
+use super::{Answer, values};
+use crate::app::App;
+use crate::problem::Problem;
+
+pub(super) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::default()
+        .routes(routes!(get_message))
+        .routes(routes!(get_history))
+        .routes(routes!(read_message))
+        .routes(routes!(search_messages))
+        .routes(routes!(cancel_message))
+        .routes(routes!(resend_messages))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct MessageQuery {
+    /// Name of the interface.
+    interface: String,
+    /// The message's sequence.
+    sequence: u64,
+}
+
+/// Show a message and its events
+///
+/// A reader also gets its key and headers, which is audited.
+#[utoipa::path(get, path = "/api/v1/message", tag = "messages", params(MessageQuery),
+    responses((status = 200, description = "The message.", body = Message)))]
+async fn get_message(caller: Caller, Query(query): Query<MessageQuery>) -> Answer<Message> {
+    let selector = MessageSelector::Sequence(query.sequence);
+    let answer = caller
+        .admin()
+        .get_message_response(&query.interface, selector)
+        .await?;
+    Ok(Json(Message::new(
+        answer.message.unwrap_or_default(),
+        answer.withheld,
+    )))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct HistoryQuery {
+    /// Name of the interface.
+    interface: String,
+    /// The `origin` of a message.
+    #[param(minimum = 1)]
+    origin: u64,
+    /// The `next_after` of the previous page.
+    #[serde(default)]
+    after: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+struct HistoryPage {
+    messages: Vec<Message>,
+    /// The `after` of the next request; null on the last page.
+    next_after: Option<u64>,
+}
+
+/// List a message and all that were made from it by redrives and resends
+#[utoipa::path(get, path = "/api/v1/message/history", tag = "messages", params(HistoryQuery),
+    responses((status = 200, description = "A page.", body = HistoryPage)))]
+async fn get_history(caller: Caller, Query(query): Query<HistoryQuery>) -> Answer<HistoryPage> {
+    if query.origin == 0 {
+        return Err(Problem::invalid("origin", "it is 0; sequences start at 1"));
+    }
+    let request = proto::FindMessagesRequest {
+        interface: query.interface,
+        origin: query.origin,
+        after_sequence: query.after,
+        ..proto::FindMessagesRequest::default()
+    };
+    let page = caller.admin().find_messages(request).await?;
+    let messages = page
+        .messages
+        .into_iter()
+        .map(|message| Message::new(message, page.withheld));
+    Ok(Json(HistoryPage {
+        messages: messages.collect(),
+        next_after: page.more.then_some(page.through_sequence),
+    }))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct ContentsQuery {
+    /// Name of the interface.
+    interface: String,
+    /// The message's sequence.
+    sequence: u64,
+    /// The version for this destination, if the message was edited for it alone.
+    #[serde(default)]
+    destination: String,
+    /// Only the beginning of a longer payload; 0: all of it.
+    #[serde(default)]
+    payload_bytes_max: u32,
+}
+
+/// Read a message's payload, headers and key
+///
+/// Needs the role `reader`, and is audited. Fails with 410 if the payload is no longer kept.
+#[utoipa::path(get, path = "/api/v1/message/contents", tag = "messages", params(ContentsQuery),
+    responses((status = 200, description = "The contents.", body = MessageContents)))]
+async fn read_message(
+    caller: Caller,
+    Query(query): Query<ContentsQuery>,
+) -> Answer<MessageContents> {
+    let ContentsQuery {
+        interface,
+        sequence,
+        destination,
+        payload_bytes_max,
+    } = query;
+    let request = proto::ReadMessageRequest {
+        interface,
+        sequence,
+        destination,
+        payload_bytes_max,
+    };
+    Ok(Json(caller.admin().read_message(request).await?.into()))
+}
+
+/// At most one of `text`, `message_id`, `key` and `header`. Without any, every message matches.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct SearchMessages {
+    /// Only interfaces whose names begin with this.
+    #[serde(default)]
+    prefix: String,
+    /// Only this interface.
+    #[serde(default)]
+    interface: String,
+    /// Tried as control id, key, value of an indexed header, message id and sequence; without the role `reader`, only as
+    /// the last two.
+    #[schema(min_length = 1)]
+    text: Option<String>,
+    #[schema(format = "uuid")]
+    message_id: Option<String>,
+    /// Needs the role `reader`.
+    key: Option<String>,
+    header: Option<HeaderMatch>,
+    /// Accepted at or after this time.
+    #[serde(default)]
+    accepted_from_ms: u64,
+    /// Accepted before this time.
+    #[serde(default)]
+    accepted_before_ms: u64,
+    /// Most hits; default 100, at most 1,000.
+    #[serde(default)]
+    limit: u32,
+    /// The `next_cursor` of the previous page.
+    #[serde(default)]
+    cursor: String,
+}
+
+/// One of an interface's `indexed_headers`, with its value. Needs the role `reader`.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct HeaderMatch {
+    name: String,
+    value: String,
+}
+
+/// Search for messages across interfaces
+///
+/// Is audited. Continue while there is a `next_cursor`: a page may be empty although later ones are not.
+#[utoipa::path(post, path = "/api/v1/messages/search", tag = "messages", request_body = SearchMessages,
+    responses((status = 200, description = "A page.", body = SearchResults)))]
+async fn search_messages(
+    caller: Caller,
+    Json(body): Json<SearchMessages>,
+) -> Answer<SearchResults> {
+    if body.text.as_deref() == Some("") {
+        return Err(Problem::invalid(
+            "text",
+            "it is empty; omit it to match every message",
+        ));
+    }
+    let request = proto::SearchMessagesRequest {
+        prefix: body.prefix,
+        interface: body.interface,
+        text: body.text.unwrap_or_default(),
+        message_id: values::id("message_id", body.message_id.as_deref())?,
+        key: values::key("key", body.key.as_deref())?,
+        header: body
+            .header
+            .map(|HeaderMatch { name, value }| Header { name, value }),
+        accepted_from_ms: body.accepted_from_ms,
+        accepted_before_ms: body.accepted_before_ms,
+        limit: body.limit,
+        cursor: body.cursor,
+    };
+    let mut results = SearchResults::default();
+    results
+        .fetch(&caller.admin(), request, CALLS_PER_PAGE)
+        .await?;
+    Ok(Json(results))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct CancelMessage {
+    interface: String,
+    /// Give this or `message_id`.
+    #[serde(default)]
+    sequence: u64,
+    #[schema(format = "uuid")]
+    message_id: Option<String>,
+    /// Only for this destination, after the release. Empty: for all, before the release.
+    #[serde(default)]
+    destination: String,
+}
+
+#[derive(Serialize, ToSchema)]
+struct MessageCanceled {
+    sequence: u64,
+    /// True if the destination's receiver may have it already.
+    may_have_been_sent: bool,
+}
+
+/// Cancel a message
+#[utoipa::path(post, path = "/api/v1/message/cancel", tag = "messages", request_body = CancelMessage,
+    responses((status = 200, description = "A skip marker takes its place.", body = MessageCanceled)))]
+async fn cancel_message(
+    caller: Caller,
+    Json(body): Json<CancelMessage>,
+) -> Answer<MessageCanceled> {
+    let request = proto::CancelMessageRequest {
+        interface: body.interface,
+        sequence: body.sequence,
+        message_id: values::id("message_id", body.message_id.as_deref())?,
+        destination: body.destination,
+    };
+    let answer = caller.admin().cancel_message(request).await?;
+    Ok(Json(MessageCanceled {
+        sequence: answer.sequence,
+        may_have_been_sent: answer.may_have_been_sent,
+    }))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ResendMessages {
+    interface: String,
+    destination: String,
+    /// The first of at most 10,000 sequences.
+    from_sequence: u64,
+    /// The last of them.
+    through_sequence: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+struct MessagesResent {
+    /// The first of their new sequences.
+    first_sequence: u64,
+    /// Their number.
+    messages: u64,
+    /// Later messages of the same keys that the destination receives before them.
+    overtaken_by_key: u64,
+}
+
+/// Send delivered messages to a destination again
+#[utoipa::path(post, path = "/api/v1/messages/resend", tag = "messages", request_body = ResendMessages,
+    responses((status = 200, description = "They are at the tail.", body = MessagesResent)))]
+async fn resend_messages(
+    caller: Caller,
+    Json(body): Json<ResendMessages>,
+) -> Answer<MessagesResent> {
+    let ResendMessages {
+        interface,
+        destination,
+        from_sequence,
+        through_sequence,
+    } = body;
+    let request = proto::ResendMessagesRequest {
+        interface,
+        destination,
+        from_sequence,
+        through_sequence,
+    };
+    let answer = caller.admin().resend_messages(request).await?;
+    Ok(Json(MessagesResent {
+        first_sequence: answer.first_sequence,
+        messages: answer.messages,
+        overtaken_by_key: answer.overtaken_by_key,
+    }))
+}

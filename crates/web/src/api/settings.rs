@@ -1,0 +1,179 @@
+//! The settings of an interface in a request. They have the names that responses use.
+
+use ordo_client::proto;
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use crate::problem::Problem;
+
+/// Settings of an interface. One that is omitted or null stays as it is, and a number 0 selects the default. A list is
+/// replaced as a whole.
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct InterfaceSettings {
+    /// The stages, in order.
+    stages: Option<Vec<StageSettings>>,
+    /// The destinations. Without any there is one named `default`.
+    destinations: Option<Vec<DestinationSettings>>,
+    /// Refuse new messages and assign no work.
+    paused: Option<bool>,
+    /// Refuse new messages and finish the others.
+    draining: Option<bool>,
+    /// What a failure in a stage does: `skip`, `hold 2h`, `hold 2h then halt` or `halt`.
+    on_failure: Option<String>,
+    /// Hold the interface after this many failures in a row; 0: never.
+    halt_after_failures: Option<u32>,
+    /// A failed message holds back only the later ones with its key.
+    hold_key: Option<bool>,
+    /// Most unreleased messages.
+    window: Option<u32>,
+    /// Most released messages that a destination has not acknowledged.
+    backlog: Option<u64>,
+    /// Number of finished messages that deduplication knows.
+    dedup_messages: Option<u32>,
+    payload_bytes_max: Option<u32>,
+    dead_letters_max: Option<u32>,
+    dead_letter_bytes_max: Option<u64>,
+    /// How long the payloads of finished messages are kept.
+    keep_payload_hours: Option<u32>,
+    /// How long their records are kept.
+    keep_record_hours: Option<u32>,
+    /// Headers by whose values messages can be found.
+    indexed_headers: Option<Vec<String>>,
+    /// Messages can be found by id for as long as their records are kept.
+    index_message_ids: Option<bool>,
+    /// Raise an alarm if no message arrives for this long; 0: never.
+    silence_ms: Option<u64>,
+}
+
+/// A stage. A setting that is omitted or null stays as it is in the stage of this name, if there is one.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct StageSettings {
+    name: String,
+    max_attempts: Option<u32>,
+    max_losses: Option<u32>,
+    lease_ms: Option<u32>,
+    backoff_ms: Option<u32>,
+    backoff_ms_max: Option<u32>,
+    work_ms_max: Option<u32>,
+    deadline_ms: Option<u64>,
+    pause_ms_max: Option<u32>,
+}
+
+/// A destination. A setting that is omitted or null stays as it is in the destination of this name, if there is one.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct DestinationSettings {
+    name: String,
+    max_attempts: Option<u32>,
+    max_in_flight: Option<u32>,
+    /// What a refusal by the receiver does: `skip`, `hold 2h`, `hold 2h then halt`, `halt` or `hold key`.
+    on_failure: Option<String>,
+    max_losses: Option<u32>,
+    halt_after_failures: Option<u32>,
+}
+
+/// Copies the fields that are given to those of the same name.
+macro_rules! overlay {
+    ($from:expr => $to:expr; $($field:ident),+) => {
+        $(if let Some(value) = &$from.$field {
+            $to.$field.clone_from(value);
+        })+
+    };
+}
+
+impl InterfaceSettings {
+    /// Changes `config`. Whether it fails does not depend on `config`.
+    pub(super) fn apply(&self, config: &mut proto::InterfaceConfig) -> Result<(), Problem> {
+        overlay!(self => config; paused, draining, halt_after_failures, hold_key, window, backlog, dedup_messages,
+            payload_bytes_max, dead_letters_max, dead_letter_bytes_max, keep_payload_hours, keep_record_hours,
+            indexed_headers, index_message_ids);
+        config.silence_ms = self.silence_ms.or(config.silence_ms);
+        config.on_failure =
+            policy("settings.on_failure", self.on_failure.as_deref())?.or(config.on_failure);
+        if let Some(stages) = &self.stages {
+            config.stages = stages
+                .iter()
+                .map(|stage| stage.over(&config.stages))
+                .collect();
+        }
+        if let Some(destinations) = &self.destinations {
+            let changed = destinations
+                .iter()
+                .map(|destination| destination.over(&config.destinations));
+            config.destinations = changed.collect::<Result<_, _>>()?;
+        }
+        Ok(())
+    }
+}
+
+impl StageSettings {
+    fn over(&self, current: &[proto::StageConfig]) -> proto::StageConfig {
+        let found = current.iter().find(|stage| stage.name == self.name);
+        let mut stage = found.cloned().unwrap_or_default();
+        stage.name.clone_from(&self.name);
+        overlay!(self => stage; max_attempts, max_losses, lease_ms, backoff_ms, backoff_ms_max, work_ms_max,
+            deadline_ms, pause_ms_max);
+        stage
+    }
+}
+
+impl DestinationSettings {
+    fn over(
+        &self,
+        current: &[proto::DestinationConfig],
+    ) -> Result<proto::DestinationConfig, Problem> {
+        let found = current
+            .iter()
+            .find(|destination| destination.name == self.name);
+        let mut destination = found.cloned().unwrap_or_default();
+        destination.name.clone_from(&self.name);
+        overlay!(self => destination; max_attempts, max_in_flight);
+        let on_failure = policy(
+            "settings.destinations.on_failure",
+            self.on_failure.as_deref(),
+        )?;
+        destination.on_failure = on_failure.or(destination.on_failure);
+        destination.max_losses = self.max_losses.or(destination.max_losses);
+        destination.halt_after_failures =
+            self.halt_after_failures.or(destination.halt_after_failures);
+        Ok(destination)
+    }
+}
+
+fn policy(field: &str, text: Option<&str>) -> Result<Option<proto::FailurePolicy>, Problem> {
+    let policy = text.map(ordo_cli_support::values::on_failure).transpose();
+    policy.map_err(|text| Problem::invalid(field, text))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+
+    #[test]
+    fn only_the_settings_that_are_given_change() {
+        let mut config = proto::InterfaceConfig::default();
+        for json in [
+            r#"{"window": 5, "on_failure": "halt", "stages": [{"name": "a", "lease_ms": 900}, {"name": "b"}]}"#,
+            r#"{"paused": true, "window": null, "stages": [{"name": "a", "max_attempts": 7}]}"#,
+        ] {
+            let settings: InterfaceSettings = serde_json::from_str(json).unwrap();
+            settings.apply(&mut config).unwrap();
+        }
+        assert_eq!(
+            (config.window, config.paused, config.stages.len()),
+            (5, true, 1)
+        );
+        assert_eq!(
+            (config.stages[0].lease_ms, config.stages[0].max_attempts),
+            (900, 7)
+        );
+        assert_eq!(
+            config.on_failure.unwrap().action(),
+            proto::FailureAction::Halt
+        );
+    }
+}

@@ -1,0 +1,218 @@
+//! Requests that are answered without the cluster, and the OpenAPI document.
+#![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+use std::collections::BTreeSet;
+use std::net::TcpListener;
+
+use axum::body::{Body, to_bytes};
+use axum::http::{HeaderMap, Request};
+use serde_json::{Value, json};
+use tower::ServiceExt;
+
+use super::*;
+use crate::config::Config;
+use crate::problem::CONTENT_TYPE_PROBLEM;
+
+const JSON: (&str, &str) = ("content-type", "application/json");
+
+/// A router whose cluster is a socket that never answers.
+struct Site {
+    router: Router,
+    _node: TcpListener,
+}
+
+impl Site {
+    fn new(anonymous: bool) -> Self {
+        let node = TcpListener::bind("127.0.0.1:0").unwrap();
+        let config = Config {
+            cluster: vec![node.local_addr().unwrap().to_string()],
+            anonymous: Some(anonymous),
+            ..Config::default()
+        };
+        Self {
+            router: crate::server::router(&App::for_test(config)),
+            _node: node,
+        }
+    }
+
+    /// Sends a request that must fail, and returns the headers and the problem.
+    async fn refuses(
+        &self,
+        line: &str,
+        headers: &[(&str, &str)],
+        body: &str,
+    ) -> (HeaderMap, Value) {
+        let (method, uri) = line.split_once(' ').unwrap();
+        let mut request = Request::builder()
+            .method(method)
+            .uri(uri)
+            .header("host", "localhost");
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let request = request.body(Body::from(body.to_owned())).unwrap();
+        let (head, body) = self
+            .router
+            .clone()
+            .oneshot(request)
+            .await
+            .unwrap()
+            .into_parts();
+        assert_eq!(head.headers[CONTENT_TYPE], CONTENT_TYPE_PROBLEM, "{line}");
+        assert_eq!(head.headers["cache-control"], "no-store", "{line}");
+        let problem: Value =
+            serde_json::from_slice(&to_bytes(body, usize::MAX).await.unwrap()).unwrap();
+        assert_eq!(problem["status"], head.status.as_u16(), "{line}");
+        (head.headers, problem)
+    }
+}
+
+fn document() -> Value {
+    serde_json::from_str(&openapi()).unwrap()
+}
+
+/// The operations of the document, with their request lines.
+fn documented(document: &Value) -> Vec<(String, &Value)> {
+    let mut all = Vec::new();
+    for (path, item) in document["paths"].as_object().unwrap() {
+        for (method, operation) in item.as_object().unwrap() {
+            all.push((format!("{} {path}", method.to_uppercase()), operation));
+        }
+    }
+    all
+}
+
+#[test]
+fn the_document_has_unique_operations_and_every_schema_that_it_refers_to() {
+    let (document, mut ids) = (document(), BTreeSet::new());
+    for (line, operation) in documented(&document) {
+        assert!(
+            ids.insert(operation["operationId"].as_str().unwrap()),
+            "{line}"
+        );
+        assert!(operation["summary"].is_string(), "{line}");
+    }
+    assert!(ids.contains("send_message") && ids.contains("watch"));
+    for rest in openapi().split("\"$ref\": \"#").skip(1) {
+        let pointer = rest.split('"').next().unwrap();
+        assert!(document.pointer(pointer).is_some(), "{pointer}");
+    }
+}
+
+#[test]
+fn a_member_that_does_not_answer_fits_its_schema() {
+    let document = document();
+    let parts = document["components"]["schemas"]["Member"]["allOf"]
+        .as_array()
+        .unwrap();
+    let is_optional = |part: &Value| {
+        part["anyOf"]
+            .as_array()
+            .is_some_and(|choices| choices.contains(&json!({ "type": "object" })))
+    };
+    assert!(parts.iter().any(is_optional), "{parts:?}");
+}
+
+#[tokio::test]
+async fn every_operation_needs_a_token_and_ignores_cookies() {
+    let site = Site::new(false);
+    for (line, _) in documented(&document()) {
+        let (headers, problem) = site
+            .refuses(&line, &[JSON, ("cookie", "ordo_session=x")], "{}")
+            .await;
+        assert_eq!(problem["reason"], "REASON_UNAUTHENTICATED", "{line}");
+        assert_eq!(headers["www-authenticate"], "Bearer", "{line}");
+    }
+}
+
+#[tokio::test]
+async fn a_malformed_token_is_not_taken_for_none() {
+    let site = Site::new(true);
+    for value in ["Bearer short", "Basic YTpi", "Bearer", ""] {
+        let (_, problem) = site
+            .refuses("GET /api/v1/status", &[("authorization", value)], "")
+            .await;
+        assert_eq!(problem["status"], 401, "{value}");
+    }
+}
+
+#[tokio::test]
+async fn every_kind_of_error_is_a_problem() {
+    let (site, create) = (Site::new(true), "POST /api/v1/interfaces");
+    let large = " ".repeat(300_000);
+    let foreign = ("origin", "http://other.example");
+    for (line, header, body, status) in [
+        ("GET /api/v2/status", JSON, "", 404),
+        ("GET /api", JSON, "", 404),
+        ("GET /api/v1/interface", JSON, "", 400),
+        ("GET /api/v1/interfaces?limit=-1", JSON, "", 400),
+        ("GET /api/v1/interfaces?prefx=lab", JSON, "", 400),
+        ("POST /api/v1/messages?interface=lab", foreign, "", 403),
+        (create, ("content-type", "text/plain"), "{}", 415),
+        (create, JSON, large.as_str(), 413),
+        (create, JSON, "{", 400),
+        (create, JSON, r#"["lab"]"#, 400),
+        (create, JSON, r#"{"name": "lab"} {}"#, 400),
+        (
+            create,
+            JSON,
+            r#"{"name": "lab", "settings": {"windw": 1}}"#,
+            400,
+        ),
+    ] {
+        let (_, problem) = site.refuses(line, &[header], body).await;
+        assert_eq!(problem["status"], status, "{line} {problem}");
+    }
+    let (headers, problem) = site.refuses("PUT /api/v1/status", &[], "").await;
+    assert_eq!(problem["status"], 405);
+    assert!(headers["allow"].to_str().unwrap().contains("GET"));
+}
+
+#[tokio::test]
+async fn an_error_names_the_field_but_not_its_value() {
+    let site = Site::new(true);
+    for (body, field) in [
+        (r#"{"key": 987654}"#, "key"),
+        (r#"{"key": "hex:987654z"}"#, "key"),
+        (r#"{"header": "PID-3=987654"}"#, "header"),
+        (r#"{"message_id": "987654"}"#, "message_id"),
+    ] {
+        let (_, problem) = site
+            .refuses("POST /api/v1/messages/search", &[JSON], body)
+            .await;
+        assert_eq!(problem["errors"][0]["field"], field);
+        assert!(!problem.to_string().contains("987654"), "{problem}");
+    }
+}
+
+#[tokio::test]
+async fn an_empty_selection_never_means_everything() {
+    let site = Site::new(true);
+    for (path, body) in [
+        ("dead-letters/discard", "{}"),
+        ("dead-letters/discard", r#"{"interface": ""}"#),
+        ("dead-letters/discard", r#"{"prefix": ""}"#),
+        (
+            "dead-letters/redrive",
+            r#"{"all": true, "filter": {"group": ""}}"#,
+        ),
+        ("deliveries/resume", r#"{"problem": ""}"#),
+        (
+            "interfaces/update",
+            r#"{"prefix": "", "settings": {"paused": true}}"#,
+        ),
+        (
+            "interfaces/apply?format=csv&prune=true&prefix=",
+            "name\nlab\n",
+        ),
+        (
+            "grants",
+            r#"{"identity": "token:a", "role": "admin", "prefix": ""}"#,
+        ),
+    ] {
+        let (_, problem) = site
+            .refuses(&format!("POST /api/v1/{path}"), &[JSON], body)
+            .await;
+        assert_eq!(problem["status"], 400, "{path} {body}");
+    }
+}

@@ -1,0 +1,131 @@
+//! Values that several requests have, and their conversion to the protocol.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use ordo_cli_support::values;
+use ordo_client::{Header, Uuid, proto};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+use crate::problem::Problem;
+
+/// Most calls to the cluster for one page of a search. Each does a bounded amount of work.
+pub(super) const CALLS_PER_PAGE: usize = 5;
+
+/// Names an interface in a query.
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub(super) struct OfInterface {
+    /// Name of the interface.
+    pub(super) interface: String,
+}
+
+/// The result of a change that may be repeated.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Changed {
+    /// False if it was so already.
+    pub(super) changed: bool,
+}
+
+/// New contents of a message. They replace its payload and all its headers, and need the role `reader`.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ContentsEdit {
+    /// The payload as text. Give this or `payload_base64`.
+    payload: Option<String>,
+    /// The payload in base64.
+    payload_base64: Option<String>,
+    /// The headers, by name.
+    headers: BTreeMap<String, String>,
+}
+
+pub(super) fn edit(edit: Option<ContentsEdit>) -> Result<Option<proto::MessageEdit>, Problem> {
+    let Some(edit) = edit else { return Ok(None) };
+    Ok(Some(proto::MessageEdit {
+        payload: payload("edit", edit.payload, edit.payload_base64)?,
+        headers: headers(edit.headers),
+    }))
+}
+
+/// Reads the fields `payload` and `payload_base64` of the object `field`.
+pub(super) fn payload(
+    field: &str,
+    text: Option<String>,
+    base64: Option<String>,
+) -> Result<Bytes, Problem> {
+    match (text, base64) {
+        (Some(text), None) => Ok(text.into()),
+        (None, Some(base64)) => STANDARD.decode(base64).map(Bytes::from).map_err(|_| {
+            Problem::invalid(
+                &format!("{field}.payload_base64"),
+                "expected base64 with padding",
+            )
+        }),
+        _ => Err(Problem::invalid(
+            field,
+            "give exactly one of payload and payload_base64",
+        )),
+    }
+}
+
+pub(super) fn headers(pairs: impl IntoIterator<Item = (String, String)>) -> Vec<Header> {
+    pairs
+        .into_iter()
+        .map(|(name, value)| Header { name, value })
+        .collect()
+}
+
+/// Reads a key: text, or `hex:` and digits. An absent one is empty.
+pub(super) fn key(field: &str, text: Option<&str>) -> Result<Bytes, Problem> {
+    let key = text.map_or(Ok(Bytes::new()), values::key);
+    key.map_err(|text| Problem::invalid(field, text))
+}
+
+fn uuid(field: &str, text: &str) -> Result<Uuid, Problem> {
+    text.parse()
+        .map_err(|_| Problem::invalid(field, "expected a UUID"))
+}
+
+/// Reads a UUID as the protocol carries it. An absent one is empty.
+pub(super) fn id(field: &str, text: Option<&str>) -> Result<Bytes, Problem> {
+    let id = text.map(|text| uuid(field, text)).transpose()?;
+    Ok(id.map_or_else(Bytes::new, |id| Bytes::from_owner(id.into_bytes())))
+}
+
+/// The prefix of the interfaces that a change is for. An empty prefix is usually a variable that is not set, so changing
+/// everything takes `all`.
+pub(super) fn prefix(prefix: Option<String>, all: bool) -> Result<String, Problem> {
+    match (prefix, all) {
+        (None, true) => Ok(String::new()),
+        (Some(prefix), false) if !prefix.is_empty() => Ok(prefix),
+        _ => Err(Problem::invalid(
+            "prefix",
+            "give either a prefix that is not empty, or \"all\": true",
+        )),
+    }
+}
+
+/// The interface, or else the prefix, that a change is for.
+pub(super) fn scope(
+    interface: Option<String>,
+    begins: Option<String>,
+    all: bool,
+) -> Result<(String, String), Problem> {
+    match interface {
+        None if begins.is_some() || all => Ok((String::new(), prefix(begins, all)?)),
+        Some(name) if !name.is_empty() && begins.is_none() && !all => Ok((name, String::new())),
+        _ => Err(Problem::invalid(
+            "interface",
+            "give exactly one of interface, prefix and \"all\": true",
+        )),
+    }
+}
+
+/// Converts the items of a list.
+pub(super) fn list<T, U: From<T>>(items: Vec<T>) -> Vec<U> {
+    items.into_iter().map(U::from).collect()
+}
