@@ -26,6 +26,7 @@ mod hl7_corrected;
 mod hl7_crossed;
 mod hl7_numbers;
 mod hl7_peers;
+mod http_api;
 mod key_order;
 mod kill;
 mod large_state;
