@@ -33,7 +33,9 @@ pub use details::{Details, GivenUp};
 pub use extras::InterfaceExtras;
 pub use held_keys::HeldKey;
 pub use kept_bodies::KeptBody;
-pub use letter_groups::{LetterGroup, LetterGroupId, LetterGroupKey, LetterPlace};
+pub use letter_groups::{
+    LetterGroup, LetterGroupId, LetterGroupKey, LetterPlace, normalize as normalize_reason,
+};
 pub use orders::{Order, OrderItem, OrderRow};
 pub use restored::{Branch, Receiver, ReceiverAhead, Restored};
 pub use slot::{FailCause, Slot, Status};
@@ -230,6 +232,12 @@ impl Interface {
             rare: ExtrasParts::default(),
             dirty: Dirty::default(),
         }
+    }
+
+    /// The parts of the search index that have rows, by their first hours.
+    #[must_use]
+    pub fn index_hours(&self) -> Vec<u32> {
+        self.term_hours.to_vec().iter().map(|it| it.hour).collect()
     }
 
     /// The last sequence that every destination is done with.

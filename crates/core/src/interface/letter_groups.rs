@@ -66,6 +66,7 @@ pub(super) struct LetterGroups {
     tallies: BTreeMap<LetterGroupKey, Tally>,
     /// Finds the largest groups without reading the others.
     by_size: BTreeSet<(Reverse<u32>, LetterGroupKey)>,
+    last_failed_at: WallTime,
 }
 
 impl LetterGroupId {
@@ -75,6 +76,12 @@ impl LetterGroupId {
         let is_valid = text.len() == 12 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         let id = u64::from_str_radix(text, 16).ok().filter(|_| is_valid)?;
         Some(Self(id))
+    }
+
+    /// The id as a number of 48 bits.
+    #[must_use]
+    pub const fn number(self) -> u64 {
+        self.0
     }
 
     /// The keys that its dead letters can have under a configuration: one for each stage and destination.
@@ -144,6 +151,7 @@ impl LetterGroups {
         Self {
             tallies: BTreeMap::new(),
             by_size: BTreeSet::new(),
+            last_failed_at: WallTime(0),
         }
     }
 
@@ -156,6 +164,7 @@ impl LetterGroups {
             failed_at: (failed_at, failed_at),
         });
         self.by_size.remove(&(Reverse(tally.count), key));
+        self.last_failed_at = self.last_failed_at.max(failed_at);
         tally.count += 1;
         tally.sequences = widened(tally.sequences, sequence);
         tally.failed_at = widened(tally.failed_at, failed_at);
@@ -190,6 +199,12 @@ impl Interface {
         let groups = &self.dead_letters.groups;
         let keys = groups.by_size.iter();
         keys.map(move |(_, key)| self.group_of(*key, &groups.tallies[key]))
+    }
+
+    /// A time after which none of its dead letters failed.
+    #[must_use]
+    pub fn dead_letters_failed_through(&self) -> WallTime {
+        self.dead_letters.groups.last_failed_at
     }
 
     /// One group, if this interface has dead letters of it.
@@ -237,7 +252,7 @@ fn widened<T: Ord + Copy>((low, high): (T, T), value: T) -> (T, T) {
 
 /// Passes on a reason in parts, with `#` in place of each number or id: a word with a digit, a long hexadecimal word, or
 /// several of them joined as in a UUID, an address or a time.
-fn normalize(reason: &str, mut emit: impl FnMut(&[u8])) {
+pub fn normalize(reason: &str, mut emit: impl FnMut(&[u8])) {
     let is_word = u8::is_ascii_alphanumeric;
     let parts = reason.as_bytes().chunk_by(|a, b| is_word(a) == is_word(b));
     let (mut follows_id, mut joint) = (false, &[][..]);

@@ -19,9 +19,11 @@ mod renumber;
 mod response_size;
 mod restored;
 mod scope;
+mod search;
 mod secure;
 mod secure_streams;
 mod slow_reader;
+mod status;
 mod watch;
 mod work;
 

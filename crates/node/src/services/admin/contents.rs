@@ -45,6 +45,13 @@ classify! {
     GetDeadLetterResponse { events [dead_letter headers payload withheld] }
     DiscardDeadLettersResponse { more being_redriven key_held [dead_letters withheld] }
     ListHeldResponse { more ingest_held delivery_held [held withheld] }
+    SearchDeadLettersResponse { next_cursor [dead_letters withheld] }
+    SearchMessagesResponse {
+        next_cursor interfaces_searched interfaces_total interfaces_ids_only interfaces_not_indexed not_indexed_examples
+        [hits withheld]
+    }
+    MessageHit { matched_by header [message] }
+    ReadMessageResponse { payload_bytes edits [payload headers key withheld] }
     ListItemsResponse { state more [items] }
     ListOrdersResponse { more [orders withheld] }
     Message {
@@ -77,6 +84,14 @@ classify! {
     ListAuditRowsResponse {
         rows more anchor_number anchor_hash last_number last_hash filtered through_number retention_days incarnation
     }
+    AccountForInterfacesResponse { accounts next_cursor interfaces_total }
+    InterfaceAccount { interface part }
+    SummarizeDeadLettersResponse { groups other interfaces next_cursor }
+    DeadLetterGroup {
+        id stage destination cause reason dead_letters interfaces first_failed_at_ms last_failed_at_ms example_interface
+        example_sequence
+    }
+    InterfaceDeadLetters { interface dead_letters through_sequence last_failed_at_ms }
     DiscardDeadLetterResponse {}
     RedriveDeadLetterResponse { in_place sequence overtaken_by_key }
     RedriveDeadLettersResponse { redrives more being_redriven key_held keys_counted_from }
@@ -105,6 +120,27 @@ classify! {
     TransferLeadershipResponse { leader_id }
     RaiseFeatureLevelResponse { previous_level level }
     ReclaimDiskResponse { bytes_before bytes_after }
+    ListProblemsResponse { problems total totals surveyed_at_ms }
+    QueryInterfacesResponse { interfaces total more next_offset }
+    ListClientsResponse { clients workers consumers more }
+    GetPipelineResponse { interface stages ready unreleased counted destinations head_stage problems }
+    GetActivityResponse { samples interval_ms }
+    Problem {
+        id kind severity stage destination reason interfaces waiting count since_ms examples dead_letter_group cause
+        common_prefix
+    }
+    ProblemExample { interface sequence turn }
+    InterfaceTotals { interfaces troubled paused draining unreleased backlog dead_letters }
+    InterfaceStatus { interface problem problems oldest_waiting_at_ms }
+    ConnectedClient {
+        kind name identity address since_ms in_flight stages prefix credits unresponsive draining subscriptions grants
+    }
+    StagePipeline { name waiting in_work failed workers suspended }
+    DestinationPipeline { name waiting in_flight delivered skipped consumer }
+    ActivitySample {
+        at_ms accepted_per_second delivered_per_second unreleased backlog dead_letters latency_p50_ms latency_p90_ms
+        latency_p99_ms
+    }
     BeginOrderResponse { state }
     AddItemsResponse { state }
     FinishOrderResponse { sequence }

@@ -25,9 +25,18 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
     (&[Consumer, Operator], "ResumeDelivery"),
     (&[Producer, Operator], "SetProducerSequence"),
     (&[Producer, Reader], "ListItems"),
+    (&[Reader], "ReadMessage"),
+    (
+        &[Viewer, Reader, Operator],
+        "SummarizeDeadLetters SearchDeadLetters SearchMessages AccountForInterfaces",
+    ),
     (
         &[Producer, Viewer, Reader, Operator],
         "Watch ListOrders GetProducerSequence",
+    ),
+    (
+        &[Viewer, Reader, Operator],
+        "ListProblems QueryInterfaces ListClients GetPipeline GetActivity",
     ),
     (&ROLES, "GetInterface ListInterfaces GetClusterStatus"),
     (
@@ -245,11 +254,27 @@ async fn no_role_reaches_or_learns_of_an_interface_outside_its_scope() {
                         .len(),
                     // It names only the caller's own grants.
                     "GetCaller" => 0,
+                    // An empty response has no bytes.
+                    "SummarizeDeadLetters"
+                    | "SearchDeadLetters"
+                    | "SearchMessages"
+                    | "AccountForInterfaces" => response.len(),
                     "ListHeld" => v1::ListHeldResponse::decode(response).unwrap().held.len(),
                     "ListAuditRows" => v1::ListAuditRowsResponse::decode(response)
                         .unwrap()
                         .rows
                         .len(),
+                    "ListProblems" => {
+                        let response = v1::ListProblemsResponse::decode(response).unwrap();
+                        (response.total + response.totals.unwrap().interfaces) as usize
+                    }
+                    "QueryInterfaces" => {
+                        v1::QueryInterfacesResponse::decode(response).unwrap().total as usize
+                    }
+                    // Consumers are counted by their subscriptions within the scope.
+                    "ListClients" => {
+                        v1::ListClientsResponse::decode(response).unwrap().consumers as usize
+                    }
                     // Any role needs it to find the leader.
                     "GetClusterStatus" => 0,
                     _ => panic!("{call} was served"),
