@@ -6,7 +6,7 @@ use ordo_cli_support::output::Row;
 use ordo_client::proto::{
     AccountForInterfacesRequest, AccountForMessagesRequest, DestinationAccount,
 };
-use ordo_client::{Admin, proto};
+use ordo_client::{Admin, CallError, proto};
 use serde::Serialize;
 use tonic::Code;
 use utoipa::ToSchema;
@@ -154,7 +154,7 @@ pub struct AccountRow {
 
 impl Account {
     /// Asks for everything that is kept of an interface, a part at a time.
-    pub async fn of(admin: &Admin, name: &str) -> Result<Self> {
+    pub async fn of(admin: &Admin, name: &str) -> Result<Self, CallError> {
         let before = admin.get_interface(name).await?;
         let mut account = Self {
             interface: name.to_owned(),
