@@ -3,7 +3,6 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
-use ordo_cli_support::files;
 use ordo_model::changes::{Options, Plan};
 use ordo_model::counted;
 use ordo_model::declarations::{self, Declaration, Format};
@@ -11,6 +10,7 @@ use ordo_model::declarations::{self, Declaration, Format};
 use super::interface::bulk;
 use crate::args::{self, Global};
 use crate::exit::UsageError;
+use crate::input;
 use crate::output::{self, Output};
 
 const AFTER_HELP: &str = r#"A TOML file has templates for shared settings, and interfaces:
@@ -114,7 +114,7 @@ impl Args {
             true => "standard input".to_owned(),
             false => self.file.display().to_string(),
         };
-        let bytes = files::payload(&self.file)?;
+        let bytes = input::payload(&self.file)?;
         let known = self
             .format
             .map(Format::from)
