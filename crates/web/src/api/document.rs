@@ -60,11 +60,6 @@ pub(super) fn complete(operations: &utoipa::openapi::OpenApi) -> String {
     for (status, name, description) in ERRORS {
         components["responses"][name] = error_response(status, description);
     }
-    let schemas = components["schemas"].as_object_mut();
-    schemas
-        .into_iter()
-        .flat_map(Map::values_mut)
-        .for_each(allow_absent_parts);
     let paths = document["paths"].as_object_mut();
     let paths = paths.into_iter().flat_map(Map::values_mut);
     for operation in paths
@@ -99,16 +94,4 @@ fn error_response(status: &str, description: &str) -> Value {
         });
     }
     response
-}
-
-/// utoipa describes a flattened `Option` as "null or the part", which no object without the part matches.
-fn allow_absent_parts(schema: &mut Value) {
-    let parts = schema.get_mut("allOf").and_then(Value::as_array_mut);
-    for part in parts.into_iter().flatten() {
-        let mut choices = part["oneOf"].as_array().cloned().unwrap_or_default();
-        if let Some(null) = choices.iter_mut().find(|choice| choice["type"] == "null") {
-            *null = json!({ "type": "object" });
-            *part = json!({ "anyOf": choices });
-        }
-    }
 }

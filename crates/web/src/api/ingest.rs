@@ -8,6 +8,7 @@ use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use ordo_client::{Accepted, Header, Message, Producer, Reason, SendError, Uuid};
+use ordo_wire::convert::{digest, header_from_proto};
 use serde::Serialize;
 use tokio::time::{Instant, timeout};
 use utoipa::ToSchema;
@@ -133,6 +134,7 @@ const fn is_back_pressure(reason: Reason) -> bool {
 fn message(headers: &HeaderMap, payload: Bytes) -> Result<Message, Problem> {
     let encoded = header(headers, "Ordo-Headers")?.unwrap_or_default();
     let own = values::headers(url::form_urlencoded::parse(encoded.as_bytes()).into_owned());
+    let compared: Vec<_> = own.iter().cloned().map(header_from_proto).collect();
     let mut message = Message {
         message_id: header(headers, "Idempotency-Key")?
             .as_deref()
@@ -140,7 +142,7 @@ fn message(headers: &HeaderMap, payload: Bytes) -> Result<Message, Problem> {
             .transpose()?,
         key: values::key("Ordo-Key", header(headers, "Ordo-Key")?.as_deref())?,
         // Taken before the trace headers are added: each try of a request has its own span, and is the same message.
-        digest: Some(ordo_wire::convert::digest(&payload, &own).0),
+        digest: Some(digest(&payload, &compared).0),
         payload,
         headers: own,
         ..Message::default()

@@ -6,7 +6,7 @@ use std::net::TcpListener;
 
 use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, Request};
-use serde_json::{Value, json};
+use serde_json::Value;
 use tower::ServiceExt;
 
 use super::*;
@@ -97,20 +97,6 @@ fn the_document_has_unique_operations_and_every_schema_that_it_refers_to() {
         let pointer = rest.split('"').next().unwrap();
         assert!(document.pointer(pointer).is_some(), "{pointer}");
     }
-}
-
-#[test]
-fn a_member_that_does_not_answer_fits_its_schema() {
-    let document = document();
-    let parts = document["components"]["schemas"]["Member"]["allOf"]
-        .as_array()
-        .unwrap();
-    let is_optional = |part: &Value| {
-        part["anyOf"]
-            .as_array()
-            .is_some_and(|choices| choices.contains(&json!({ "type": "object" })))
-    };
-    assert!(parts.iter().any(is_optional), "{parts:?}");
 }
 
 #[tokio::test]
