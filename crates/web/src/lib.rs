@@ -17,6 +17,7 @@ mod problem;
 mod server;
 mod session;
 
+pub use api::openapi;
 pub use config::Config;
 pub use error::StartError;
 pub use server::{Server, check, start};

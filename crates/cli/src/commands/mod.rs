@@ -41,6 +41,7 @@ pub mod serve;
 pub mod status;
 pub mod token;
 pub mod watch;
+pub mod web;
 pub mod why;
 pub mod work;
 
