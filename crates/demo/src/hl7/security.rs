@@ -149,7 +149,7 @@ pub async fn show_audit(
 ) -> Result<Vec<AuditLine>> {
     let (mut lines, mut request) = (Vec::new(), ListAuditRowsRequest::default());
     loop {
-        let page = reader.audit_rows(request).await?;
+        let page = reader.audit_rows(request.clone()).await?;
         request.after_number = page.through_number;
         let rows = page.rows.into_iter();
         let rows = rows.filter(|row| {
