@@ -46,6 +46,14 @@ impl From<proto::AuditRow> for AuditRow {
     }
 }
 
+impl AuditRow {
+    /// Returns true if the actor is only a name that a caller without credentials gave.
+    pub fn is_unverified(&self) -> bool {
+        let verified = ["token:", "cert:", "oidc:", "system:"];
+        !self.actor.is_empty() && !verified.iter().any(|it| self.actor.starts_with(it))
+    }
+}
+
 impl Row for AuditRow {
     const HEADINGS: &'static [&'static str] = &[
         ">row",
@@ -58,13 +66,10 @@ impl Row for AuditRow {
     ];
 
     fn cells(&self) -> Vec<String> {
-        let is_verified = ["token:", "cert:", "system:"]
-            .iter()
-            .any(|prefix| self.actor.starts_with(prefix));
-        let remark = if is_verified || self.actor.is_empty() {
-            ""
-        } else {
+        let remark = if self.is_unverified() {
             " (unverified)"
+        } else {
+            ""
         };
         vec![
             self.number.to_string(),

@@ -5,7 +5,7 @@ use ordo_client::Uuid;
 use ordo_node::restore::Verification;
 use serde::Serialize;
 
-use super::{bytes, time};
+use super::{bytes, counted, time};
 use crate::escape;
 use crate::output::{self, Row};
 
@@ -337,10 +337,6 @@ pub fn verification(found: &Verification) -> String {
         ("dead letters", found.dead_letters.to_string()),
         ("problems", problems),
     ])
-}
-
-fn counted(count: u64, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
 fn lines(lines: impl Iterator<Item = String>) -> String {

@@ -9,9 +9,9 @@ use ordo_wire::limits::RESPONSE_BYTES_MAX;
 use ordo_wire::v1::search_service_client::SearchServiceClient;
 use ordo_wire::v1::{
     AccountForInterfacesRequest, AccountForInterfacesResponse, DeadLetterFilter,
-    ReadMessageRequest, ReadMessageResponse, SearchDeadLettersRequest, SearchDeadLettersResponse,
-    SearchMessagesRequest, SearchMessagesResponse, SummarizeDeadLettersRequest,
-    SummarizeDeadLettersResponse,
+    ListAuditRowsResponse, ReadMessageRequest, ReadMessageResponse, SearchAuditRowsRequest,
+    SearchDeadLettersRequest, SearchDeadLettersResponse, SearchMessagesRequest,
+    SearchMessagesResponse, SummarizeDeadLettersRequest, SummarizeDeadLettersResponse,
 };
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Code, Response, Status};
@@ -78,6 +78,18 @@ impl Admin {
     ) -> Result<AccountForInterfacesResponse, CallError> {
         self.search(request, async |mut c, r| c.account_for_interfaces(r).await)
             .await
+    }
+
+    /// Like [`Admin::audit_rows`], with filters and in either order.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn search_audit_rows(
+        &self,
+        request: SearchAuditRowsRequest,
+    ) -> Result<ListAuditRowsResponse, CallError> {
+        let response = self.search(request, async |mut c, r| c.search_audit_rows(r).await);
+        Ok(response.await?.page.unwrap_or_default())
     }
 
     async fn search<Q, R, F>(

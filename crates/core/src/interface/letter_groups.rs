@@ -88,7 +88,8 @@ impl LetterGroupId {
     pub fn keys(self, config: &InterfaceConfig) -> impl Iterator<Item = LetterGroupKey> {
         let stages = (0..).map(|number| LetterPlace::Stage(StageNumber(number)));
         let destinations = (0..).map(|number| LetterPlace::Destination(DestinationNumber(number)));
-        let stages = stages.take(config.stages.len());
+        // A message that was parked when it was ready is past the last stage.
+        let stages = stages.take(config.stages.len() + 1);
         let places = stages.chain(destinations.take(config.destinations.len()));
         places.map(move |place| LetterGroupKey {
             failure: to_bytes(self.0 ^ place.hash(config)),

@@ -77,6 +77,7 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.SearchService/SearchDeadLetters", VIEWER),
     ("/ordo.v1.SearchService/SearchMessages", VIEWER),
     ("/ordo.v1.SearchService/AccountForInterfaces", VIEWER),
+    ("/ordo.v1.SearchService/SearchAuditRows", VIEWER),
     ("/ordo.v1.SearchService/ReadMessage", Permission::Interfaces(&[Reader])),
 
     ("/ordo.v1.AdminService/DiscardDeadLetter", OPERATOR),

@@ -68,8 +68,10 @@ impl Context {
     pub(crate) async fn survey(&self) -> Option<Arc<Survey>> {
         let audited = |view: LeaderView<'_>| view.leads().then(|| view.state.audit().last);
         let audit_number = self.ask(audited).await??;
+        // Callers that wait for a slow survey share it.
+        let asked = tokio::time::Instant::now();
         let mut last = self.overview.survey.lock().await;
-        if let Some(survey) = last.as_ref().filter(|it| it.is_valid(audit_number)) {
+        if let Some(survey) = last.as_ref().filter(|it| it.is_valid(asked, audit_number)) {
             return Some(Arc::clone(survey));
         }
         let allowed = self.admission.dead_letter_cap.allowed();

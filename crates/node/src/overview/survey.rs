@@ -77,9 +77,9 @@ impl Survey {
         self
     }
 
-    /// Returns true if it is recent, and reflects the operator actions through this audit row.
-    pub(crate) fn is_valid(&self, audit_number: u64) -> bool {
-        self.audit_number >= audit_number && self.began.elapsed() < VALID_FOR
+    /// Returns true if it was recent at the time `asked`, and reflects the operator actions through this audit row.
+    pub(crate) fn is_valid(&self, asked: Instant, audit_number: u64) -> bool {
+        self.audit_number >= audit_number && asked < self.began + VALID_FOR
     }
 
     /// The numbers of problems and of affected interfaces, for every kind.

@@ -11,6 +11,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use bytes::Bytes;
+use futures_util::future::OptionFuture;
 use futures_util::{Stream, TryStreamExt};
 use openraft::async_runtime::WatchReceiver;
 use ordo_server::http::{Accepted, OPENMETRICS, Shutdown};
@@ -46,6 +47,8 @@ struct Cached {
     page: Option<(Instant, Bytes)>,
     /// Time of the last look at all interfaces.
     surveyed: Option<Instant>,
+    /// The task that updates the metrics of problems.
+    problems: Option<tokio::task::JoinHandle<()>>,
 }
 
 impl Pages {
@@ -56,18 +59,28 @@ impl Pages {
         {
             return text.clone();
         }
-        let (mut survey, mut problems) = (None, None);
+        let mut survey = None;
         if cached
             .surveyed
             .is_none_or(|at| at.elapsed() >= SURVEY_EVERY)
         {
             // One that a busy leader did not finish in time leaves the numbers as they were.
+            // The survey of problems goes on by itself, and its result is shown by a later page.
+            let context = Arc::clone(&self.context);
+            let is_running = cached.problems.as_ref().is_some_and(|it| !it.is_finished());
+            if !is_running {
+                cached.problems = Some(tokio::spawn(async move {
+                    let counts = context.survey().await.map(|it| it.counts());
+                    context.metrics.problems.show(&counts.unwrap_or_default());
+                }));
+            }
+            let problems = OptionFuture::from(cached.problems.as_mut());
             let made = tokio::join!(
                 biased;
                 timeout(SURVEYED_WITHIN, Survey::make(&self.context)),
-                timeout(SURVEYED_WITHIN, self.context.survey()),
+                timeout(SURVEYED_WITHIN, problems),
             );
-            (survey, problems) = (made.0.ok(), made.1.ok());
+            survey = made.0.ok();
             cached.surveyed = Some(Instant::now());
         }
         self.look_at_consensus();
@@ -80,10 +93,6 @@ impl Pages {
             if let Some(survey) = survey {
                 let wall_ms = context.proposer.wall_ms();
                 context.metrics.interfaces.show(survey.as_ref(), wall_ms);
-            }
-            if let Some(survey) = problems {
-                let counts = survey.map(|it| it.counts()).unwrap_or_default();
-                context.metrics.problems.show(&counts);
             }
             look_at_storage(&context.metrics.storage, store, &log);
             Bytes::from(context.metrics.text())

@@ -228,7 +228,11 @@ impl AdminService for Admin {
         request: Request<v1::ListAuditRowsRequest>,
     ) -> Answer<v1::ListAuditRowsResponse> {
         let caller = Caller::of(&request);
-        respond(self.reader.audit_rows(&caller, request.into_inner()).await)
+        let request = v1::SearchAuditRowsRequest {
+            list: Some(request.into_inner()),
+            ..Default::default()
+        };
+        respond(self.reader.audit_rows(&caller, request).await)
     }
 
     async fn explain_interface(

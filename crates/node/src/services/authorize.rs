@@ -157,6 +157,9 @@ async fn admit(
     let Err(failure) = caller.admit() else {
         return Ok(());
     };
+    if needs_state && failure.reason == Reason::IdentityProviderUnavailable {
+        return Err(failure);
+    }
     // Clients give up on a denial, so it must not come from a copy that lacks a new token or grant. They retry a call
     // that is rate-limited.
     let is_limited = failure.reason == Reason::Unauthenticated && gate.is_limited(caller.address());

@@ -70,18 +70,21 @@ struct AuditPage {
 #[utoipa::path(get, path = "/api/v1/audit", tag = "audit", params(AuditQuery),
     responses((status = 200, description = "A page.", body = AuditPage)))]
 async fn list_audit_rows(caller: Caller, Query(query): Query<AuditQuery>) -> Answer<AuditPage> {
-    let request = proto::ListAuditRowsRequest {
+    let list = proto::ListAuditRowsRequest {
         after_number: query.after,
         limit: query.limit,
         stale_ok: false,
         after_incarnation: query.incarnation,
+    };
+    let request = proto::SearchAuditRowsRequest {
+        list: Some(list),
         newest_first: query.newest_first,
         before_number: query.before,
         actor: query.actor,
         action: query.action,
         interface_prefix: query.prefix,
     };
-    let page = caller.admin().audit_rows(request).await?;
+    let page = caller.admin().search_audit_rows(request).await?;
     Ok(Json(AuditPage {
         rows: values::list(page.rows),
         more: page.more,

@@ -1,8 +1,8 @@
 //! The audit trail, newest first.
 
-use axum::http::{StatusCode, Uri};
+use axum::http::Uri;
 use axum::response::{IntoResponse, Response};
-use ordo_client::proto::ListAuditRowsRequest;
+use ordo_client::proto::{ListAuditRowsRequest, SearchAuditRowsRequest};
 use ordo_model::AuditRow;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -17,9 +17,6 @@ const PAGE_CALLS_MAX: usize = 3;
 const EXPORT_CALLS_MAX: usize = 200;
 const EXPORT_ROWS_MAX: u32 = 50_000;
 const CALL_ROWS_MAX: u32 = 10_000;
-
-/// How the actors begin that the nodes have authenticated.
-const VERIFIED: [&str; 4] = ["token:", "cert:", "oidc:", "system:"];
 
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default)]
@@ -70,21 +67,18 @@ async fn find(
         ..Found::default()
     };
     for _ in 0..calls_max {
-        let request = ListAuditRowsRequest {
+        let request = SearchAuditRowsRequest {
             newest_first: true,
             before_number: found.older.unwrap_or(0),
-            limit: (rows_max - found.rows.len() as u32).min(CALL_ROWS_MAX),
+            list: Some(ListAuditRowsRequest {
+                limit: (rows_max - found.rows.len() as u32).min(CALL_ROWS_MAX),
+                ..ListAuditRowsRequest::default()
+            }),
             actor: query.actor.trim().to_owned(),
             action: query.action.trim().to_owned(),
             interface_prefix: query.prefix.trim().to_owned(),
-            ..ListAuditRowsRequest::default()
         };
-        let part = admin.audit_rows(request).await?;
-        // Nodes of version 0.1 ignore the order and the filters.
-        if part.incarnation == 0 {
-            let detail = "Until the nodes are upgraded, use ordo audit list.";
-            return Err(Failure::new(StatusCode::NOT_IMPLEMENTED, detail));
-        }
+        let part = admin.search_audit_rows(request).await?;
         found.rows.extend(part.rows.into_iter().map(AuditRow::from));
         found.older = part.more.then_some(part.through_number);
         found.retention_days = part.retention_days;
@@ -98,7 +92,7 @@ async fn find(
 fn page(query: &Query, found: &Found) -> Page {
     let rows = found.rows.iter().map(|row| Row {
         row,
-        unverified: !row.actor.is_empty() && !VERIFIED.iter().any(|it| row.actor.starts_with(it)),
+        unverified: row.is_unverified(),
     });
     let values = json!({
         "query": query,

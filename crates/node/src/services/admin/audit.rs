@@ -92,9 +92,10 @@ impl Reader {
     pub(super) async fn audit_rows(
         &self,
         caller: &Caller,
-        request: v1::ListAuditRowsRequest,
+        request: v1::SearchAuditRowsRequest,
     ) -> Result<v1::ListAuditRowsResponse, Failure> {
-        let limit = limit_of(request.limit);
+        let list = request.list.unwrap_or_default();
+        let limit = limit_of(list.limit);
         check_bytes("actor", &request.actor, ACTOR_BYTES_MAX)?;
         check_bytes("action", &request.action, NAME_BYTES_MAX)?;
         check_bytes(
@@ -102,12 +103,11 @@ impl Reader {
             &request.interface_prefix,
             INTERFACE_NAME_BYTES_MAX,
         )?;
-        let cursor = request.clone();
         let look = move |view: LeaderView<'_>| {
-            check_cursor(view.state, &cursor)?;
+            check_cursor(view.state, &list)?;
             Ok::<_, Failure>((view.state.audit().clone(), view.state.incarnation()))
         };
-        let (chain, incarnation) = self.read(request.stale_ok, look).await??;
+        let (chain, incarnation) = self.read(list.stale_ok, look).await??;
         let filtered = !caller.may(Role::Reader, "");
         // A hash would confirm guesses of what is left out.
         let hash = |hash: &[u8]| match filtered {
@@ -179,11 +179,12 @@ struct Unread {
 }
 
 impl Unread {
-    fn of(request: &v1::ListAuditRowsRequest, anchor: u64, last: u64) -> Self {
+    fn of(request: &v1::SearchAuditRowsRequest, anchor: u64, last: u64) -> Self {
+        let after = request.list.unwrap_or_default().after_number;
         Self {
             after: match request.newest_first {
-                true => request.after_number.max(anchor),
-                false => request.after_number,
+                true => after.max(anchor),
+                false => after,
             },
             through: request
                 .before_number

@@ -84,6 +84,7 @@ classify! {
     ListAuditRowsResponse {
         rows more anchor_number anchor_hash last_number last_hash filtered through_number retention_days incarnation
     }
+    SearchAuditRowsResponse { page }
     AccountForInterfacesResponse { accounts next_cursor interfaces_total }
     InterfaceAccount { interface part }
     SummarizeDeadLettersResponse { groups other interfaces next_cursor }

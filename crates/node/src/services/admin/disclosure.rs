@@ -256,7 +256,7 @@ impl Disclosure {
         with_payloads: bool,
     ) -> Result<v1::ListItemsResponse, Failure> {
         let has = |role| self.caller.has(role, &self.interface, "");
-        if has(Role::Producer) && !has(Role::Reader) {
+        if !self.withholds && has(Role::Producer) && !has(Role::Reader) {
             return Ok(response);
         }
         let what = if with_payloads {

@@ -193,6 +193,15 @@ impl SearchService for Searches {
         let mut walk = Walk::begin(&self.reader, &caller, &asked.prefix, "", &asked.cursor).await?;
         respond(accounts::account(&mut walk, asked.cursor.is_empty()).await)
     }
+
+    async fn search_audit_rows(
+        &self,
+        request: Request<v1::SearchAuditRowsRequest>,
+    ) -> Answer<v1::SearchAuditRowsResponse> {
+        let caller = Caller::of(&request);
+        let page = self.reader.audit_rows(&caller, request.into_inner()).await;
+        respond(page.map(|page| v1::SearchAuditRowsResponse { page: Some(page) }))
+    }
 }
 
 /// The longest parameters come last, where the detail may be cut.

@@ -28,7 +28,7 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
     (&[Reader], "ReadMessage"),
     (
         &[Viewer, Reader, Operator],
-        "SummarizeDeadLetters SearchDeadLetters SearchMessages AccountForInterfaces",
+        "SummarizeDeadLetters SearchDeadLetters SearchMessages AccountForInterfaces SearchAuditRows",
     ),
     (
         &[Producer, Viewer, Reader, Operator],
@@ -264,6 +264,10 @@ async fn no_role_reaches_or_learns_of_an_interface_outside_its_scope() {
                         .unwrap()
                         .rows
                         .len(),
+                    "SearchAuditRows" => {
+                        let response = v1::SearchAuditRowsResponse::decode(response).unwrap();
+                        response.page.unwrap().rows.len()
+                    }
                     "ListProblems" => {
                         let response = v1::ListProblemsResponse::decode(response).unwrap();
                         (response.total + response.totals.unwrap().interfaces) as usize

@@ -30,16 +30,21 @@ async fn two_interfaces() -> SecureNode {
 
 /// The action and the detail of an identity's audit rows, newest first, read one at a time.
 async fn rows_of(secure: &SecureNode, actor: &str) -> Vec<String> {
-    let mut request = v1::ListAuditRowsRequest {
+    let mut request = v1::SearchAuditRowsRequest {
         newest_first: true,
         actor: actor.to_uppercase(),
-        limit: 1,
+        list: Some(v1::ListAuditRowsRequest {
+            limit: 1,
+            ..Default::default()
+        }),
         ..Default::default()
     };
     let mut rows = Vec::new();
     loop {
-        let page = secure.root.admin().list_audit_rows(request.clone()).await;
-        let page = page.unwrap().into_inner();
+        let page = client(&secure.root)
+            .search_audit_rows(request.clone())
+            .await;
+        let page = page.unwrap().into_inner().page.unwrap();
         rows.extend(
             page.rows
                 .iter()

@@ -93,12 +93,12 @@ impl Known {
         let mut letters = interface
             .dead_letters_of(sequence)
             .map(|letter| letter.at());
+        // A destination's dead letter may be edited, so it stands for all only once the message is finished.
+        let takes_any = destination.is_none() && interface.slot(sequence).is_none();
         // One that is being redriven in place says nothing of the message as it is now.
         let letter = letters.find(|at| {
             interface.dead_letters.redriven_as(*at) != Some(sequence)
-                && (destination.is_none()
-                    || at.destination.is_none()
-                    || at.destination == destination)
+                && (takes_any || at.destination.is_none() || at.destination == destination)
         });
         let head_of = destination.and_then(|number| interface.destination(number));
         let head_of = head_of.filter(|there| there.checkpoint.next() == sequence);

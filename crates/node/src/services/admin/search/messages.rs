@@ -337,6 +337,17 @@ async fn by_time(
                 stale_ok: true,
                 ..Default::default()
             };
+            // Most interfaces have nothing in a window of the past, and their first later message shows that.
+            if request.accepted_before_ms != 0 {
+                let first = v1::FindMessagesRequest {
+                    limit: 1,
+                    ..request.clone()
+                };
+                let first = unless_deleted(walk.reader.found(first).await)?;
+                if first.messages.is_empty() && !first.more {
+                    continue;
+                }
+            }
             let page = unless_deleted(walk.reader.found(request).await)?;
             for message in page.messages {
                 let position = position.after(Sequence(message.sequence));

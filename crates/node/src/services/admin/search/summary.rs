@@ -24,7 +24,7 @@ const GROUPS_MAX: usize = 100;
 /// Groups that a call tracks. With more, it keeps only the largest tenth.
 const GROUPS_TRACKED: usize = 20_000;
 /// Examples that one question to the machine thread finds.
-const EXAMPLES_AT_ONCE: usize = 10;
+const EXAMPLES_AT_ONCE: usize = 2;
 
 /// What a slice collects.
 struct Slice {
