@@ -48,14 +48,14 @@ static REPORTED: [Kind; 10] = [
         name: "certificate_expired",
         severity: Severity::Critical,
         sentence: "a node's certificate has expired",
-        troubleshooting: "a-tls-handshake-fails",
+        troubleshooting: "a-certificate-expires",
         marks: &["): the certificate has expired"],
     },
     Kind {
         name: "certificate",
         severity: Severity::Warning,
         sentence: "certificates need to be replaced",
-        troubleshooting: "a-tls-handshake-fails",
+        troubleshooting: "a-certificate-expires",
         marks: &[", TLS ("],
     },
     Kind {
@@ -231,7 +231,7 @@ fn nodes_down(status: &Status, down: &[&Member]) -> Option<Problem> {
             "node_down",
             Severity::Warning,
             &(sentence + risk),
-            "a-node-does-not-start",
+            "a-node-is-down",
         )
     })
 }
@@ -260,7 +260,7 @@ fn lagging(status: &Status) -> Option<Problem> {
             "node_lagging",
             Severity::Warning,
             "a node lags behind the leader",
-            "troubleshooting",
+            "a-node-is-down",
         )
     })
 }

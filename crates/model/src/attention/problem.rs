@@ -126,11 +126,26 @@ impl Problem {
     }
 }
 
+/// The section that the kind's rule in `cluster/monitoring/alerts.yml` links to.
 const fn troubleshooting(kind: ProblemKind) -> &'static str {
     match kind {
         ProblemKind::Quarantined => "quarantine",
+        ProblemKind::DestinationUnreachable => "a-receiver-is-unreachable",
+        ProblemKind::StageSuspended => "a-stage-is-suspended",
+        ProblemKind::NoWorkers | ProblemKind::NoConsumer => "no-worker-or-consumer-is-connected",
+        ProblemKind::HeadHeld
+        | ProblemKind::DestinationHeld
+        | ProblemKind::KeysHeld
+        | ProblemKind::OrdersExpired => "messages-wait-for-an-operator",
         ProblemKind::ReceiverAhead | ProblemKind::RestoreHold => "after-a-restore",
-        ProblemKind::WindowFull | ProblemKind::BacklogFull => "ingest-is-refused",
-        _ => "a-message-does-not-arrive",
+        ProblemKind::WindowFull | ProblemKind::BacklogFull | ProblemKind::DeadLetterCap => {
+            "ingest-is-refused"
+        }
+        ProblemKind::HeadStuck | ProblemKind::DeliveryStuck | ProblemKind::DestinationRetrying => {
+            "messages-are-late"
+        }
+        ProblemKind::DeadLetters => "dead-letters",
+        ProblemKind::Silent => "an-interface-is-silent",
+        ProblemKind::Paused | ProblemKind::Unspecified => "a-message-does-not-arrive",
     }
 }
