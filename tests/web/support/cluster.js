@@ -104,6 +104,11 @@ export class Cluster extends Workspace {
     return readFileSync(this.path(`${name}.token`), "utf8").trim();
   }
 
+  /** The audit trail, oldest row first. */
+  async audit() {
+    return (await this.ordo("audit", "export")).trim().split("\n").map(JSON.parse);
+  }
+
   /** Kills the leader, and returns that node. */
   async killLeader() {
     const id = await until("a leader", async () => (await this.json("cluster", "status")).leader_id);
@@ -112,8 +117,8 @@ export class Cluster extends Workspace {
     return node;
   }
 
-  /** Starts `ordo web`, and returns its URL. `more` is appended to its configuration. */
-  async web({ address, more = "" } = {}) {
+  /** Starts `ordo web`, and returns its URL. `more` is appended to its configuration, and `log` is its log filter. */
+  async web({ address, more = "", log = "info" } = {}) {
     address ??= await freeAddress();
     const name = `web-${address.split(":")[1]}`;
     this.write(
@@ -123,7 +128,7 @@ export class Cluster extends Workspace {
        credentials.ca = "pki/ca.crt"
        ${more}`,
     );
-    this.start(name, ORDO, ["web", `--config=${name}.toml`]);
+    this.start(name, ORDO, ["web", `--config=${name}.toml`, `--log=${log}`]);
     await until("ordo web", async () => (await fetch(`http://${address}/healthz`)).ok);
     return `http://${address}`;
   }

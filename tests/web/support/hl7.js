@@ -5,13 +5,13 @@ import { connect, createServer } from "node:net";
 
 const frame = (message) => `\x0b${message}\x1c\r`;
 
-/** An order with that control id, about that patient. */
-export function order(controlId, patient = "DOE^JANE") {
+/** An order with that control id. The patient's id is the control id after a `P`. */
+export function order(controlId, { patient = "DOE^JANE", ward = "WARD", test = "CBC^Blood count" } = {}) {
   return [
-    `MSH|^~\\&|HIS|WARD|LIS|LAB|20260105080000||ORM^O01|${controlId}|P|2.5`,
+    `MSH|^~\\&|HIS|${ward}|LIS|LAB|20260105080000||ORM^O01|${controlId}|P|2.5`,
     `PID|1||P${controlId}^^^HIS^MR||${patient}`,
     `ORC|NW|O${controlId}`,
-    `OBR|1|O${controlId}||CBC^Blood count`,
+    `OBR|1|O${controlId}||${test}`,
     "",
   ].join("\r");
 }
@@ -39,18 +39,24 @@ export function send(address, message) {
   });
 }
 
-/** Starts a laboratory that accepts everything. `received` has the control ids in order of arrival. */
+/** Starts a laboratory that accepts everything. `received` has the messages in order of arrival. */
 export async function laboratory(address) {
   const [host, port] = address.split(":");
   const received = [];
+  const sockets = [];
   const server = createServer((socket) => {
+    sockets.push(socket);
     socket.unref().on("error", () => socket.destroy());
     receive(socket, (message) => {
       const controlId = message.split("|")[9];
-      received.push(controlId);
+      received.push(message);
       socket.write(frame(`MSH|^~\\&|LIS|LAB|HIS|WARD|20260105080001||ACK|A${controlId}|P|2.5\rMSA|AA|${controlId}\r`));
     });
   });
-  await once(server.listen(port, host).unref(), "listening");
-  return { received };
+  await once(server.listen({ port, host, backlog: 4096 }).unref(), "listening");
+  const stop = () => {
+    for (const socket of sockets) socket.destroy();
+    return once(server.close(), "close");
+  };
+  return { received, stop };
 }
