@@ -9,6 +9,9 @@ use utoipa::ToSchema;
 use super::restored::{Ahead, Selection, release_command};
 use super::{contents, span, time};
 
+/// Most interfaces whose dead letters get a row each in a table.
+const DEAD_LETTER_ROWS_MAX: usize = 10;
+
 /// Something that waits for a person, in a list.
 #[derive(Debug, Default, Serialize, ToSchema)]
 pub struct HeldRow {
@@ -126,6 +129,23 @@ impl HeldRow {
             dead_letters,
             ..Self::default()
         }
+    }
+
+    /// Replaces more than ten rows of [`Self::of_dead_letters`] by one for the interfaces with a prefix.
+    pub fn fold_dead_letters(rows: Vec<Self>, prefix: &str) -> Vec<Self> {
+        if rows.len() <= DEAD_LETTER_ROWS_MAX {
+            return rows;
+        }
+        vec![Self {
+            command: match prefix {
+                "" => "ordo dlq summary".to_owned(),
+                prefix => format!("ordo dlq summary --prefix={}", shell_word(prefix)),
+            },
+            reason: format!("failed and skipped, in {} interfaces", rows.len()),
+            interface: format!("{prefix}*"),
+            dead_letters: rows.iter().map(|row| row.dead_letters).sum(),
+            ..Self::default()
+        }]
     }
 
     /// Creates the one row for those of the interfaces with a prefix that are held since a restore, if there are any.
@@ -333,6 +353,18 @@ mod tests {
             Some("ordo interface release --prefix lab/ --ingest")
         );
         assert!(HeldRow::of_restore("", &[proto::Interface::default()]).is_none());
+    }
+
+    #[test]
+    fn the_dead_letters_of_more_than_ten_interfaces_are_one_row() {
+        let folded = |count: u32| {
+            let rows = (0..count).map(|number| HeldRow::of_dead_letters(format!("in/{number}"), 2));
+            HeldRow::fold_dead_letters(rows.collect(), "in/")
+        };
+        assert_eq!((folded(10).len(), folded(11).len()), (10, 1));
+        let cells = folded(11)[0].cells();
+        assert_eq!(cells[..2], ["in/*", "dead letters: 22"]);
+        assert_eq!(cells[6], "ordo dlq summary --prefix=in/");
     }
 
     #[test]

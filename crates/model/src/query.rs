@@ -186,6 +186,19 @@ pub async fn of_problem(
     id: &str,
     prefix: &str,
 ) -> Result<Option<(proto::Problem, Vec<proto::Interface>)>, CallError> {
+    let found = statuses_of_problem(admin, id, prefix).await?;
+    Ok(found.map(|(problem, statuses)| {
+        let interfaces = statuses.into_iter().filter_map(|it| it.interface);
+        (problem, interfaces.collect())
+    }))
+}
+
+/// Like [`of_problem`], with each interface's own part of the problem.
+pub(crate) async fn statuses_of_problem(
+    admin: &Admin,
+    id: &str,
+    prefix: &str,
+) -> Result<Option<(proto::Problem, Vec<proto::InterfaceStatus>)>, CallError> {
     let request = ListProblemsRequest {
         prefix: prefix.to_owned(),
         limit: 1,
@@ -200,8 +213,7 @@ pub async fn of_problem(
         ..QueryInterfacesRequest::default()
     };
     let (found, _) = all(admin, request, usize::MAX).await?;
-    let interfaces = found.into_iter().filter_map(|it| it.interface);
-    Ok(Some((problem, interfaces.collect())))
+    Ok(Some((problem, found)))
 }
 
 /// The error text for a problem that [`of_problem`] does not find.

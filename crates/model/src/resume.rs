@@ -1,14 +1,12 @@
 //! Resuming many deliveries at once: first a plan that records their turns, then its execution.
 
-use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use ordo_cli_support::output::Row;
 use ordo_client::proto::{self, ProblemKind};
 use ordo_client::{Admin, CallError, Reason};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::{counted, query, word};
+use crate::{calls, counted, query, word};
 
 /// Calls in flight. The leader commits concurrent changes together.
 const CALLS_MAX: usize = 256;
@@ -35,7 +33,7 @@ pub enum PlanError {
     /// No interface, destination or problem matches.
     #[error("{0}")]
     NotFound(String),
-    /// Resuming does not fix a problem of this kind.
+    /// The action does not fix a problem of this kind.
     #[error("{0}")]
     WrongKind(String),
 }
@@ -187,22 +185,9 @@ impl ResumePlan {
             ahead: self.ahead,
             ..ResumeOutcome::default()
         };
-        let (mut places, mut calls) = (0..self.deliveries.len(), FuturesUnordered::new());
-        let mut is_stopped = false;
-        loop {
-            while !is_stopped
-                && calls.len() < CALLS_MAX
-                && let Some(place) = places.next()
-            {
-                let call = resume(place);
-                calls.push(async move { (place, call.await) });
-            }
-            let Some((place, result)) = calls.next().await else {
-                outcome.unfinished = places.len() as u64;
-                return outcome;
-            };
-            is_stopped |= outcome.record(&self.deliveries[place], result);
-        }
+        let record = |place: usize, result| outcome.record(&self.deliveries[place], result);
+        outcome.unfinished = calls::run(self.deliveries.len(), CALLS_MAX, resume, record).await;
+        outcome
     }
 }
 
@@ -232,9 +217,7 @@ impl ResumeOutcome {
                 error: error.to_string(),
             });
         }
-        // A quarantined interface is refused temporarily too, but says nothing about the others.
-        let is_futile = !matches!(error, CallError::Refused(_))
-            && error.refusal().reason != Reason::Quarantined;
+        let is_futile = calls::is_futile(&error);
         if is_futile || self.error.is_none() {
             self.error = Some(error);
         }

@@ -1,5 +1,7 @@
 //! What the command line shows an operator, and which decisions it refuses.
 
+use ordo_tests::eventually;
+
 use super::shell::Shell;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -116,6 +118,29 @@ async fn a_key_that_a_receiver_refused_is_resolved_with_the_command_that_held_pr
         shell.ok("ordo consume I --destination lab --count 2").await,
         "new\nchange\n"
     );
+
+    // Three keys are held for two reasons, and are decided by reason.
+    shell
+        .ok("for key in A B C; do echo $key | ordo produce I --key $key; done")
+        .await;
+    let consumer = shell.start(
+        "ordo consume I --destination lab --exec 'grep -q C && echo locked >&2 || echo unknown >&2; exit 65'",
+    );
+    let problem = eventually("three held keys", async || {
+        let status = shell.json("ordo status").await;
+        let mut problems = status["problems"].as_array().unwrap().iter();
+        let found = problems.find(|it| it["kind"] == "keys_held" && it["count"] == 3);
+        found.cloned()
+    })
+    .await;
+    drop(consumer);
+    let retry = problem["commands"][0]["command"].as_str().unwrap();
+    let plan = shell.json(&format!("{retry} --dry-run")).await;
+    let unknown = plan["reasons"][0]["id"].as_str().unwrap();
+    let skip = format!("{} --reason-id {unknown}", retry.replace("retry", "skip"));
+    shell.says(&skip, 0, "skipped 2 of 2 holds").await;
+    shell.says(&skip, 3, "has the reason id").await;
+    shell.says(retry, 0, "retried 1 of 1 hold").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -61,8 +61,8 @@ async fn status_groups_held_deliveries_and_its_command_resumes_only_those() {
             .collect::<Vec<_>>()
             .join(" ")
     };
-    assert_eq!(listed(command(1), "interface").await, "in/a in/b");
-    assert_eq!(listed(command(2), "name").await, "in/a in/b");
+    assert_eq!(listed(command(2), "interface").await, "in/a in/b");
+    assert_eq!(listed(command(3), "name").await, "in/a in/b");
     let last_two = "ordo interface list --state troubled --descending --limit 2";
     assert_eq!(listed(last_two, "name").await, "in/c in/b");
     assert_eq!(
@@ -79,7 +79,11 @@ async fn status_groups_held_deliveries_and_its_command_resumes_only_those() {
     shell
         .says("ordo delivery resume --all --dry-run", 0, "would resume 3")
         .await;
-    shell.says(command(0), 0, "resumed 2 of 2").await;
+    let id = group["id"].as_str().unwrap();
+    let resume = format!("ordo delivery resume --problem {id} --dry-run");
+    shell.says(&resume, 0, "would resume 2").await;
+    shell.says(command(1), 0, "would skip 2 holds").await;
+    shell.says(command(0), 0, "retried 2 of 2").await;
     shell.says(command(0), 3, "may be resolved already").await;
     assert_eq!(listed("ordo held --prefix in/", "interface").await, "in/c");
     shell

@@ -1,11 +1,11 @@
 //! `ordo held`.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
-use anyhow::{Result, bail};
-use ordo_client::Admin;
-use ordo_client::proto::{Held, Interface, ProblemKind};
-use ordo_model::query;
+use anyhow::{Error, Result};
+use ordo_client::proto::{Held, Interface};
+use ordo_model::holds::HoldSelection;
+use ordo_model::resume::PlanError;
 
 use crate::args::{self, Global};
 use crate::exit::{NotFound, UsageError};
@@ -26,13 +26,25 @@ pub struct Args {
     /// List only the holds of this problem, as shown by `ordo status`.
     #[arg(long, value_name = "ID", value_parser = args::not_blank)]
     problem: Option<String>,
+    /// With --problem: only the holds with this reason, as shown by `ordo resolve --dry-run`.
+    #[arg(long, value_name = "ID", value_parser = args::not_blank, requires = "problem", conflicts_with = "all")]
+    reason_id: Option<String>,
 }
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
     let admin = global.admin()?;
     let prefix = args.prefix_option.unwrap_or(args.prefix);
     let (mut held, interfaces) = match &args.problem {
-        Some(id) => (of_problem(&admin, id, &prefix).await?, Vec::new()),
+        Some(id) => {
+            let selection = HoldSelection {
+                problem_id: id.clone(),
+                prefix: prefix.clone(),
+                interface: String::new(),
+                reason_id: args.reason_id.unwrap_or_default(),
+            };
+            let holds = selection.read(&admin, usize::MAX).await;
+            (holds.map_err(plan_error)?.held, Vec::new())
+        }
         None => (
             admin.all_held(&prefix).await?,
             admin.all_interfaces(&prefix).await?,
@@ -45,8 +57,11 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         .iter()
         .any(|held| held.expired_orders == 0 && held.ahead.is_none());
     let restore = HeldRow::of_restore(&prefix, &interfaces);
-    let dead_letters = dead_letter_rows(&held, interfaces);
+    let mut dead_letters = dead_letter_rows(&held, interfaces);
     let output = Output::new(global.output);
+    if !output.is_json() {
+        dead_letters = HeldRow::fold_dead_letters(dead_letters, &prefix);
+    }
     let about_receivers = match output.is_json() {
         true => None,
         false => shorten_receivers_ahead(&mut held, &prefix),
@@ -68,27 +83,13 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     )
 }
 
-/// The holds that a problem consists of.
-async fn of_problem(admin: &Admin, id: &str, prefix: &str) -> Result<Vec<Held>> {
-    let Some((problem, interfaces)) = query::of_problem(admin, id, prefix).await? else {
-        bail!(NotFound(query::no_such_problem(id)));
-    };
-    let is_of_kind: fn(&Held) -> bool = match problem.kind() {
-        ProblemKind::KeysHeld => is_of_key,
-        ProblemKind::OrdersExpired => |held| held.expired_orders > 0,
-        ProblemKind::HeadHeld | ProblemKind::DestinationHeld => {
-            |held| !is_of_key(held) && held.expired_orders == 0 && held.ahead.is_none()
-        }
-        _ => bail!(UsageError(format!(
-            "problem {id} is not about held messages, held keys or expired orders; see `ordo status` for its commands"
-        ))),
-    };
-    let names: HashSet<String> = interfaces.into_iter().map(|it| it.name).collect();
-    let mut held = admin.all_held(&problem.common_prefix).await?;
-    held.retain(|it| {
-        is_of_kind(it) && it.destination == problem.destination && names.contains(&it.interface)
-    });
-    Ok(held)
+/// Gives the failure to read a problem its exit status.
+pub fn plan_error(error: PlanError) -> Error {
+    match error {
+        PlanError::Call(error) => error.into(),
+        PlanError::NotFound(text) => NotFound(text).into(),
+        PlanError::WrongKind(text) => UsageError(text).into(),
+    }
 }
 
 /// One row for each interface with dead letters other than those that its holds stand for.

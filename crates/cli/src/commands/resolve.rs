@@ -1,5 +1,7 @@
 //! `ordo resolve`.
 
+mod bulk;
+
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
@@ -26,8 +28,8 @@ use crate::views::{is_key_withheld, is_of_key};
                   command fails with status 4 and changes nothing."
 )]
 pub struct Args {
-    /// The interface's name.
-    interface: String,
+    /// The interface's name. Optional with --problem.
+    interface: Option<String>,
     /// Sequence of the message that failed, was rejected, is deferred or is backing off. Not allowed with --key.
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     sequence: Option<u64>,
@@ -45,6 +47,8 @@ pub struct Args {
     /// Without --key, this alone identifies the hold, and the role reader is not needed to retry or skip.
     #[arg(long, global = true)]
     generation: Option<u64>,
+    #[command(flatten)]
+    bulk: bulk::Bulk,
     #[command(subcommand)]
     decision: Decision,
 }
@@ -76,6 +80,9 @@ pub struct Edit {
 pub async fn run(global: &Global, args: Args) -> Result<()> {
     let admin = global.admin()?;
     let output = Output::new(global.output);
+    if args.bulk.is_given() {
+        return bulk::run(&admin, output, args).await;
+    }
     let Args {
         interface,
         sequence,
@@ -84,7 +91,10 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         key,
         generation,
         decision,
+        ..
     } = args;
+    let missing = || UsageError("specify an interface, or --problem".to_owned());
+    let interface = interface.ok_or_else(missing)?;
     match (sequence, key) {
         (Some(sequence), None) if generation.is_none() => {
             let message = Failed {

@@ -6,6 +6,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::Problem;
+use crate::holds::{HoldAction, HoldSelection};
 
 /// A command that can be run as it is.
 #[derive(Clone, Debug, Serialize, ToSchema)]
@@ -121,6 +122,10 @@ impl Commands<'_> {
                 // Each automatic retry raises the turn, so a printed one would soon be stale.
                 vec![self.resume("Retry now", "")]
             }
+            ProblemKind::KeysHeld => self.decide_all(),
+            ProblemKind::HeadHeld | ProblemKind::DestinationHeld if !self.is_single => {
+                self.decide_all()
+            }
             ProblemKind::DestinationHeld => {
                 let turn = format!(" --turn {}", self.first.turn);
                 vec![
@@ -129,7 +134,7 @@ impl Commands<'_> {
                 ]
             }
             ProblemKind::HeadHeld => self.retry().into_iter().chain([self.held()]).collect(),
-            ProblemKind::KeysHeld | ProblemKind::OrdersExpired => vec![self.held()],
+            ProblemKind::OrdersExpired => vec![self.held()],
             ProblemKind::ReceiverAhead => {
                 let command = format!("ordo held{}", option("prefix", self.prefix));
                 vec![Remedy::new(
@@ -192,6 +197,25 @@ impl Commands<'_> {
         let rest = format!(" {sequence} retry --turn {turn}");
         (self.is_single && !self.first.interface.starts_with('-'))
             .then(|| self.for_first("Retry the message", "resolve", &rest))
+    }
+
+    /// The decisions about all holds of the problem, and their list.
+    fn decide_all(&self) -> Vec<Remedy> {
+        let only = self.is_single.then(|| self.first.interface.clone());
+        let selection = HoldSelection {
+            problem_id: self.problem.id.clone(),
+            prefix: self.prefix.to_owned(),
+            interface: only.unwrap_or_default(),
+            reason_id: String::new(),
+        };
+        let retry = selection.command(HoldAction::Retry).map(|command| {
+            let purpose = "Once the cause is fixed, retry them (--dry-run shows their reasons)";
+            Remedy::new(purpose, command)
+        });
+        let skip = selection.command(HoldAction::Skip).map(|command| {
+            Remedy::new("Or see what skipping them would do", command + " --dry-run")
+        });
+        retry.into_iter().chain(skip).chain([self.held()]).collect()
     }
 
     fn held(&self) -> Remedy {

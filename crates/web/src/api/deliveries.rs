@@ -3,7 +3,7 @@
 use axum::http::StatusCode;
 use futures_util::FutureExt;
 use ordo_client::proto;
-use ordo_model::resume::{self, BlockedDelivery, PlanError, ResumeOutcome, ResumeSelection};
+use ordo_model::resume::{self, BlockedDelivery, ResumeOutcome, ResumeSelection};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -122,13 +122,7 @@ async fn resume_all(caller: Caller, body: ResumeDeliveries) -> BulkAnswer<Delive
     };
     let admin = caller.admin();
     bulk::require_operator(&admin).await?;
-    let plan = resume::plan(&admin, &selection)
-        .await
-        .map_err(|error| match error {
-            PlanError::Call(error) => error.into(),
-            PlanError::NotFound(text) => Problem::new(StatusCode::NOT_FOUND, text),
-            PlanError::WrongKind(text) => Problem::new(StatusCode::CONFLICT, text),
-        })?;
+    let plan = resume::plan(&admin, &selection).await?;
     let outcome = match body.dry_run {
         true => None,
         false => Some(plan.run(&admin).await),

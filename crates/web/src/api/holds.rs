@@ -1,21 +1,28 @@
 //! What waits for an operator, and the decisions about it.
 
+use axum::http::StatusCode;
+use futures_util::FutureExt;
 use ordo_client::proto;
 use ordo_model::HeldRow;
+use ordo_model::holds::{HoldAction, HoldOutcome, HoldPlan, HoldSelection};
+use ordo_model::resume::PlanError;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
+use super::bulk::{self, BulkAnswer};
 use super::caller::Caller;
 use super::extract::{Json, LargeJson};
 use super::values::ContentsEdit;
 use super::{Answer, values};
 use crate::app::App;
+use crate::problem::Problem;
 
 pub(super) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::default()
         .routes(routes!(list_holds))
+        .routes(routes!(resolve_holds))
         .routes(routes!(resolve_message))
         .routes(routes!(resolve_key))
 }
@@ -94,6 +101,83 @@ async fn list_holds(caller: Caller, Json(body): Json<ListHolds>) -> Answer<HoldP
         ingest_held: page.ingest_held,
         delivery_held: page.delivery_held,
     }))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ResolveHolds {
+    /// The id of a problem of the kind `head_held`, `destination_held` or `keys_held`.
+    problem: String,
+    /// Only interfaces whose names begin with this.
+    prefix: Option<String>,
+    /// Only this interface. Not together with `prefix`.
+    interface: Option<String>,
+    /// Only the holds with this reason: an `id` of the plan's `reasons`.
+    reason_id: Option<String>,
+    decision: HoldAction,
+    /// Change nothing, and only return the plan.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct HoldsResolved {
+    plan: HoldPlan,
+    /// Null for a dry run.
+    outcome: Option<HoldOutcome>,
+}
+
+/// Retry or skip all holds of a problem
+///
+/// Each decision names the turn or generation that this call has read.
+#[utoipa::path(post, path = "/api/v1/holds/resolve", tag = "holds", request_body = ResolveHolds,
+    responses((status = 200, description = "The result.", body = HoldsResolved),
+        (status = 207, description = "Some holds may remain.", body = HoldsResolved)))]
+async fn resolve_holds(
+    caller: Caller,
+    Json(body): Json<ResolveHolds>,
+) -> BulkAnswer<HoldsResolved> {
+    bulk::run(resolve_all(caller, body).boxed()).await
+}
+
+async fn resolve_all(caller: Caller, body: ResolveHolds) -> BulkAnswer<HoldsResolved> {
+    if body.prefix.is_some() && body.interface.is_some() {
+        let text = "give either a prefix or an interface";
+        return Err(Problem::invalid("prefix", text));
+    }
+    let given = |field: &'static str, value: Option<String>| match value.as_deref() {
+        Some("") => Err(Problem::invalid(field, "it must not be empty")),
+        _ => Ok(value.unwrap_or_default()),
+    };
+    let selection = HoldSelection {
+        problem_id: given("problem", Some(body.problem))?,
+        prefix: given("prefix", body.prefix)?,
+        interface: given("interface", body.interface)?,
+        reason_id: given("reason_id", body.reason_id)?,
+    };
+    let admin = caller.admin();
+    bulk::require_operator(&admin).await?;
+    let plan = HoldPlan::new(selection.decidable(&admin).await?, body.decision);
+    let outcome = match body.dry_run {
+        true => None,
+        false => Some(plan.run(&admin, &|| {}).await),
+    };
+    let unchanged = outcome.as_ref().filter(|it| it.resolved + it.unknown == 0);
+    if let Some(error) = unchanged.and_then(|it| it.error.clone()) {
+        return Err(error.into());
+    }
+    let has_failures = outcome.as_ref().is_some_and(|it| it.left() > 0);
+    Ok(bulk::answer(has_failures, HoldsResolved { plan, outcome }))
+}
+
+impl From<PlanError> for Problem {
+    fn from(error: PlanError) -> Self {
+        match error {
+            PlanError::Call(error) => error.into(),
+            PlanError::NotFound(text) => Self::new(StatusCode::NOT_FOUND, text),
+            PlanError::WrongKind(text) => Self::new(StatusCode::CONFLICT, text),
+        }
+    }
 }
 
 #[derive(Deserialize, ToSchema)]

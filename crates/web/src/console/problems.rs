@@ -106,6 +106,7 @@ fn buttons(problem: &Problem) -> Vec<Button> {
     };
     let resume = |label| button(label, "/actions/resume-delivery", &deliveries);
     let holds = || button("Show holds", "/holds", &[interface]);
+    let its_holds = [interface, ("problem", problem.id.as_str())];
     let letters = || button("Show dead letters", "/dead-letters", &group);
     // Messages that are parked behind a key follow the decision about that key.
     let may_redrive = !problem.dead_letter_group.is_empty() && problem.cause != "held_key";
@@ -117,14 +118,18 @@ fn buttons(problem: &Problem) -> Vec<Button> {
             button("Skip", "/actions/skip-delivery", &deliveries),
             resume("Send again"),
         ],
-        ("destination_held", false) => vec![holds(), resume("Send again")],
+        ("destination_held" | "head_held", false) | ("keys_held", _) => vec![
+            button("Show holds", "/holds", &its_holds),
+            button("Skip all", "/actions/skip-holds", &its_holds),
+            button("Retry all", "/actions/retry-holds", &its_holds),
+        ],
         ("head_held", true) => vec![
             button("Show message", "/message", &message),
             button("Skip", "/actions/skip", &message),
             button("Retry", "/actions/retry", &message),
         ],
         ("head_stuck", true) => vec![button("Show message", "/message", &message)],
-        ("head_held" | "keys_held" | "orders_expired" | "receiver_ahead", _) => vec![holds()],
+        ("orders_expired" | "receiver_ahead", _) => vec![holds()],
         ("dead_letters", _) if may_redrive => {
             vec![letters(), button("Redrive", "/actions/redrive", &group)]
         }
@@ -182,6 +187,14 @@ mod tests {
         assert_eq!(
             links(&problem(ProblemKind::DestinationUnreachable, 500), true),
             ["/actions/resume-delivery?problem=0123456789ab"]
+        );
+        assert_eq!(
+            links(&problem(ProblemKind::HeadHeld, 500), true)[1],
+            "/actions/skip-holds?problem=0123456789ab"
+        );
+        assert_eq!(
+            links(&problem(ProblemKind::KeysHeld, 1), true)[2],
+            "/actions/retry-holds?interface=in%2Fward&problem=0123456789ab"
         );
         assert_eq!(
             links(&problem(ProblemKind::DeadLetters, 1), true),

@@ -9,6 +9,7 @@ mod decide;
 mod delivery;
 mod edit;
 mod forecast;
+mod holds;
 mod interface;
 mod outcome;
 mod selected;
@@ -27,6 +28,7 @@ use futures_util::future::BoxFuture;
 use ordo_client::Admin;
 use ordo_client::proto::Role;
 use ordo_model::dead_letters::Action as LetterAction;
+use ordo_model::holds::HoldAction;
 use ordo_wire::limits::REASON_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -181,6 +183,8 @@ async fn prepared(visitor: &Visitor, name: &str, uri: &Uri) -> Result<Action, Fa
         "redrive" | "retry" => decide::retry(visitor, &target).await,
         "skip" => decide::skip(visitor, &target).await,
         "discard" => decide::discard(visitor, &target).await,
+        "retry-holds" => holds::prepare(visitor, HoldAction::Retry, uri).await,
+        "skip-holds" => holds::prepare(visitor, HoldAction::Skip, uri).await,
         "cancel" => cancel::prepare(visitor, &target).await,
         "resume-delivery" if target.interface.is_empty() => {
             delivery::resume_all(visitor, uri).await

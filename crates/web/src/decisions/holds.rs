@@ -2,8 +2,11 @@
 
 use axum::http::Uri;
 use axum::response::Response;
-use ordo_client::proto::{ListHeldRequest, ListHeldResponse, Role};
-use ordo_model::{HeldRow, Selection, release_command};
+use ordo_client::proto::{self, ListHeldRequest, ListHeldResponse, ListProblemsRequest, Role};
+use ordo_client::{Admin, CallError};
+use ordo_model::holds::{HOLDS_MAX, HoldReason, HoldSelection, Holds, is_decidable};
+use ordo_model::resume::PlanError;
+use ordo_model::{HeldRow, Selection, release_command, word};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -16,11 +19,34 @@ const PAGE_ROWS: u32 = 50;
 /// A key is named by the generation of its hold, never by its value.
 #[derive(Default, Deserialize, Serialize)]
 #[serde(default)]
-struct Query {
+pub(super) struct Query {
     prefix: String,
     interface: String,
+    problem: String,
+    reason_id: String,
     after: String,
     after_generation: u64,
+}
+
+impl Query {
+    pub(super) fn selection(&self) -> HoldSelection {
+        HoldSelection {
+            problem_id: self.problem.clone(),
+            prefix: self.prefix.clone(),
+            interface: self.interface.clone(),
+            reason_id: self.reason_id.clone(),
+        }
+    }
+}
+
+/// What the page shows above the list.
+#[derive(Default)]
+struct Groups {
+    problems: Vec<proto::Problem>,
+    /// True if the leader has more problems than it listed.
+    is_cut: bool,
+    /// The reasons within the one problem that is selected.
+    reasons: Vec<HoldReason>,
 }
 
 pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
@@ -29,6 +55,43 @@ pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
 
 async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     let query: Query = parse_query(uri)?;
+    let admin = masked(visitor);
+    let (groups, list) = match query.problem.as_str() {
+        "" => (groups(&admin, &query).await?, list(&admin, &query).await?),
+        _ => match query.selection().read(&admin, HOLDS_MAX).await {
+            Ok(holds) => of_problem(holds, &query),
+            Err(PlanError::NotFound(_)) => Default::default(),
+            Err(PlanError::Call(error)) => return Err(error.into()),
+            Err(PlanError::WrongKind(text)) => return Err(Failure::invalid(text)),
+        },
+    };
+    Ok(page(&query, &groups, list, &|role, interface| {
+        visitor.may(role, interface)
+    }))
+}
+
+async fn groups(admin: &Admin, query: &Query) -> Result<Groups, CallError> {
+    let mut groups = Groups::default();
+    if query.interface.is_empty() {
+        let request = ListProblemsRequest {
+            prefix: query.prefix.clone(),
+            ..ListProblemsRequest::default()
+        };
+        let listed = admin.list_problems(request).await?;
+        groups.is_cut = listed.total > listed.problems.len() as u64;
+        groups.problems = listed.problems;
+        return Ok(groups);
+    }
+    match admin.pipeline(&query.interface).await {
+        Ok(pipeline) => groups.problems = pipeline.problems,
+        // A name that is unknown or out of scope has no holds.
+        Err(CallError::Refused(_)) => {}
+        Err(error) => return Err(error),
+    }
+    Ok(groups)
+}
+
+async fn list(admin: &Admin, query: &Query) -> Result<ListHeldResponse, CallError> {
     let request = ListHeldRequest {
         prefix: match query.interface.as_str() {
             "" => query.prefix.clone(),
@@ -39,13 +102,69 @@ async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
         after_generation: query.after_generation,
         ..ListHeldRequest::default()
     };
-    let list = masked(visitor).list_held(request).await?;
-    Ok(page(&query, list, &|role, interface| {
-        visitor.may(role, interface)
-    }))
+    admin.list_held(request).await
 }
 
-fn page(query: &Query, mut list: ListHeldResponse, may: &dyn Fn(Role, &str) -> bool) -> Page {
+/// The reasons of a problem's holds, and one page of them. Without keys, they are in order of their generations.
+fn of_problem(holds: Holds, query: &Query) -> (Groups, ListHeldResponse) {
+    let groups = Groups {
+        reasons: holds.reasons(),
+        problems: vec![holds.problem],
+        is_cut: false,
+    };
+    let after = (&query.after, query.after_generation);
+    let held = holds.held.into_iter();
+    let mut held = held.filter(|it| (&it.interface, it.generation) > after);
+    let list = ListHeldResponse {
+        held: held.by_ref().take(PAGE_ROWS as usize).collect(),
+        more: held.next().is_some(),
+        ..ListHeldResponse::default()
+    };
+    (groups, list)
+}
+
+/// One row for each problem, or for each reason of the selected one.
+fn group_rows(groups: &Groups, may: &dyn Fn(Role, &str) -> bool) -> Vec<serde_json::Value> {
+    let mut rows = Vec::new();
+    for problem in groups.problems.iter().filter(|it| is_decidable(it.kind())) {
+        let mut examples = problem.examples.iter();
+        let may_operate = examples.any(|it| may(Role::Operator, &it.interface));
+        let row = |reason_id: &str, reason: &str, holds: u64| {
+            json!({
+                "problem": problem.id,
+                "kind": word(problem.kind().as_str_name(), "PROBLEM_KIND_"),
+                "stage": problem.stage,
+                "destination": problem.destination,
+                "reason_id": reason_id,
+                "reason": reason,
+                "holds": holds,
+                "may_operate": may_operate,
+            })
+        };
+        if groups.reasons.is_empty() {
+            // Only keys are counted: otherwise each interface has one hold.
+            rows.push(row(
+                "",
+                &problem.reason,
+                problem.count.max(problem.interfaces),
+            ));
+        }
+        rows.extend(
+            groups
+                .reasons
+                .iter()
+                .map(|it| row(&it.id, &it.reason, it.holds)),
+        );
+    }
+    rows
+}
+
+fn page(
+    query: &Query,
+    groups: &Groups,
+    mut list: ListHeldResponse,
+    may: &dyn Fn(Role, &str) -> bool,
+) -> Page {
     let mut release = None;
     if query.interface.is_empty() {
         let selection = Selection::Prefix(&query.prefix);
@@ -67,6 +186,8 @@ fn page(query: &Query, mut list: ListHeldResponse, may: &dyn Fn(Role, &str) -> b
     });
     let values = json!({
         "query": query,
+        "groups": group_rows(groups, may),
+        "is_cut": groups.is_cut,
         "rows": rows.collect::<Vec<_>>(),
         "next": next,
         "release": release,
@@ -78,7 +199,7 @@ fn page(query: &Query, mut list: ListHeldResponse, may: &dyn Fn(Role, &str) -> b
 
 #[cfg(test)]
 mod tests {
-    use ordo_client::proto::{Held, ReceiverAhead};
+    use ordo_client::proto::{Held, ProblemKind, ReceiverAhead};
 
     use super::*;
     use crate::console::testing::{MARKUP, render};
@@ -120,7 +241,9 @@ mod tests {
 
     #[test]
     fn each_role_gets_the_decisions_that_it_may_take() {
-        let html = |may: &dyn Fn(Role, &str) -> bool| render(page(&Query::default(), list(), may));
+        let html = |may: &dyn Fn(Role, &str) -> bool| {
+            render(page(&Query::default(), &Groups::default(), list(), may))
+        };
         let all = html(&|_, _| true);
         assert_eq!(all.matches(">Edit<").count(), 3);
         assert!(all.contains("after_generation=9") && all.contains("ordo interface release"));
@@ -129,13 +252,68 @@ mod tests {
         assert!(!html(&|_, _| false).contains(">Retry<"));
     }
 
+    fn problem(kind: ProblemKind) -> proto::Problem {
+        proto::Problem {
+            id: "0a".to_owned(),
+            kind: kind.into(),
+            destination: MARKUP.to_owned(),
+            reason: MARKUP.to_owned(),
+            interfaces: 500,
+            examples: vec![proto::ProblemExample::default()],
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn each_group_of_holds_has_its_filter_and_for_an_operator_its_actions() {
+        use ProblemKind::{DeadLetters, DestinationHeld, HeadHeld, KeysHeld};
+        let groups = Groups {
+            problems: [HeadHeld, DestinationHeld, KeysHeld, DeadLetters]
+                .map(problem)
+                .into(),
+            is_cut: true,
+            reasons: Vec::new(),
+        };
+        let html = |may| render(page(&Query::default(), &groups, list(), &|_, _| may));
+        assert_eq!(html(true).matches("skip-holds?problem=0a").count(), 3);
+        assert_eq!(html(false).matches("holds?problem=0a").count(), 3);
+    }
+
+    #[test]
+    fn a_problem_shows_its_reasons_and_pages_through_its_holds() {
+        let key = |generation: u64| Held {
+            interface: "rad".to_owned(),
+            generation,
+            reason: if generation == 1 { MARKUP } else { "locked" }.to_owned(),
+            ..Held::default()
+        };
+        let html = |after_generation| {
+            let holds = Holds {
+                problem: problem(ProblemKind::KeysHeld),
+                held: (1..=60).map(key).collect(),
+                omitted: 0,
+            };
+            let query = Query {
+                problem: "0a".to_owned(),
+                after: "rad".to_owned(),
+                after_generation,
+                ..Query::default()
+            };
+            let (groups, list) = of_problem(holds, &query);
+            render(page(&query, &groups, list, &|_, _| true))
+        };
+        assert_eq!(html(0).matches(">Retry all<").count(), 2);
+        assert!(html(0).contains("after_generation=50&amp;problem=0a"));
+        assert_eq!(html(50).matches(">Retry<").count(), 10);
+    }
+
     #[test]
     fn an_interface_does_not_show_the_holds_of_longer_names() {
         let query = Query {
             interface: MARKUP[..2].to_owned(),
             ..Query::default()
         };
-        let html = render(page(&query, list(), &|_, _| true));
+        let html = render(page(&query, &Groups::default(), list(), &|_, _| true));
         assert!(html.contains("Nothing is held") && !html.contains("rel=\"next\""));
     }
 }

@@ -4,11 +4,11 @@ use anyhow::{Error, Result};
 use clap::ArgGroup;
 use ordo_client::Admin;
 use ordo_model::counted;
-use ordo_model::resume::{self, PlanError, ResumePlan, ResumeSelection};
+use ordo_model::resume::{self, ResumePlan, ResumeSelection};
 use serde_json::json;
 
 use crate::args;
-use crate::exit::{NotFound, UsageError};
+use crate::commands::held::plan_error;
 use crate::output::{self, Output};
 
 /// Most rows in the table of a dry run.
@@ -61,13 +61,7 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
         problem_id: args.problem.unwrap_or_default(),
         destination: args.destination.unwrap_or_default(),
     };
-    let plan = resume::plan(admin, &selection)
-        .await
-        .map_err(|error| match error {
-            PlanError::Call(error) => Error::from(error),
-            PlanError::NotFound(text) => NotFound(text).into(),
-            PlanError::WrongKind(text) => UsageError(text).into(),
-        })?;
+    let plan = resume::plan(admin, &selection).await.map_err(plan_error)?;
     if plan.ahead > 0 {
         output::note(&format!(
             "left alone: {} whose receiver is ahead after a restore; see `ordo held`",

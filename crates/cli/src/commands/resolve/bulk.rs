@@ -1,0 +1,154 @@
+//! `ordo resolve --problem`.
+
+use anyhow::{Error, Result, bail};
+use ordo_client::Admin;
+use ordo_model::counted;
+use ordo_model::holds::{HOLDS_MAX, HoldAction, HoldPlan, HoldSelection};
+
+use super::Decision;
+use crate::args;
+use crate::commands::held::plan_error;
+use crate::exit::UsageError;
+use crate::output::{self, Output};
+
+/// Most holds in the table of a dry run.
+const SHOWN_MAX: usize = 20;
+
+#[derive(Debug, clap::Args)]
+pub struct Bulk {
+    /// Retry or skip all holds of this problem, as shown by `ordo status`, each at the turn or generation that is read
+    /// first. An interface's name or --prefix narrows them.
+    #[arg(long, value_name = "ID", global = true, value_parser = args::not_blank)]
+    problem: Option<String>,
+    /// With --problem: only the interfaces whose names start with this prefix.
+    #[arg(long, global = true, value_parser = args::not_blank)]
+    prefix: Option<String>,
+    /// With --problem: only the holds with this reason, as shown by --dry-run.
+    #[arg(long, value_name = "ID", global = true, value_parser = args::not_blank)]
+    reason_id: Option<String>,
+    /// With --problem: show the holds, their reasons and the effect on order, without changing anything.
+    #[arg(long, global = true)]
+    dry_run: bool,
+}
+
+impl Bulk {
+    /// Returns true if any of its options is given.
+    pub fn is_given(&self) -> bool {
+        self.problem.is_some() || self.prefix.is_some() || self.reason_id.is_some() || self.dry_run
+    }
+}
+
+pub async fn run(admin: &Admin, output: Output, args: super::Args) -> Result<()> {
+    let dry_run = args.bulk.dry_run;
+    let (selection, action) = request(args).map_err(|text| UsageError(text.to_owned()))?;
+    let holds = selection.decidable(admin).await.map_err(plan_error)?;
+    let plan = HoldPlan::new(holds, action);
+    if dry_run {
+        return output.done(&preview(&plan), &plan);
+    }
+    let outcome = plan.run(admin, &|| {}).await;
+    let printed = output.done(&outcome.sentence(), &outcome);
+    if !output.is_json() {
+        for it in &outcome.failures {
+            output::note(&format!("{} #{}: {}", it.interface, it.sequence, it.error));
+        }
+    }
+    let left = format!("{} may remain", counted(outcome.left(), "hold"));
+    match outcome.error {
+        Some(error) => Err(Error::from(error).context(left)),
+        None if plan.omitted > 0 => bail!("{left}: one run takes at most {HOLDS_MAX}"),
+        None => printed,
+    }
+}
+
+/// Checks how the options are combined. Clap cannot, since they may stand on either side of the decision.
+fn request(args: super::Args) -> Result<(HoldSelection, HoldAction), &'static str> {
+    let problem = args.bulk.problem;
+    let problem_id = problem.ok_or("--prefix, --reason-id and --dry-run need --problem")?;
+    let is_of_one = args.sequence.is_some() || args.turn.is_some() || args.destination.is_some();
+    if is_of_one || args.key.is_some() || args.generation.is_some() {
+        return Err(
+            "--problem cannot be combined with a sequence, --destination, --turn, --key or --generation",
+        );
+    }
+    match args.interface.as_deref() {
+        Some("") => return Err("the interface's name is empty"),
+        Some(_) if args.bulk.prefix.is_some() => {
+            return Err("specify either an interface or --prefix");
+        }
+        _ => {}
+    }
+    let action = match args.decision {
+        Decision::Retry => HoldAction::Retry,
+        Decision::Skip => HoldAction::Skip,
+        Decision::Edit(_) => {
+            return Err("--problem takes retry or skip; edit one message at a time");
+        }
+    };
+    let selection = HoldSelection {
+        problem_id,
+        prefix: args.bulk.prefix.unwrap_or_default(),
+        interface: args.interface.unwrap_or_default(),
+        reason_id: args.bulk.reason_id.unwrap_or_default(),
+    };
+    Ok((selection, action))
+}
+
+fn preview(plan: &HoldPlan) -> String {
+    let count = plan.holds.len();
+    let mut sentence = format!(
+        "would {} {} in {}, with {} behind them",
+        plan.decision.word(),
+        counted(count as u64, "hold"),
+        counted(plan.interfaces, "interface"),
+        counted(plan.behind, "message")
+    );
+    if count > SHOWN_MAX {
+        sentence += &format!("; the first {SHOWN_MAX} are shown, and -o json lists all");
+    }
+    if plan.omitted > 0 {
+        sentence += &format!("; {} more need another run", plan.omitted);
+    }
+    let parts = [
+        output::table(&plan.holds[..count.min(SHOWN_MAX)]),
+        output::table(&plan.reasons),
+        plan.effects.join("\n"),
+        sentence,
+    ];
+    parts.join("\n\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::cli::{Cli, Command};
+
+    #[test]
+    fn a_problem_takes_retry_or_skip_and_no_option_of_a_single_hold() {
+        for (words, is_valid) in [
+            ("--problem 0a retry", true),
+            (
+                "skip --problem 0a --prefix in/ --reason-id 1b --dry-run",
+                true,
+            ),
+            ("in/a --problem 0a skip", true),
+            ("--problem= retry", false),
+            ("--prefix in/ retry", false),
+            ("in/a 7 retry --dry-run", false),
+            ("in/a 7 --problem 0a retry", false),
+            ("in/a --problem 0a --prefix in/ retry", false),
+            (" --problem 0a retry", false),
+            ("--problem 0a retry --destination lab", false),
+            ("--problem 0a edit --header a=b", false),
+        ] {
+            let line = format!("ordo resolve {words}");
+            let is_accepted = match Cli::try_parse_from(line.split(' ')).map(|cli| cli.command) {
+                Ok(Command::Resolve(args)) => !args.bulk.is_given() || request(args).is_ok(),
+                _ => false,
+            };
+            assert_eq!(is_accepted, is_valid, "{words}");
+        }
+    }
+}

@@ -1,0 +1,36 @@
+//! Many calls to the cluster, a bounded number at a time.
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use ordo_client::{CallError, Reason};
+
+/// Makes the calls `0..count`, and passes each result to `record`. No call starts once that has returned true. Returns
+/// the number of calls that were not started.
+pub(crate) async fn run<F: Future>(
+    count: usize,
+    in_flight_max: usize,
+    call: impl Fn(usize) -> F,
+    mut record: impl FnMut(usize, F::Output) -> bool,
+) -> u64 {
+    let (mut places, mut calls) = (0..count, FuturesUnordered::new());
+    let mut is_stopped = false;
+    loop {
+        while !is_stopped
+            && calls.len() < in_flight_max
+            && let Some(place) = places.next()
+        {
+            let call = call(place);
+            calls.push(async move { (place, call.await) });
+        }
+        let Some((place, result)) = calls.next().await else {
+            return places.len() as u64;
+        };
+        is_stopped |= record(place, result);
+    }
+}
+
+/// Returns true if calls about other interfaces would fail in the same way.
+pub(crate) fn is_futile(error: &CallError) -> bool {
+    // A quarantined interface is refused temporarily too, but says nothing about the others.
+    !matches!(error, CallError::Refused(_)) && error.refusal().reason != Reason::Quarantined
+}

@@ -1,0 +1,215 @@
+//! The holds that a problem consists of, their reasons, and one decision about all of them.
+
+mod plan;
+
+pub use plan::{HoldAction, HoldFailure, HoldOutcome, HoldPlan, PlannedHold};
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use ordo_cli_support::output::Row;
+use ordo_cli_support::values::shell_word;
+use ordo_client::Admin;
+use ordo_client::proto::{self, Held, ListHeldRequest, ProblemKind};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::resume::PlanError;
+use crate::{is_of_key, query};
+
+/// Most holds in a plan.
+pub const HOLDS_MAX: usize = 50_000;
+/// Most reasons that are listed.
+const REASONS_MAX: usize = 20;
+
+/// Which holds of a problem are meant. Every field that is not empty has to match.
+#[derive(Clone, Debug, Default)]
+pub struct HoldSelection {
+    /// The id of a problem. It is required.
+    pub problem_id: String,
+    /// The prefix of the interfaces' names.
+    pub prefix: String,
+    /// The name of one interface. It replaces the prefix.
+    pub interface: String,
+    /// The id of a [`HoldReason`].
+    pub reason_id: String,
+}
+
+/// The selected holds.
+#[derive(Clone, Debug, Default)]
+pub struct Holds {
+    /// The problem that they belong to.
+    pub problem: proto::Problem,
+    /// The first ones, by interface.
+    pub held: Vec<Held>,
+    /// Number of those beyond the limit.
+    pub omitted: u64,
+}
+
+/// Holds whose reasons differ at most in numbers and ids. The held keys of one problem may have several reasons.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct HoldReason {
+    /// Twelve hexadecimal digits that select these holds.
+    pub id: String,
+    /// The reason of the first one, as it was given.
+    pub reason: String,
+    /// Number of holds.
+    pub holds: u64,
+}
+
+/// Returns true if the holds of such a problem can be retried or skipped.
+pub const fn is_decidable(kind: ProblemKind) -> bool {
+    matches!(
+        kind,
+        ProblemKind::HeadHeld | ProblemKind::DestinationHeld | ProblemKind::KeysHeld
+    )
+}
+
+/// For each interface of a problem, the sequence and the turn at which the leader found it.
+type Heads = BTreeMap<String, (u64, u32)>;
+
+impl HoldSelection {
+    /// Reads the holds or expired orders, and keeps the first `limit`.
+    pub async fn read(&self, admin: &Admin, limit: usize) -> Result<Holds, PlanError> {
+        let (problem, heads) = self.find(admin).await?;
+        let mut request = ListHeldRequest {
+            prefix: problem.common_prefix.clone(),
+            ..ListHeldRequest::default()
+        };
+        let mut holds = Holds {
+            problem,
+            ..Holds::default()
+        };
+        loop {
+            let page = admin.list_held(request.clone()).await?;
+            let last = page.held.last().filter(|_| page.more).cloned();
+            for held in page.held {
+                match self.selects(&holds.problem, &heads, &held) {
+                    true if holds.held.len() < limit => holds.held.push(held),
+                    true => holds.omitted += 1,
+                    false => {}
+                }
+            }
+            let has_more = |last: &Held| heads.keys().next_back() >= Some(&last.interface);
+            let Some(last) = last.filter(has_more) else {
+                return Ok(holds);
+            };
+            request.after_destination = match last.key.is_empty() {
+                true => String::new(),
+                false => last.destination,
+            };
+            (request.after, request.after_key) = (last.interface, last.key);
+            request.after_generation = last.generation;
+        }
+    }
+
+    async fn find(&self, admin: &Admin) -> Result<(proto::Problem, Heads), PlanError> {
+        let id = &self.problem_id;
+        let gone = || PlanError::NotFound(query::no_such_problem(id));
+        // An empty id would match every problem.
+        if id.is_empty() {
+            return Err(gone());
+        }
+        let prefix = match self.interface.as_str() {
+            "" => self.prefix.as_str(),
+            name => name,
+        };
+        let found = query::statuses_of_problem(admin, id, prefix).await?;
+        let (problem, statuses) = found.ok_or_else(gone)?;
+        if !is_decidable(problem.kind()) && problem.kind() != ProblemKind::OrdersExpired {
+            return Err(PlanError::WrongKind(format!(
+                "problem {id} is not about held messages, held keys or expired orders; see `ordo status` for its commands"
+            )));
+        }
+        let examples = statuses
+            .into_iter()
+            .filter_map(|status| status.problem?.examples.pop());
+        let heads: Heads = examples
+            .filter(|it| self.interface.is_empty() || it.interface == self.interface)
+            .map(|it| (it.interface, (it.sequence, it.turn)))
+            .collect();
+        match heads.is_empty() {
+            true => Err(gone()),
+            false => Ok((problem, heads)),
+        }
+    }
+
+    fn selects(&self, problem: &proto::Problem, heads: &Heads, held: &Held) -> bool {
+        let Some(head) = heads.get(&held.interface) else {
+            return false;
+        };
+        let is_of_problem = match problem.kind() {
+            ProblemKind::KeysHeld => is_of_key(held),
+            ProblemKind::OrdersExpired => held.expired_orders > 0,
+            // A message that has failed since the leader's survey may have another reason.
+            _ => !is_of_key(held) && held.ahead.is_none() && *head == (held.sequence, held.turn),
+        };
+        is_of_problem
+            && held.destination == problem.destination
+            && (self.reason_id.is_empty() || self.reason_id == reason_id(&held.reason))
+    }
+
+    /// The command that decides about these holds; `None` if the interface's name looks like an option.
+    pub fn command(&self, action: HoldAction) -> Option<String> {
+        let mut command = "ordo resolve".to_owned();
+        let mut prefix = self.prefix.as_str();
+        if self.interface.starts_with('-') {
+            return None;
+        } else if !self.interface.is_empty() {
+            command += &format!(" {}", shell_word(&self.interface));
+            prefix = "";
+        }
+        let options = [
+            ("problem", self.problem_id.as_str()),
+            ("prefix", prefix),
+            ("reason-id", self.reason_id.as_str()),
+        ];
+        for (name, value) in options.into_iter().filter(|(_, value)| !value.is_empty()) {
+            let separator = if value.starts_with('-') { '=' } else { ' ' };
+            command += &format!(" --{name}{separator}{}", shell_word(value));
+        }
+        Some(format!("{command} {}", action.word()))
+    }
+}
+
+impl Holds {
+    /// The 20 most frequent reasons, in that order.
+    pub fn reasons(&self) -> Vec<HoldReason> {
+        let mut counts: BTreeMap<String, (&str, u64)> = BTreeMap::new();
+        for held in &self.held {
+            let entry = counts.entry(reason_id(&held.reason));
+            entry.or_insert((&held.reason, 0)).1 += 1;
+        }
+        let mut counts: Vec<_> = counts.into_iter().collect();
+        counts.sort_by_key(|(_, (_, holds))| Reverse(*holds));
+        let listed = counts.into_iter().take(REASONS_MAX);
+        let reasons = listed.map(|(id, (reason, holds))| HoldReason {
+            id,
+            reason: reason.to_owned(),
+            holds,
+        });
+        reasons.collect()
+    }
+}
+
+/// The upper 48 bits of the FNV-1a hash of the normalized reason.
+fn reason_id(reason: &str) -> String {
+    let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
+    ordo_core::normalize_reason(reason, |part| {
+        for byte in part {
+            hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+        }
+    });
+    format!("{:012x}", hash >> 16)
+}
+
+impl Row for HoldReason {
+    const HEADINGS: &'static [&'static str] = &["reason id", ">holds", "reason"];
+
+    fn cells(&self) -> Vec<String> {
+        vec![self.id.clone(), self.holds.to_string(), self.reason.clone()]
+    }
+}
+
+#[cfg(test)]
+mod tests;

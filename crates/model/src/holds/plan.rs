@@ -1,0 +1,326 @@
+//! Retrying or skipping many holds: first a plan that records their turns and generations, then its execution.
+
+use ordo_cli_support::output::Row;
+use ordo_client::proto::{Decision, ProblemKind, ResolveKeyRequest, ResolveMessageRequest};
+use ordo_client::{Admin, CallError};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{HOLDS_MAX, HoldReason, HoldSelection, Holds, is_decidable, reason_id};
+use crate::resume::PlanError;
+use crate::{calls, counted, unless_zero};
+
+/// Calls in flight. For each key, the leader searches the holds of its interface.
+pub(super) const CALLS_MAX: usize = 64;
+/// Most failures that an outcome names.
+const FAILURES_MAX: usize = 100;
+
+/// What to do with the failed message of each hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum HoldAction {
+    /// Try it again.
+    Retry,
+    /// Continue without it, and keep it as a dead letter.
+    Skip,
+}
+
+/// The holds that an action will end. Those that begin after the plan was made are left alone.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct HoldPlan {
+    /// The decision.
+    pub decision: HoldAction,
+    /// At most 50,000 holds, by interface.
+    pub holds: Vec<PlannedHold>,
+    /// Number of further holds, which need another run.
+    pub omitted: u64,
+    /// Number of interfaces that `holds` are in.
+    pub interfaces: u64,
+    /// Number of messages that wait behind them.
+    pub behind: u64,
+    /// Their 20 most frequent reasons.
+    pub reasons: Vec<HoldReason>,
+    /// What the decision does to the order of messages, for people.
+    pub effects: Vec<String>,
+}
+
+/// A hold as it was read. Its key is not included.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct PlannedHold {
+    /// Name of the interface.
+    pub interface: String,
+    /// The message that failed.
+    pub sequence: u64,
+    /// Name of the destination; empty for a failure in a stage.
+    pub destination: String,
+    /// The turn of the message or destination; 0 for a key.
+    pub turn: u32,
+    /// The number of a key's hold; 0 for other holds.
+    pub generation: u64,
+    /// Number of messages that wait behind it.
+    pub behind: u64,
+    /// The id of its reason.
+    pub reason_id: String,
+}
+
+/// What became of a plan. `selected` is the sum of `resolved`, `failed`, `unknown` and `unfinished`.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct HoldOutcome {
+    /// The decision.
+    pub decision: HoldAction,
+    /// Number of selected holds.
+    pub selected: u64,
+    /// Number of those that were retried or skipped.
+    pub resolved: u64,
+    /// Number of those that were left unchanged by an error, such as another decision since the plan was made.
+    pub failed: u64,
+    /// Number of those whose call got no answer, and may have been executed.
+    pub unknown: u64,
+    /// Number of those that were not attempted: the cluster stopped answering, or the plan was full.
+    pub unfinished: u64,
+    /// The first 100 of those that failed or are unknown.
+    pub failures: Vec<HoldFailure>,
+    /// The error that stopped the work, or else that of the first failure.
+    #[serde(skip)]
+    pub error: Option<CallError>,
+}
+
+/// A hold whose call ended with an error.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct HoldFailure {
+    /// Name of the interface.
+    pub interface: String,
+    /// The message that failed.
+    pub sequence: u64,
+    /// The error.
+    pub error: String,
+}
+
+impl HoldAction {
+    /// Its name in commands and in JSON.
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::Retry => "retry",
+            Self::Skip => "skip",
+        }
+    }
+}
+
+impl HoldSelection {
+    /// Reads the holds for a plan, without their keys. It fails if there are none, and changes nothing.
+    pub async fn decidable(&self, admin: &Admin) -> Result<Holds, PlanError> {
+        let (id, admin) = (&self.problem_id, admin.clone().without_contents());
+        let holds = self.read(&admin, HOLDS_MAX).await?;
+        if !is_decidable(holds.problem.kind()) {
+            return Err(PlanError::WrongKind(format!(
+                "problem {id} is about expired orders, which are finished or abandoned; see `ordo order`"
+            )));
+        }
+        if !holds.held.is_empty() {
+            return Ok(holds);
+        }
+        Err(PlanError::NotFound(match self.reason_id.as_str() {
+            "" => {
+                format!("the holds of problem {id} have just ended or changed; see `ordo status`")
+            }
+            reason => format!("no hold of problem {id} has the reason id {reason:?}"),
+        }))
+    }
+}
+
+impl HoldPlan {
+    /// The plan for what [`HoldSelection::decidable`] has read.
+    pub fn new(holds: Holds, decision: HoldAction) -> Self {
+        let by_interface = holds.held.chunk_by(|a, b| a.interface == b.interface);
+        let (interfaces, reasons) = (by_interface.count() as u64, holds.reasons());
+        let behind = holds.held.iter().map(|held| held.behind).sum();
+        let planned = holds.held.into_iter().map(|held| PlannedHold {
+            reason_id: reason_id(&held.reason),
+            interface: held.interface,
+            sequence: held.sequence,
+            destination: held.destination,
+            turn: held.turn,
+            generation: held.generation,
+            behind: held.behind,
+        });
+        Self {
+            decision,
+            holds: planned.collect(),
+            omitted: holds.omitted,
+            interfaces,
+            behind,
+            reasons,
+            effects: effects(holds.problem.kind(), decision)
+                .map(str::to_owned)
+                .into(),
+        }
+    }
+
+    /// Decides about each hold that is still at its turn or generation, and calls `progress` after each. It goes on after
+    /// a refusal, and stops if the cluster does not answer.
+    pub async fn run(&self, admin: &Admin, progress: &(dyn Fn() + Sync)) -> HoldOutcome {
+        let decide = |place: usize| decide(admin, &self.holds[place], self.decision);
+        self.run_with(decide, progress).await
+    }
+
+    pub(super) async fn run_with<F: Future<Output = Result<(), CallError>>>(
+        &self,
+        decide: impl Fn(usize) -> F,
+        progress: &(dyn Fn() + Sync),
+    ) -> HoldOutcome {
+        let mut outcome = HoldOutcome {
+            decision: self.decision,
+            selected: self.holds.len() as u64 + self.omitted,
+            resolved: 0,
+            failed: 0,
+            unknown: 0,
+            unfinished: 0,
+            failures: Vec::new(),
+            error: None,
+        };
+        let record = |place: usize, result| {
+            progress();
+            outcome.record(&self.holds[place], result)
+        };
+        let unstarted = calls::run(self.holds.len(), CALLS_MAX, decide, record).await;
+        outcome.unfinished = unstarted + self.omitted;
+        outcome
+    }
+}
+
+const fn effects(kind: ProblemKind, action: HoldAction) -> [&'static str; 3] {
+    let order = match (kind, action) {
+        (ProblemKind::KeysHeld, HoldAction::Retry) => {
+            "Each failed message is requeued at the tail, followed by the other waiting messages of its key. The \
+             order within each key is kept, but not the order between keys."
+        }
+        (ProblemKind::KeysHeld, HoldAction::Skip) => {
+            "The waiting messages of each key are requeued at the tail in order, without the failed one. The order \
+             between keys is not kept."
+        }
+        (ProblemKind::DestinationHeld, HoldAction::Retry) => {
+            "Each refused message is sent again now, followed by the others. The order is kept."
+        }
+        (ProblemKind::DestinationHeld, HoldAction::Skip) => {
+            "The refused messages are not sent, and delivery continues with the messages behind them."
+        }
+        (_, HoldAction::Retry) => {
+            "Each failed message returns to its stage under its own sequence. The order is kept."
+        }
+        (_, HoldAction::Skip) => {
+            "Consumers get a skip marker in place of each failed message, followed by the messages behind it."
+        }
+    };
+    let afterward = match action {
+        HoldAction::Retry => "A message that fails again is held again.",
+        HoldAction::Skip => {
+            "Each skipped message is kept as a dead letter. A later redrive delivers it after the messages that went \
+             ahead."
+        }
+    };
+    let scope = "A hold that has begun or changed since it was read is left alone.";
+    [order, afterward, scope]
+}
+
+async fn decide(admin: &Admin, hold: &PlannedHold, action: HoldAction) -> Result<(), CallError> {
+    let (interface, destination) = (hold.interface.clone(), hold.destination.clone());
+    let decision = match action {
+        HoldAction::Retry => Decision::Retry,
+        HoldAction::Skip => Decision::Skip,
+    };
+    if hold.generation > 0 {
+        let request = ResolveKeyRequest {
+            interface,
+            destination,
+            generation: hold.generation,
+            decision: decision.into(),
+            ..ResolveKeyRequest::default()
+        };
+        return admin.resolve_key(request).await.map(drop);
+    }
+    let request = ResolveMessageRequest {
+        interface,
+        sequence: hold.sequence,
+        destination,
+        turn: hold.turn,
+        decision: decision.into(),
+        edit: None,
+    };
+    admin.resolve_message(request).await.map(drop)
+}
+
+impl HoldOutcome {
+    /// Counts a result. Returns true if further calls would be futile.
+    fn record(&mut self, hold: &PlannedHold, result: Result<(), CallError>) -> bool {
+        let Err(error) = result else {
+            self.resolved += 1;
+            return false;
+        };
+        match error {
+            CallError::Refused(_) | CallError::Unsent(_) => self.failed += 1,
+            _ => self.unknown += 1,
+        }
+        if self.failures.len() < FAILURES_MAX {
+            self.failures.push(HoldFailure {
+                interface: hold.interface.clone(),
+                sequence: hold.sequence,
+                error: error.to_string(),
+            });
+        }
+        let is_futile = calls::is_futile(&error);
+        let is_unknown = matches!(self.error, Some(CallError::OutcomeUnknown(_)));
+        if self.error.is_none() || (is_futile && !is_unknown) {
+            self.error = Some(error);
+        }
+        is_futile
+    }
+
+    /// Number of selected holds that are not known to have ended.
+    pub const fn left(&self) -> u64 {
+        self.selected - self.resolved
+    }
+
+    /// Describes it for people.
+    pub fn sentence(&self) -> String {
+        let done = match self.decision {
+            HoldAction::Retry => "retried",
+            HoldAction::Skip => "skipped",
+        };
+        let selected = counted(self.selected, "hold");
+        let mut text = format!("{done} {} of {selected}", self.resolved);
+        for (count, what) in [
+            (self.failed, "failed"),
+            (self.unknown, "with an unknown outcome"),
+            (self.unfinished, "not attempted"),
+        ] {
+            if count > 0 {
+                text += &format!("; {count} {what}");
+            }
+        }
+        text
+    }
+}
+
+impl Row for PlannedHold {
+    const HEADINGS: &'static [&'static str] = &[
+        "interface",
+        ">sequence",
+        "destination",
+        ">turn",
+        ">generation",
+        ">behind",
+        "reason id",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        vec![
+            self.interface.clone(),
+            self.sequence.to_string(),
+            self.destination.clone(),
+            unless_zero(self.turn.into()),
+            unless_zero(self.generation),
+            self.behind.to_string(),
+            self.reason_id.clone(),
+        ]
+    }
+}

@@ -1,0 +1,154 @@
+//! Retrying or skipping all holds of a problem.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use axum::http::{StatusCode, Uri};
+use ordo_client::proto::Role;
+use ordo_model::holds::{HoldAction, HoldOutcome, HoldPlan};
+use ordo_model::resume::PlanError;
+
+use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do};
+use crate::console::{Failure, number, parse_query};
+use crate::decisions::holds::Query;
+use crate::session::Visitor;
+
+pub(super) async fn prepare(
+    visitor: &Visitor,
+    action: HoldAction,
+    uri: &Uri,
+) -> Result<Action, Failure> {
+    let selection = parse_query::<Query>(uri)?.selection();
+    if selection.problem_id.is_empty() {
+        return Err(Failure::invalid("The address names no problem."));
+    }
+    let mut holds = match selection.decidable(&visitor.admin()).await {
+        Ok(holds) => holds,
+        Err(PlanError::Call(error)) => return Err(error.into()),
+        Err(PlanError::NotFound(_)) => return Err(nothing_to_do("These holds have ended.")),
+        Err(PlanError::WrongKind(text)) => return Err(Failure::invalid(text)),
+    };
+    let selected = holds.held.len();
+    holds
+        .held
+        .retain(|it| visitor.may(Role::Operator, &it.interface));
+    if holds.held.is_empty() {
+        let text = "This needs the role operator on the interfaces of this problem.";
+        return Err(Failure::new(StatusCode::FORBIDDEN, text));
+    }
+    let plan = HoldPlan::new(holds, action);
+    let mut preview = preview_of(&plan);
+    match selected - plan.holds.len() {
+        0 => preview.command = selection.command(action).unwrap_or_default(),
+        denied => preview.warnings.push(format!(
+            "Left out: {} in interfaces on which you lack the role operator.",
+            counted(denied as u64, "hold")
+        )),
+    }
+    let done = Arc::new(AtomicU64::new(0));
+    let progress = (Arc::clone(&done), plan.holds.len() as u64);
+    let action = Action::new(preview, move |admin| async move {
+        let count = || _ = done.fetch_add(1, Ordering::Relaxed);
+        outcome(plan.run(&admin, &count).await)
+    });
+    Ok(Action { progress, ..action })
+}
+
+fn preview_of(plan: &HoldPlan) -> Preview {
+    let verb = match plan.decision {
+        HoldAction::Retry => "Retry",
+        HoldAction::Skip => "Skip",
+    };
+    let first = plan.holds.first();
+    let is_of_keys = first.is_some_and(|it| it.generation > 0);
+    let noun = if is_of_keys {
+        "held key"
+    } else {
+        "held message"
+    };
+    let title = format!("{verb} {}", counted(plan.holds.len() as u64, noun));
+    let destination = first.map(|it| it.destination.clone());
+    let mut facts = vec![
+        ("Destination", destination.unwrap_or_default()),
+        ("Interfaces", number(plan.interfaces)),
+        ("Waiting behind them", number(plan.behind)),
+    ];
+    facts.extend(plan.reasons.iter().map(|it| {
+        let text = format!("{} ({})", it.reason, counted(it.holds, "hold"));
+        ("Reason", text)
+    }));
+    facts.retain(|(_, value)| !value.is_empty());
+    let rows = plan.holds.iter().take(ROWS_MAX).map(|it| Row {
+        interface: it.interface.clone(),
+        sequence: it.sequence,
+        cells: vec![
+            it.generation.max(it.turn.into()).to_string(),
+            number(it.behind),
+        ],
+    });
+    let mut warnings = Vec::new();
+    if plan.reasons.len() > 1 {
+        let text = "These holds have different reasons. The page of holds can decide about each reason separately.";
+        warnings.push(text.to_owned());
+    }
+    if plan.omitted > 0 {
+        let omitted = counted(plan.omitted, "more hold");
+        warnings.push(format!("Left out: {omitted}. Repeat the action for them."));
+    }
+    Preview {
+        verb: title.clone(),
+        title,
+        danger: plan.decision == HoldAction::Skip,
+        facts,
+        effects: plan.effects.clone(),
+        warnings,
+        columns: match is_of_keys {
+            true => &[">Generation", ">Behind it"],
+            false => &[">Turn", ">Behind it"],
+        },
+        rows: rows.collect(),
+        omitted: plan.holds.len().saturating_sub(ROWS_MAX),
+        back: "/holds".to_owned(),
+        ..Preview::default()
+    }
+}
+
+fn outcome(decided: HoldOutcome) -> Outcome {
+    let text = format!("The console {}.", decided.sentence());
+    let failures = decided.failures.into_iter().map(|failure| Row {
+        interface: failure.interface,
+        sequence: failure.sequence,
+        cells: vec![failure.error],
+    });
+    let may_have_changed = decided.resolved + decided.unknown > 0;
+    Outcome::of_many(text, may_have_changed, failures.collect())
+        .with_failed((decided.failed + decided.unknown) as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use ordo_client::proto::Held;
+    use ordo_model::holds::Holds;
+
+    use super::*;
+
+    #[test]
+    fn a_preview_of_many_keys_lists_their_generations_and_warns_of_mixed_reasons() {
+        let key = |generation: u64| Held {
+            generation,
+            reason: if generation == 1 { "locked" } else { "unknown" }.to_owned(),
+            ..Held::default()
+        };
+        let holds = Holds {
+            held: (1..=1_500).map(key).collect(),
+            ..Holds::default()
+        };
+        let preview = preview_of(&HoldPlan::new(holds, HoldAction::Skip));
+        assert_eq!(preview.title, "Skip 1,500 held keys");
+        assert_eq!((preview.rows.len(), preview.omitted), (100, 1_400));
+        assert_eq!(preview.rows[6].cells, ["7", "0"]);
+        let reason = ("Reason", "unknown (1,499 holds)".to_owned());
+        assert!(preview.facts.contains(&reason));
+        assert!(preview.danger && preview.warnings[0].contains("different reasons"));
+    }
+}
