@@ -20,7 +20,7 @@ use tonic::service::interceptor::InterceptedService;
 /// nothing then, so each is repeated until the time-out, over reconnects and leader changes. A producer that crashed asks
 /// for the [items](Self::items) and goes on.
 #[derive(Clone, Debug)]
-pub struct Orders(Admin);
+pub struct Orders(Admin, Kind);
 
 macro_rules! calls {
     ($($(#[$doc:meta])* $name:ident, $call:ident($request:ty) -> $response:ty;)*) => {
@@ -33,7 +33,7 @@ macro_rules! calls {
                 pub async fn $name(&self, request: $request) -> Result<$response, CallError> {
                     let operator = self.0.operator();
                     self.0
-                        .call_service(Kind::Repeatable, request, |channel, request| {
+                        .call_service(self.1, request, |channel, request| {
                             let mut client = client(channel, operator.clone());
                             async move { client.$call(request).await }
                         })
@@ -61,20 +61,27 @@ calls! {
 
 impl Orders {
     pub(crate) const fn new(admin: Admin) -> Self {
-        Self(admin)
+        Self(admin, Kind::Repeatable)
     }
 
     /// Says who finishes or abandons orders that were left open for too long, and why, as with
     /// [`Admin::on_behalf_of`].
     #[must_use]
     pub fn on_behalf_of(self, actor: &str, why: &str) -> Self {
-        Self(self.0.on_behalf_of(actor, why))
+        Self(self.0.on_behalf_of(actor, why), self.1)
     }
 
     /// Sets the time that a call may take in all. Default 10 s.
     #[must_use]
     pub fn timeout(self, timeout: Duration) -> Self {
-        Self(self.0.timeout(timeout))
+        Self(self.0.timeout(timeout), self.1)
+    }
+
+    /// Fails a call at once, with [`CallError::Refused`], if the interface is paused, quarantined or full, or the node is
+    /// full. By default the call is repeated until the time-out.
+    #[must_use]
+    pub fn without_waiting(self) -> Self {
+        Self(self.0, Kind::RepeatableWithoutWaiting)
     }
 }
 

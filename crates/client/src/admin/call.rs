@@ -15,7 +15,7 @@ use tonic::{Code, Response, Status};
 pub(super) type Client = AdminServiceClient<InterceptedService<Transport, Operator>>;
 
 /// Kind of call: decides when it is repeated, and what an answer says about the node.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// Answered by the leader; a repeat does no harm.
     Read,
@@ -25,6 +25,8 @@ pub(crate) enum Kind {
     Change,
     /// A change that may be repeated: the second time it does nothing.
     Repeatable,
+    /// The same, but not repeated after back-pressure.
+    RepeatableWithoutWaiting,
 }
 
 impl Kind {
@@ -88,6 +90,9 @@ impl Admin {
                     return Ok(response);
                 }
                 Err(refusal) => {
+                    if kind == Kind::RepeatableWithoutWaiting && is_back_pressure(&refusal) {
+                        return Err(CallError::Refused(Box::new(refusal)));
+                    }
                     let again = refusal.is_transient()
                         && (kind != Kind::Change || refusal.is_certainly_unexecuted());
                     if !again {
@@ -141,6 +146,14 @@ pub(super) fn client(channel: Transport, operator: Operator) -> Client {
     AdminServiceClient::new(InterceptedService::new(channel, operator))
         .max_decoding_message_size(RESPONSE_BYTES_MAX)
         .max_encoding_message_size(RESPONSE_BYTES_MAX)
+}
+
+const fn is_back_pressure(refusal: &Refusal) -> bool {
+    use ordo_wire::v1::Reason::{BacklogFull, NodeFull, Paused, Quarantined, WindowFull};
+    matches!(
+        refusal.reason,
+        WindowFull | BacklogFull | Paused | Quarantined | NodeFull
+    )
 }
 
 /// Error of a call whose refusal is not retried.

@@ -31,7 +31,7 @@ impl Caller {
 
     pub(super) fn orders(&self) -> Orders {
         let orders = self.cluster.orders().timeout(self.app.config.timeout);
-        orders.on_behalf_of(ACTOR, &self.why)
+        orders.without_waiting().on_behalf_of(ACTOR, &self.why)
     }
 }
 
