@@ -9,6 +9,7 @@ use ordo_core::{
     Slot, Try, TryKind, Wait,
 };
 use ordo_wire::v1::ProblemKind;
+use std::collections::BTreeMap;
 
 /// Time for which a condition that usually ends by itself is not a problem.
 const GRACE_MS: u64 = 5_000;
@@ -276,7 +277,8 @@ impl Examination<'_> {
         Some(Finding::new(kind, newest.accepted_at.0, waiting)).filter(|it| self.has_lasted(it))
     }
 
-    /// Adds held keys and the groups of dead letters. Parked messages count as waiting for their keys.
+    /// Adds held keys and the groups of dead letters. Parked messages count as waiting for their keys, and the
+    /// dead letters that hold them are in no group, because only a decision about the key resolves them.
     fn add_dead_letters(&self, found: &mut Vec<Finding>) {
         let (interface, first) = (self.interface, found.len());
         found.extend(interface.hold_scopes().map(|scope| {
@@ -289,6 +291,20 @@ impl Examination<'_> {
             }
         }));
         let holds = first..found.len();
+        let mut holding = BTreeMap::new();
+        for destination in interface.hold_scopes() {
+            for held in interface.holds(destination).values().take(EXAMINED_MAX) {
+                let sequence = held.failed;
+                if let Some(letter) = interface.dead_letters.get(DeadLetterKey {
+                    sequence,
+                    destination,
+                }) {
+                    *holding
+                        .entry(letter.group().id(&interface.config))
+                        .or_insert(0) += 1;
+                }
+            }
+        }
         let mut others = interface.dead_letters.len() as u64;
         for group in interface.dead_letter_groups().take(self.groups_max) {
             others = others.saturating_sub(group.count);
@@ -298,11 +314,17 @@ impl Examination<'_> {
                 hold.waiting += group.count;
                 continue;
             }
+            let count = group
+                .count
+                .saturating_sub(holding.get(&group.id).copied().unwrap_or(0));
+            if count == 0 {
+                continue;
+            }
             let finding = Finding::new(ProblemKind::DeadLetters, group.first_failed_at.0, 0);
             found.push(Finding {
                 place: Some(group.place),
                 reason: Reason::Group(group.id, group.cause),
-                ..finding.counting(group.count)
+                ..finding.counting(count)
             });
         }
         if others > 0 {
