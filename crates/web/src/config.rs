@@ -107,13 +107,13 @@ impl Config {
 
     /// Returns true if calls without a token are passed to the nodes, which then decide. With a client certificate they
     /// never are, because the nodes would take it for the caller's. The default is true for a server that only this
-    /// machine reaches, and that has no identity provider.
+    /// machine reaches, with no identity provider and no TLS to the nodes.
     #[must_use]
     pub fn allows_anonymous(&self) -> bool {
         let is_local = self.listen.ip().is_loopback()
             && self.public_url.as_ref().is_none_or(is_loopback)
             && self.allowed_hosts.is_empty();
-        let default = is_local && self.oidc.is_none();
+        let default = is_local && self.oidc.is_none() && self.credentials.ca.is_none();
         self.credentials.certificate.is_none() && self.anonymous.unwrap_or(default)
     }
 
