@@ -77,7 +77,28 @@ pub(super) fn complete(operations: &utoipa::openapi::OpenApi) -> String {
         parameters.push(json!({ "$ref": "#/components/parameters/Why" }));
         operation["parameters"] = parameters.into();
     }
+    mark_unsigned(&mut document);
     format!("{document:#}")
+}
+
+/// utoipa gives unsigned integers the formats of signed ones, which have only half their range.
+fn mark_unsigned(value: &mut Value) {
+    if value["minimum"].as_f64().is_some_and(|least| least >= 0.0) {
+        let unsigned = match value["format"].as_str() {
+            Some("int32") => Some(("uint32", u64::from(u32::MAX))),
+            Some("int64") => Some(("uint64", u64::MAX)),
+            _ => None,
+        };
+        if let (Some((format, maximum)), Some(schema)) = (unsigned, value.as_object_mut()) {
+            schema.insert("format".to_owned(), format.into());
+            schema.entry("maximum").or_insert(maximum.into());
+        }
+    }
+    match value {
+        Value::Object(fields) => fields.values_mut().for_each(mark_unsigned),
+        Value::Array(items) => items.iter_mut().for_each(mark_unsigned),
+        _ => {}
+    }
 }
 
 fn error_response(status: &str, description: &str) -> Value {
