@@ -56,7 +56,14 @@ pub struct Plan {
     steps: Vec<Step>,
     /// The interfaces that need no change, and the changes that are known to fail.
     settled: Report,
+    /// No change is made if the cluster would refuse one. A file describes one state, whereas edits are independent.
+    is_checked_first: bool,
 }
+
+/// A file without interfaces is more likely a mistake than a wish to delete all.
+#[derive(Debug, thiserror::Error)]
+#[error("the file declares no interfaces, so pruning would delete all; nothing was changed")]
+pub struct PrunesAll;
 
 #[derive(Debug)]
 struct Step {
@@ -70,12 +77,21 @@ struct Step {
 
 impl Plan {
     /// Plans what makes the `current` interfaces those that a file declares.
+    ///
+    /// # Errors
+    /// If `options` say to prune, and the file declares nothing.
     pub fn declared(
         declarations: Vec<Declaration>,
         current: Vec<Interface>,
         options: &Options,
-    ) -> Self {
-        let mut plan = Self::default();
+    ) -> Result<Self, PrunesAll> {
+        if options.prune && declarations.is_empty() {
+            return Err(PrunesAll);
+        }
+        let mut plan = Self {
+            is_checked_first: true,
+            ..Self::default()
+        };
         let mut left: BTreeMap<_, _> = current
             .into_iter()
             .map(|it| (it.name.clone(), it))
@@ -104,7 +120,7 @@ impl Plan {
                 .for_each(|it| plan.delete(it, options.discard)),
             false => plan.settled.undeclared = left.len() as u64,
         }
-        plan
+        Ok(plan)
     }
 
     /// Plans the same edit for each of the `current` interfaces. An error of `edit` is a failure of that interface.
@@ -140,24 +156,25 @@ impl Plan {
         self.steps.len()
     }
 
-    /// Asks the leader which changes it would refuse now. Nothing changes.
+    /// Makes the changes, or with `dry_run` only asks the leader which ones it would refuse. The changes of a file are
+    /// made only if it would refuse none. Otherwise a change that fails does not stop the others. `progress` gets the
+    /// number of changes in each call that has made some.
     ///
     /// # Errors
-    /// If a call fails, also for lack of a role.
-    pub async fn check(&self, admin: &Admin) -> Result<Report, CallError> {
-        self.run(admin, true, &|_| {}).await
-    }
-
-    /// Makes the changes; one that fails does not stop the others. `progress` gets the number of changes in each call
-    /// that has ended.
-    ///
-    /// # Errors
-    /// If the first call fails. If a later one does, the report has its changes and the remaining ones as failures.
-    pub async fn execute(
+    /// If a call fails before any change was made, also for lack of a role. If a later one does, the report has its
+    /// changes and the remaining ones as failures.
+    pub async fn carry_out(
         &self,
         admin: &Admin,
+        dry_run: bool,
         progress: &(dyn Fn(usize) + Sync),
     ) -> Result<Report, CallError> {
+        if dry_run || self.is_checked_first {
+            let report = self.run(admin, true, &|_| {}).await?;
+            if dry_run || report.failed > 0 {
+                return Ok(report);
+            }
+        }
         self.run(admin, false, progress).await
     }
 

@@ -15,18 +15,21 @@ use std::rc::Rc;
 
 use ordo_cli_support::output::Row;
 use ordo_client::proto::InterfaceConfig;
-use serde::Serialize;
 use serde::ser::SerializeMap;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use crate::settings::{self, Key};
 
 /// Most interfaces in one file.
 const INTERFACES_MAX: usize = 250_000;
 
-/// The format of a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// The format of a file of interfaces.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ToSchema, clap::ValueEnum)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = FileFormat)]
 pub enum Format {
-    /// `[template.NAME]` and `[[interface]]` tables.
+    /// Tables for templates and interfaces.
     Toml,
     /// A `name` column and one column for each setting.
     Csv,

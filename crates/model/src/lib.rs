@@ -9,6 +9,7 @@ pub mod audit_cursor;
 pub mod changes;
 pub mod clients;
 pub mod cluster;
+pub mod command;
 pub mod dead_letter;
 pub mod dead_letters;
 pub mod declarations;

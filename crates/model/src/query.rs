@@ -4,7 +4,8 @@ use std::collections::HashSet;
 
 use ordo_cli_support::output::Row;
 use ordo_client::proto::{self, InterfaceSort, ListProblemsRequest, QueryInterfacesRequest};
-use ordo_client::{Admin, CallError};
+use ordo_client::{Admin, CallError, Reason, Refusal};
+use ordo_wire::status::Failure;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -207,6 +208,21 @@ pub async fn of_problem(
 /// The error text for a problem that [`of_problem`] does not find.
 pub fn no_such_problem(id: &str) -> String {
     format!("there is no problem {id:?}; it may be resolved already, see `ordo status`")
+}
+
+/// Fails if no interface has a prefix, which is then probably mistyped. An empty prefix stands for all.
+pub async fn require_interfaces(admin: &Admin, prefix: &str) -> Result<(), CallError> {
+    let request = proto::ListInterfacesRequest {
+        prefix: prefix.to_owned(),
+        limit: 1,
+        ..proto::ListInterfacesRequest::default()
+    };
+    if prefix.is_empty() || !admin.list_interfaces(request).await?.interfaces.is_empty() {
+        return Ok(());
+    }
+    let text = format!("no interface name starts with {prefix:?}");
+    let refusal = Refusal::from(Failure::new(Reason::UnknownInterface, text).to_status());
+    Err(CallError::Refused(Box::new(refusal)))
 }
 
 #[cfg(test)]

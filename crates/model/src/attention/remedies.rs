@@ -1,11 +1,11 @@
 //! The commands that examine or fix a problem of interfaces. Each selects only what the problem affects.
 
-use ordo_cli_support::values::shell_word;
 use ordo_client::proto::{self, ProblemKind};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::Problem;
+use crate::command::{about, option};
 
 /// A command that can be run as it is.
 #[derive(Clone, Debug, Serialize, ToSchema)]
@@ -167,11 +167,7 @@ impl Commands<'_> {
 
     /// A command about the first interface.
     fn for_first(&self, purpose: &str, command: &str, options: &str) -> Remedy {
-        let name = &self.first.interface;
-        let command = match name.starts_with('-') {
-            true => format!("ordo {command}{options} -- {}", shell_word(name)),
-            false => format!("ordo {command} {}{options}", shell_word(name)),
-        };
+        let command = about(command, &self.first.interface, "", options);
         match self.is_single {
             true => Remedy::new(purpose, command),
             false => Remedy::new(&format!("{purpose} (first interface)"), command),
@@ -232,14 +228,5 @@ fn scope(prefix: &str) -> String {
     match prefix {
         "" => " --all".to_owned(),
         prefix => option("prefix", prefix),
-    }
-}
-
-/// Formats an option after a space; empty for an empty value.
-fn option(name: &str, value: &str) -> String {
-    match value.chars().next() {
-        None => String::new(),
-        Some('-') => format!(" --{name}={}", shell_word(value)),
-        Some(_) => format!(" --{name} {}", shell_word(value)),
     }
 }

@@ -104,6 +104,18 @@ impl Report {
         });
     }
 
+    /// True if a change failed for this reason.
+    pub fn has_failure(&self, reason: Reason) -> bool {
+        self.failures
+            .iter()
+            .any(|it| it.reason == reason.as_str_name())
+    }
+
+    /// True if a change was made, or may have been.
+    pub fn may_have_changed(&self) -> bool {
+        !self.dry_run && (!self.groups.is_empty() || self.has_failure(Reason::OutcomeUnknown))
+    }
+
     /// The differences, the failures and a summary, for people. Its length does not grow with the number of interfaces.
     pub fn text(&self) -> String {
         let mut lines = Vec::new();

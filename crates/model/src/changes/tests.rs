@@ -27,7 +27,7 @@ fn equal_changes_are_shown_once_and_deletions_first() {
     let file = declarations(
         "name,stages,window\na,\"check,lease_ms=1m\",5\nb,\"check,lease_ms=1m\",5\nc,,\nnew,route,\n",
     );
-    let kept = Plan::declared(file.clone(), current.clone(), &Options::default());
+    let kept = Plan::declared(file.clone(), current.clone(), &Options::default()).unwrap();
     assert_eq!((kept.changes(), kept.settled.undeclared), (3, 1));
     let options = Options {
         prune: true,
@@ -44,7 +44,7 @@ fn equal_changes_are_shown_once_and_deletions_first() {
         "1 to create, 2 to update, 1 to delete, 1 unchanged; nothing was changed",
     ];
     assert_eq!(
-        text(&Plan::declared(file, current, &options)),
+        text(&Plan::declared(file, current, &options).unwrap()),
         expected.join("\n")
     );
 }
@@ -57,6 +57,7 @@ fn a_pause_ends_only_if_the_file_says_so() {
             cluster("name,paused\na,true"),
             &Options::default(),
         )
+        .unwrap()
     };
     assert_eq!(text(&plan("name\na")), "nothing to change: 1 unchanged");
     assert!(text(&plan("name,paused\na,false")).contains("paused: true → false"));
@@ -65,7 +66,7 @@ fn a_pause_ends_only_if_the_file_says_so() {
 #[test]
 fn an_omitted_optional_setting_is_switched_off_explicitly() {
     let current = cluster("name,expect_every,destination.default.max_losses\na,1h,2");
-    let plan = Plan::declared(declarations("name\na"), current, &Options::default());
+    let plan = Plan::declared(declarations("name\na"), current, &Options::default()).unwrap();
     let Change::Update(update) = &plan.steps[0].change else {
         panic!("not an update")
     };
@@ -91,11 +92,7 @@ fn an_interface_in_use_is_pruned_only_with_discard_and_only_within_the_prefix() 
             discard,
             ..Options::default()
         };
-        text(&Plan::declared(
-            declarations("name\nlab/a"),
-            current.clone(),
-            &options,
-        ))
+        text(&Plan::declared(declarations("name\nlab/a"), current.clone(), &options).unwrap())
     };
     assert!(plan(false).starts_with("! cannot delete lab/used"));
     assert!(plan(true).starts_with("- delete 1 interface: lab/used\n    discards"));

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{InterfaceDeadLetters, Selection, Summary};
+use crate::query::require_interfaces;
 
 /// Interfaces that are changed at the same time.
 const INTERFACES_AT_ONCE: usize = 16;
@@ -53,6 +54,8 @@ pub struct Effect {
     pub at_tail: u64,
     /// Number of redrives that are delivered after a later message with the same key.
     pub overtaken_by_key: u64,
+    /// Number of discards of unreleased messages. An interface that one of them holds continues without it.
+    pub unblocks: u64,
     /// Number of dead letters that are left out because their key is held.
     pub key_held: u64,
     /// Number of those that are left out because they are being redriven already, or were resolved meanwhile.
@@ -73,6 +76,8 @@ pub struct Outcome {
     pub total: Effect,
     /// Number of interfaces with an error.
     pub failed: u64,
+    /// Number of those on which more may have been changed than was counted.
+    pub unknown: u64,
     /// The result for each interface, by name.
     pub interfaces: Vec<InterfaceOutcome>,
 }
@@ -87,26 +92,26 @@ pub struct InterfaceOutcome {
     pub effect: Effect,
     /// Why the rest was not done; empty if there was no error.
     pub error: String,
+    /// True if the call that failed may have been executed, so that `effect` is a minimum.
+    pub unknown: bool,
 }
 
 impl Plan {
-    /// Counts all dead letters of a selection.
+    /// Counts all dead letters of a selection. Fails if no interface has its prefix.
     pub async fn new(
         admin: &Admin,
         action: Action,
         selection: Selection,
     ) -> Result<Self, CallError> {
         let summary = selection.summarize(admin, usize::MAX).await?;
+        if summary.dead_letters == 0 {
+            require_interfaces(admin, &selection.prefix).await?;
+        }
         Ok(Self {
             action,
             summary,
             selection,
         })
-    }
-
-    /// The selection that it was made from.
-    pub fn selection(&self) -> &Selection {
-        &self.selection
     }
 
     /// Finds out what the action would do to the first `interfaces_max` interfaces, and to at most 10,000 dead letters of
@@ -140,12 +145,14 @@ impl Plan {
             dead_letters: self.summary.dead_letters,
             total: Effect::default(),
             failed: 0,
+            unknown: 0,
             interfaces: Vec::new(),
         };
         while let Some(result) = results.next().await {
             progress(targets[outcome.interfaces.len()].dead_letters);
             outcome.total.add(result.effect);
             outcome.failed += u64::from(!result.error.is_empty());
+            outcome.unknown += u64::from(result.unknown);
             outcome.interfaces.push(result);
         }
         outcome
@@ -158,7 +165,7 @@ impl Plan {
         dry_run: bool,
         is_unreachable: &AtomicBool,
     ) -> InterfaceOutcome {
-        let (mut effect, mut error) = (Effect::default(), String::new());
+        let (mut effect, mut error, mut unknown) = (Effect::default(), String::new(), false);
         loop {
             if is_unreachable.load(Ordering::Relaxed) {
                 "not attempted, because no leader could be reached".clone_into(&mut error);
@@ -170,6 +177,7 @@ impl Plan {
                 Err(failure) => {
                     let is_unsent = matches!(failure, CallError::Unsent(_));
                     is_unreachable.fetch_or(is_unsent, Ordering::Relaxed);
+                    unknown = !dry_run && matches!(failure, CallError::OutcomeUnknown(_));
                     error = failure.to_string();
                     break;
                 }
@@ -192,6 +200,7 @@ impl Plan {
             interface: target.interface.clone(),
             effect,
             error,
+            unknown,
         }
     }
 
@@ -214,7 +223,10 @@ impl Plan {
                 dry_run,
             };
             let answer = admin.discard_dead_letters(request).await?;
-            (effect.changed, effect.key_held) = (answer.dead_letters.len() as u64, answer.key_held);
+            for letter in &answer.dead_letters {
+                effect.count_discard(letter.turn);
+            }
+            effect.key_held = answer.key_held;
             return Ok((effect, answer.more));
         }
         let request = RedriveDeadLettersRequest {
@@ -225,10 +237,7 @@ impl Plan {
         };
         let answer = admin.redrive_dead_letters(request).await?;
         for redrive in &answer.redrives {
-            effect.changed += 1;
-            effect.in_place += u64::from(redrive.in_place);
-            effect.at_tail += u64::from(!redrive.in_place);
-            effect.overtaken_by_key += u64::from(redrive.overtaken_by_key > 0);
+            effect.count_redrive(redrive.in_place, redrive.overtaken_by_key);
         }
         effect.key_held = answer.key_held;
         Ok((effect, answer.more))
@@ -245,12 +254,53 @@ fn bounded(filter: &DeadLetterFilter, target: &InterfaceDeadLetters) -> DeadLett
 }
 
 impl Effect {
+    /// Counts one redrive, which `overtaken_by_key` later messages of its key are delivered before.
+    pub fn count_redrive(&mut self, in_place: bool, overtaken_by_key: u64) {
+        self.changed += 1;
+        self.in_place += u64::from(in_place);
+        self.at_tail += u64::from(!in_place);
+        self.overtaken_by_key += u64::from(overtaken_by_key > 0);
+    }
+
+    /// Counts the discard of a dead letter at `turn`, which is 0 once its message is released.
+    pub fn count_discard(&mut self, turn: u32) {
+        self.changed += 1;
+        self.unblocks += u64::from(turn != 0);
+    }
+
+    /// A sentence for each effect on order, and for each reason why dead letters are left out. `messages` formats a
+    /// number of messages.
+    pub fn lines(&self, messages: fn(u64) -> String) -> Vec<String> {
+        let parts = [
+            (self.in_place, "In place, keeping the order"),
+            (self.at_tail, "At the tail, behind later messages"),
+            (
+                self.overtaken_by_key,
+                "Out of order, after later messages with the same key",
+            ),
+            (
+                self.unblocks,
+                "Unreleased, so an interface that they hold continues without them",
+            ),
+            (self.key_held, "Left out because their key is held"),
+            (
+                self.unavailable,
+                "Left out because they are already being redriven, or resolved",
+            ),
+        ];
+        let parts = parts.into_iter().filter(|(count, _)| *count > 0);
+        parts
+            .map(|(count, text)| format!("{text}: {}.", messages(count)))
+            .collect()
+    }
+
     fn add(&mut self, other: Self) {
         self.examined += other.examined;
         self.changed += other.changed;
         self.in_place += other.in_place;
         self.at_tail += other.at_tail;
         self.overtaken_by_key += other.overtaken_by_key;
+        self.unblocks += other.unblocks;
         self.key_held += other.key_held;
         self.unavailable += other.unavailable;
     }

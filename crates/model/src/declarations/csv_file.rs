@@ -45,9 +45,9 @@ pub(super) fn read(text: &str, reader: &mut Reader<'_>) -> usize {
     let columns = columns(&header, lines.at(start + offset), reader);
     while let Some((offset, row)) = rows.next().filter(|_| !reader.is_finished()) {
         let line = lines.at(start + offset);
-        let is_open =
-            || body[offset..].matches('"').count() % 2 == 1 && row.as_slice().contains('\n');
-        if rows.peek().is_none() && is_open() {
+        let end = rows.peek().map_or(body.len(), |(next, _)| *next);
+        // The parser accepts a stray quotation mark, and reads the rows after it as a part of one cell.
+        if row.as_slice().contains('\n') && !has_closed_quotes(&body[offset..end], separator) {
             reader
                 .errors
                 .add(line, "", "a quotation mark is not closed");
@@ -56,6 +56,30 @@ pub(super) fn read(text: &str, reader: &mut Reader<'_>) -> usize {
         }
     }
     ignored
+}
+
+/// True if each cell that begins with a quotation mark also ends with one, apart from padding.
+fn has_closed_quotes(mut text: &str, separator: u8) -> bool {
+    let ends = [char::from(separator), '\n'];
+    loop {
+        if text.starts_with('"') {
+            // A doubled quotation mark closes the cell and opens it again.
+            while let Some(quoted) = text.strip_prefix('"') {
+                let Some((_, rest)) = quoted.split_once('"') else {
+                    return false;
+                };
+                text = rest;
+            }
+            let padding = text.split(ends).next().unwrap_or_default();
+            if !padding.trim().is_empty() {
+                return false;
+            }
+        }
+        match text.split_once(ends) {
+            Some((_, rest)) => text = rest,
+            None => return true,
+        }
+    }
 }
 
 /// True if a cell needs an apostrophe in front, to be neither a formula nor a placeholder.

@@ -269,3 +269,17 @@ fn the_errors_of_a_large_file_are_bounded() {
     assert_eq!(errors.lines().count(), 52);
     assert!(errors.ends_with("and at least 950 more"), "{errors}");
 }
+
+#[test]
+fn a_stray_quotation_mark_hides_no_rows() {
+    for third in ["\"hello\"", "\"hello"] {
+        let text = format!("name,comment\np/1,\"big lab\np/2,x\np/3,{third}\np/4,y\n");
+        assert_errors(
+            &text,
+            Format::Csv,
+            &["line 2: a quotation mark is not closed"],
+        );
+    }
+    let valid = "name,comment,notes\np/1,\"a \"\"big\"\"\nlab\" ,5\" disk\np/2,\"\",\"x\ny\"";
+    assert_eq!(configs(valid, Format::Csv).len(), 2);
+}

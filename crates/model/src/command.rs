@@ -1,0 +1,37 @@
+//! Command lines that are shown to people, quoted for a POSIX shell.
+
+use ordo_cli_support::values::shell_word;
+
+/// Formats a command about an interface, whose name may look like an option. `arguments` are the positional ones after
+/// the name. They and `options` are each empty or begin with a space.
+pub fn about(command: &str, interface: &str, arguments: &str, options: &str) -> String {
+    let name = shell_word(interface);
+    match interface.starts_with('-') {
+        true => format!("ordo {command}{options} -- {name}{arguments}"),
+        false => format!("ordo {command} {name}{arguments}{options}"),
+    }
+}
+
+/// Formats an option after a space; empty for an empty value.
+pub fn option(name: &str, value: &str) -> String {
+    match value.chars().next() {
+        None => String::new(),
+        Some('-') => format!(" --{name}={}", shell_word(value)),
+        Some(_) => format!(" --{name} {}", shell_word(value)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_that_look_like_options_stay_names() {
+        let cancel = |name| about("cancel", name, " 7", &option("destination", name));
+        assert_eq!(cancel("rad"), "ordo cancel rad 7 --destination rad");
+        assert_eq!(
+            cancel("--all"),
+            "ordo cancel --destination=--all -- --all 7"
+        );
+    }
+}
