@@ -53,6 +53,11 @@ async fn a_file_declares_interfaces_and_a_prefix_changes_many() {
         ("apply labs.toml", 0, "nothing to change"),
         ("interface resume --all", 0, "2 updated, 1 unchanged"),
         (
+            "interface update --all --destination lis,max_in_flight=1 --dry-run",
+            4,
+            "cannot update rad",
+        ),
+        (
             "interface update --all --destination lis,max_in_flight=1",
             1,
             "cannot update rad",

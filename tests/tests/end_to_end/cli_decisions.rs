@@ -96,6 +96,17 @@ async fn a_key_that_a_receiver_refused_is_resolved_with_the_command_that_held_pr
         shell.json("ordo interface show I").await["destinations"][0]["held_keys"],
         1
     );
+    let summary = shell.json("ordo dlq summary").await;
+    let group = summary["groups"][0]["id"].as_str().unwrap();
+    for selection in ["--prefix I".to_owned(), format!("I --group {group}")] {
+        shell
+            .says(
+                &format!("ordo dlq redrive {selection}"),
+                4,
+                "whose key is held",
+            )
+            .await;
+    }
     let held = shell.json("ordo held").await;
     assert_eq!(held.as_array().unwrap().len(), 1, "{held}");
     shell

@@ -47,6 +47,11 @@ async fn dead_letters_of_many_interfaces_are_grouped_found_and_resolved() {
     );
     assert_eq!(shell.ok("ordo message read rad 3").await, "bad date");
 
+    for (options, count) in [("", 9), ("--limit 4", 4), ("--reason other", 0)] {
+        let listed = shell.json(&format!("ordo dlq list --all {options}")).await;
+        assert_eq!(listed.as_array().unwrap().len(), count, "{options}");
+    }
+
     shell.ok("touch fixed").await;
     let redrive = format!("dlq redrive {group}");
     let dry_run = format!("{redrive} --dry-run");
@@ -56,12 +61,24 @@ async fn dead_letters_of_many_interfaces_are_grouped_found_and_resolved() {
         ("dlq list --all --limit 1", 0, "more dead letters"),
         ("dlq redrive --all --group 17", 2, "12 hexadecimal digits"),
         ("dlq discard --all", 2, "--yes"),
+        ("dlq discard --all --stage s", 2, "--yes"),
+        ("dlq redrive --all", 2, "--yes"),
+        ("dlq redrive --all --dry-run", 0, "would redrive 9 of 9"),
+        ("dlq redrive --prefix typo/", 3, "no interface"),
         ("message find --all ''", 2, "empty"),
         ("message find --all 2 --limit 1", 0, "--cursor"),
         (dry_run.as_str(), 0, "would redrive 4 of 4"),
         (redrive.as_str(), 0, "redrove 4 of 4"),
-        ("dlq discard --all --reason date", 0, "discarded 3 of 3"),
-        ("dlq discard --all --reason date", 0, "no dead letters"),
+        (
+            "dlq discard --all --reason date --yes",
+            0,
+            "discarded 3 of 3",
+        ),
+        (
+            "dlq discard --all --reason date --yes",
+            0,
+            "no dead letters",
+        ),
     ] {
         shell.says(&format!("ordo {command}"), status, part).await;
     }

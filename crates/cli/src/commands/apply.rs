@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Result, bail};
+use anyhow::Result;
 use ordo_model::changes::{Options, Plan};
 use ordo_model::counted;
 use ordo_model::declarations::{self, Declaration, Format};
@@ -41,7 +41,7 @@ pub struct Args {
     file: PathBuf,
     /// The file's format. Default: csv for names that end in .csv, .tsv or .txt, otherwise toml.
     #[arg(long, value_enum)]
-    format: Option<FileFormat>,
+    format: Option<Format>,
     /// Show what would change and what the cluster would refuse, without changing anything.
     #[arg(long)]
     dry_run: bool,
@@ -64,21 +64,6 @@ pub struct Args {
     release_held: bool,
 }
 
-#[derive(Clone, Copy, Debug, clap::ValueEnum)]
-pub enum FileFormat {
-    Toml,
-    Csv,
-}
-
-impl From<FileFormat> for Format {
-    fn from(format: FileFormat) -> Self {
-        match format {
-            FileFormat::Toml => Self::Toml,
-            FileFormat::Csv => Self::Csv,
-        }
-    }
-}
-
 pub async fn run(global: &Global, args: Args) -> Result<()> {
     let output = Output::new(global.output);
     let declared = args.read()?;
@@ -93,11 +78,9 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     };
     let admin = global.admin()?;
     let current = admin.all_interfaces(&options.prefix).await?;
-    let plan = Plan::declared(declared, current, &options);
-    let mut report = plan.check(&admin).await?;
-    if !args.dry_run && report.failures.is_empty() {
-        report = bulk::execute(&admin, &plan).await?;
-    }
+    let plan = Plan::declared(declared, current, &options)
+        .map_err(|error| UsageError(error.to_string()))?;
+    let report = bulk::carry_out(&admin, &plan, args.dry_run).await?;
     bulk::show(output, &report)?;
     if report.undeclared > 0 {
         output::note(&format!(
@@ -115,10 +98,7 @@ impl Args {
             false => self.file.display().to_string(),
         };
         let bytes = input::payload(&self.file)?;
-        let known = self
-            .format
-            .map(Format::from)
-            .or_else(|| format_of(&self.file));
+        let known = self.format.or_else(|| format_of(&self.file));
         let prefix = self.prefix.as_deref().unwrap_or_default();
         let file = declarations::read(&bytes, known.unwrap_or(Format::Toml), prefix).map_err(
             |errors| {
@@ -129,11 +109,6 @@ impl Args {
         if file.ignored_rows > 0 {
             let rows = counted(file.ignored_rows as u64, "row");
             output::note(&format!("note: ignored {rows} above the header"));
-        }
-        if self.prune && file.interfaces.is_empty() {
-            bail!(UsageError(format!(
-                "{name} declares no interfaces, so --prune would delete all; nothing was changed"
-            )));
         }
         Ok(file.interfaces)
     }

@@ -24,7 +24,7 @@ use crate::views::{DeadLetter, DeadLetterRow, RedriveRow, overtaken};
 
 /// Dead letters fetched at once for an export.
 const FETCHED_AT_ONCE: usize = 8;
-/// Dead letters listed at once for an export of many interfaces.
+/// Dead letters listed at once across interfaces.
 const LISTED_AT_ONCE: u32 = 1_000;
 
 /// For commands that may be about another failure than the one that a person has seen.
@@ -68,7 +68,7 @@ pub struct List {
     /// List only sequences after this one.
     #[arg(long, value_name = "SEQUENCE", default_value_t = 0, conflicts_with_all = ["prefix", "all"])]
     after: u64,
-    /// Maximum number of dead letters to list. Default: all.
+    /// Maximum number of dead letters to list. Default: all, but 1,000 in a table with --prefix or --all.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
 }
@@ -97,6 +97,9 @@ pub struct Redrive {
     /// maximum: 10,000.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=10_000), conflicts_with = "sequence")]
     limit: Option<u32>,
+    /// Confirm that --all without an interface's name selects all interfaces. Not needed with --group or --dry-run.
+    #[arg(long)]
+    yes: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -119,7 +122,7 @@ pub struct Discard {
     /// List what would be discarded, without changing anything.
     #[arg(long)]
     dry_run: bool,
-    /// Confirm that --all without an interface's name and without a filter discards every dead letter of the cluster.
+    /// Confirm that --all without an interface's name selects all interfaces. Not needed with --group or --dry-run.
     #[arg(long)]
     yes: bool,
 }
@@ -176,6 +179,9 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
         }
         Command::Redrive(redrive) => {
             redrive.selection.check()?;
+            redrive
+                .selection
+                .check_confirmed(redrive.yes || redrive.dry_run)?;
             match redrive.selection.sequence {
                 Some(sequence) => redrive_one(&admin, output, redrive, sequence).await,
                 None if redrive.selection.interface.is_none() => {
@@ -205,6 +211,9 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
         }
         Command::Discard(discard) => {
             discard.selection.check()?;
+            discard
+                .selection
+                .check_confirmed(discard.yes || discard.dry_run)?;
             self::discard(&admin, output, discard).await
         }
         Command::Export(export) => self::export(&admin, output, export).await,
@@ -319,13 +328,21 @@ async fn dry_run_of_one(
 }
 
 async fn redrive_many(admin: &Admin, output: Output, redrive: Redrive) -> Result<()> {
+    // With other filters, scripts rely on status 0 although some are left out.
+    let needs_all = redrive.selection.has_group() && !redrive.dry_run;
     let request = RedriveDeadLettersRequest {
         interface: redrive.selection.interface.unwrap_or_default(),
         filter: Some(redrive.selection.filter.to_proto()),
         limit: redrive.limit.unwrap_or(0),
         dry_run: redrive.dry_run,
     };
-    redrive_rows(output, admin.redrive_dead_letters(request).await?)
+    let answer = admin.redrive_dead_letters(request).await?;
+    let key_held = answer.key_held;
+    let printed = redrive_rows(output, answer);
+    if needs_all {
+        across::require_no_held_key(key_held)?;
+    }
+    printed
 }
 
 fn redrive_rows(output: Output, answer: RedriveDeadLettersResponse) -> Result<()> {
@@ -367,12 +384,6 @@ fn note_left(more: bool, being_redriven: u64, key_held: u64) {
 
 async fn discard(admin: &Admin, output: Output, discard: Discard) -> Result<()> {
     let selection = discard.selection;
-    // An unset shell variable in place of the interface's name looks the same.
-    if selection.is_everything() && !discard.dry_run && !discard.yes {
-        let text = "--all without an interface's name discards every dead letter of the cluster; name an interface, \
-                    give --prefix or a filter, or confirm with --yes";
-        bail!(UsageError(text.to_owned()));
-    }
     if selection.interface.is_none() {
         return across::change(
             admin,
@@ -418,6 +429,7 @@ async fn discard_many(
     selection: Selection,
     dry_run: bool,
 ) -> Result<()> {
+    let needs_all = selection.has_group();
     let interface = selection.interface.unwrap_or_default();
     let request = DiscardDeadLettersRequest {
         interface: interface.clone(),
@@ -439,12 +451,15 @@ async fn discard_many(
         discarded += answer.dead_letters.len();
     }
     let object = json!({ "interface": interface, "discarded": discarded });
-    output.done(
+    let printed = output.done(
         &format!("discarded {discarded} dead letters of {interface}"),
         &object,
-    )?;
+    );
     note_left(answer.more, answer.being_redriven, answer.key_held);
-    Ok(())
+    if needs_all {
+        across::require_no_held_key(answer.key_held)?;
+    }
+    printed
 }
 
 async fn export(admin: &Admin, output: Output, export: Export) -> Result<()> {

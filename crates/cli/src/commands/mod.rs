@@ -10,6 +10,7 @@ use ordo_wire::status::Failure;
 use crate::output;
 
 pub use ordo_model::now_ms;
+pub use ordo_model::query::require_interfaces;
 
 pub mod access;
 pub mod apply;
@@ -62,19 +63,6 @@ pub fn needs_reader(action: &str) -> anyhow::Error {
     );
     let refusal = Refusal::from(Failure::new(Reason::PermissionDenied, text).to_status());
     CallError::Refused(Box::new(refusal)).into()
-}
-
-/// Fails if no interface has a prefix, which is then probably mistyped. An empty prefix stands for all.
-pub async fn require_interfaces(admin: &Admin, prefix: &str) -> anyhow::Result<()> {
-    let request = ListInterfacesRequest {
-        prefix: prefix.to_owned(),
-        limit: 1,
-        ..ListInterfacesRequest::default()
-    };
-    if prefix.is_empty() || !admin.list_interfaces(request).await?.interfaces.is_empty() {
-        return Ok(());
-    }
-    Err(crate::exit::NotFound(format!("no interface name starts with {prefix:?}")).into())
 }
 
 /// Returns true if a node and this client do not accept each other's TLS settings. Streams would retry that silently.

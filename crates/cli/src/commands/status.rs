@@ -4,9 +4,11 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use anyhow::{Error, Result, bail};
+use clap::CommandFactory;
 use ordo_model::attention::{self, Check, CheckState};
 
 use crate::args::{self, Global};
+use crate::cli::Cli;
 use crate::exit::{Exit, NotFound, Unavailable};
 use crate::output::{self, Output};
 
@@ -40,13 +42,14 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
     if args.check {
         return Ok(report(&Check::from(&attention)));
     }
-    Output::new(global.output).done(&attention.text(), &attention)?;
+    // A closed pipe must not hide a failure.
+    let printed = Output::new(global.output).done(&attention.text(), &attention);
     if !attention.cluster.confirmed {
         bail!(Unavailable(
             "without a quorum, the interfaces cannot be examined".to_owned()
         ));
     }
-    Ok(ExitCode::SUCCESS)
+    printed.map(|()| ExitCode::SUCCESS)
 }
 
 /// Reports an error of `--check`.
@@ -63,9 +66,8 @@ pub fn check_misused(
     error: &clap::Error,
     words: impl Iterator<Item = OsString>,
 ) -> Option<ExitCode> {
-    let mut words = words.skip_while(|word| word != "status");
-    let is_check = words.any(|word| word.to_string_lossy().split('=').next() == Some("--check"));
-    (is_check && error.use_stderr()).then(|| {
+    let words: Vec<_> = words.collect();
+    (error.use_stderr() && is_check(&words)).then(|| {
         let text = error.to_string();
         let line = text.lines().next().unwrap_or_default();
         report(&Check::new(
@@ -73,6 +75,26 @@ pub fn check_misused(
             line.trim_start_matches("error: "),
         ))
     })
+}
+
+/// Returns true if a command line that cannot be parsed is one of `ordo status --check`.
+fn is_check(words: &[OsString]) -> bool {
+    let command = Cli::command();
+    let parsed = command
+        .clone()
+        .ignore_errors(true)
+        .try_get_matches_from(words)
+        .ok();
+    // Parsing stops at the error, which may come before the command's name.
+    let first_named = || {
+        let mut names = words.iter().skip(1);
+        names
+            .find_map(|word| command.find_subcommand(word))
+            .map(clap::Command::get_name)
+    };
+    let name = parsed.as_ref().and_then(|it| it.subcommand_name());
+    let is_flag = |word: &OsString| word.to_string_lossy().split('=').next() == Some("--check");
+    name.or_else(first_named) == Some("status") && words.iter().any(is_flag)
 }
 
 fn report(check: &Check) -> ExitCode {
@@ -121,6 +143,21 @@ mod tests {
                 let parsed = Cli::try_parse_from(remedy.command.split(' '));
                 assert!(parsed.is_ok(), "{}: {parsed:?}", remedy.command);
             }
+        }
+    }
+
+    #[test]
+    fn only_a_misused_status_command_answers_as_a_plugin() {
+        for (line, expected) in [
+            ("ordo status --check --bogus", true),
+            ("ordo --bogus status --check", true),
+            ("ordo --context dev status --check=1", true),
+            ("ordo status --bogus", false),
+            ("ordo apply status --check --bogus", false),
+            ("ordo --context status apply x --check --bogus", false),
+        ] {
+            let words: Vec<_> = line.split(' ').map(Into::into).collect();
+            assert_eq!(super::is_check(&words), expected, "{line}");
         }
     }
 }

@@ -78,9 +78,10 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
         return output.done(&preview(&plan), &plan);
     }
     let outcome = plan.run(admin).await;
-    output.done(&outcome.sentence(), &outcome)?;
+    // A closed pipe must not hide a failure.
+    let printed = output.done(&outcome.sentence(), &outcome);
     let Some(error) = outcome.error else {
-        return Ok(());
+        return printed;
     };
     if !output.is_json() {
         for it in &outcome.failures {

@@ -7,10 +7,14 @@ use ordo_model::counted;
 use ordo_model::dead_letters::{Action, Outcome, Plan, RowWithInterface, Selection, Summary};
 
 use crate::commands::require_interfaces;
+use crate::escape;
+use crate::exit::Conflict;
 use crate::output::{self, Output, table};
 
 /// Most interfaces that a table of results shows, and most errors that are printed.
 const SHOWN_MAX: usize = 20;
+/// Rows of a table of dead letters without `--limit`. A table is built in memory, whereas JSON is printed as it arrives.
+const TABLE_ROWS: usize = 1_000;
 
 pub async fn summary(admin: &Admin, output: Output, selection: Selection) -> Result<()> {
     let summary = selection.summarize(admin, usize::MAX).await?;
@@ -45,18 +49,71 @@ pub async fn list(
     selection: Selection,
     limit: Option<u32>,
 ) -> Result<()> {
-    let limit = limit.unwrap_or(u32::MAX);
-    let page = selection.page(admin, "", limit.saturating_add(1), usize::MAX);
-    let mut letters = page.await?.dead_letters;
-    if letters.is_empty() {
+    let default = if output.is_json() {
+        usize::MAX
+    } else {
+        TABLE_ROWS
+    };
+    let limit = limit.map_or(default, |limit| limit as usize);
+    let (mut rows, mut array) = (Vec::new(), JsonArray::default());
+    let (mut cursor, mut found) = (String::new(), 0);
+    loop {
+        let room = limit - found;
+        // One more shows whether the list is cut off.
+        let wanted = room.saturating_add(1).min(super::LISTED_AT_ONCE as usize);
+        let page = selection.page(admin, &cursor, wanted as u32, 1).await?;
+        found += page.dead_letters.len();
+        for row in page
+            .dead_letters
+            .into_iter()
+            .take(room)
+            .map(RowWithInterface)
+        {
+            match output.is_json() {
+                true => array.push(&row)?,
+                false => rows.push(row),
+            }
+        }
+        cursor = page.next_cursor;
+        if found > limit || cursor.is_empty() {
+            break;
+        }
+    }
+    if found == 0 {
         require_interfaces(admin, &selection.prefix).await?;
     }
-    if letters.len() > limit as usize {
-        letters.truncate(limit as usize);
-        super::note_cut_off(limit as usize);
+    if found > limit {
+        super::note_cut_off(limit);
     }
-    let rows: Vec<_> = letters.into_iter().map(RowWithInterface).collect();
-    output.rows(&rows, "no dead letters")
+    match output.is_json() {
+        true => array.finish(),
+        false => output.rows(&rows, "no dead letters"),
+    }
+}
+
+/// Prints a JSON array element by element.
+#[derive(Default)]
+struct JsonArray {
+    /// The element that is not printed yet, because a comma may follow it.
+    last: Option<String>,
+}
+
+impl JsonArray {
+    fn push(&mut self, row: &RowWithInterface) -> Result<()> {
+        let text = serde_json::to_string_pretty(row)?;
+        let text = format!("  {}", escape::json(&text).replace('\n', "\n  "));
+        match self.last.replace(text) {
+            Some(previous) => output::line(&format!("{previous},")),
+            None => output::line("["),
+        }
+    }
+
+    fn finish(self) -> Result<()> {
+        match self.last {
+            Some(last) => output::line(&format!("{last}\n]")),
+            None => output::line("[]"),
+        }
+    }
 }
 
 pub async fn change(
@@ -67,9 +124,6 @@ pub async fn change(
     dry_run: bool,
 ) -> Result<()> {
     let plan = Plan::new(admin, action, selection).await?;
-    if plan.summary.dead_letters == 0 {
-        require_interfaces(admin, &plan.selection().prefix).await?;
-    }
     let outcome = if dry_run {
         plan.preview(admin, usize::MAX).await
     } else {
@@ -91,7 +145,21 @@ pub async fn change(
             outcome.failed
         );
     }
+    if !dry_run {
+        require_no_held_key(outcome.total.key_held)?;
+    }
     printed
+}
+
+/// Fails if a change has left out dead letters because their key is held.
+pub fn require_no_held_key(left_out: u64) -> Result<()> {
+    if left_out > 0 {
+        bail!(Conflict(format!(
+            "left out {} whose key is held; `ordo held` lists the commands that resolve the keys",
+            counted(left_out, "dead letter")
+        )));
+    }
+    Ok(())
 }
 
 fn report(summary: &Summary, outcome: &Outcome) -> String {
@@ -120,33 +188,61 @@ fn report(summary: &Summary, outcome: &Outcome) -> String {
         true => outcome.dead_letters.saturating_sub(total.examined),
         false => 0,
     };
-    let at_most = if unexamined > 0 { "up to " } else { "" };
+    let bound = match (outcome.unknown, unexamined) {
+        (0, 0) => "",
+        (0, _) => "up to ",
+        _ => "at least ",
+    };
     lines.push(format!(
-        "{verb} {at_most}{} of {}",
+        "{verb} {bound}{} of {}",
         total.changed + unexamined,
         extent(summary)
     ));
-    let details = [
-        (total.in_place, "in place, which keeps the order"),
-        (total.at_tail, "at the tail, behind later messages"),
-        (
-            total.overtaken_by_key,
-            "out of order within their key: later messages with that key are delivered first",
-        ),
-        (
-            total.key_held,
-            "left out because their key is held; see `ordo held`",
-        ),
-        (
-            total.unavailable,
-            "left out because they are being redriven already, or were resolved meanwhile",
-        ),
-        (
-            unexamined,
-            "not examined: a dry run looks at 10,000 dead letters of each interface",
-        ),
-    ];
-    let details = details.iter().filter(|(count, _)| *count > 0);
-    lines.extend(details.map(|(count, what)| format!("  {count} {what}")));
+    let messages = |count| counted(count, "message");
+    let mut details = total.lines(messages);
+    if unexamined > 0 {
+        details.push(format!(
+            "Not examined, because a dry run looks at 10,000 dead letters of each interface: {}.",
+            messages(unexamined)
+        ));
+    }
+    if outcome.unknown > 0 {
+        details.push(format!(
+            "The outcome is unknown on {}; `ordo dlq summary` shows what is left.",
+            counted(outcome.unknown, "interface")
+        ));
+    }
+    lines.extend(details.iter().map(|detail| format!("  {detail}")));
     lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use ordo_model::dead_letters::Effect;
+
+    use super::*;
+
+    #[test]
+    fn a_discard_reports_its_effect_on_order_and_an_unknown_outcome() {
+        let mut total = Effect::default();
+        total.count_discard(0);
+        total.count_discard(3);
+        let outcome = Outcome {
+            action: Action::Discard,
+            dry_run: false,
+            dead_letters: 5,
+            total,
+            failed: 1,
+            unknown: 1,
+            interfaces: Vec::new(),
+        };
+        let text = report(&Summary::default(), &outcome);
+        for part in [
+            "discarded at least 2 of",
+            "continues without them: 1 message.",
+            "unknown on 1 interface",
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
+    }
 }

@@ -204,9 +204,19 @@ impl Selection {
         }
     }
 
-    /// Returns true if it is every dead letter of every interface.
-    pub fn is_everything(&self) -> bool {
-        self.interface.is_none() && self.prefix.is_none() && self.filter == Filter::default()
+    /// Asks for `--yes` where an unset shell variable in place of an interface's name would look the same. A group is
+    /// exempt, because its id names dead letters that someone has looked at.
+    pub fn check_confirmed(&self, is_confirmed: bool) -> Result<(), UsageError> {
+        if is_confirmed || self.interface.is_some() || self.prefix.is_some() || self.has_group() {
+            return Ok(());
+        }
+        let text = "--all without an interface's name selects the dead letters of all interfaces; name an interface, \
+                    give --prefix or --group, or confirm with --yes";
+        Err(UsageError(text.to_owned()))
+    }
+
+    pub fn has_group(&self) -> bool {
+        self.filter.group.is_some()
     }
 
     /// What it selects without an interface's name.

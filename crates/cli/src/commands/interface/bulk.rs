@@ -10,7 +10,7 @@ use ordo_model::counted;
 use ordo_wire::status::Failure;
 
 use crate::args;
-use crate::exit::NotFound;
+use crate::exit::{Conflict, NotFound};
 use crate::output::Output;
 
 // The interfaces that a command changes.
@@ -53,11 +53,7 @@ impl Selection {
             None => with_prefix(admin, self.prefix.as_deref()).await?,
         };
         let plan = Plan::edited(current, options, edit);
-        let report = match self.dry_run {
-            true => plan.check(admin).await?,
-            false => execute(admin, &plan).await?,
-        };
-        show(output, &report)
+        show(output, &carry_out(admin, &plan, self.dry_run).await?)
     }
 }
 
@@ -72,14 +68,18 @@ pub async fn with_prefix(admin: &Admin, prefix: Option<&str>) -> Result<Vec<Inte
     Ok(interfaces)
 }
 
-/// Executes a plan, and meanwhile draws its progress if standard error is a terminal.
-pub async fn execute(admin: &Admin, plan: &Plan) -> Result<Report> {
+/// Carries out a plan, and meanwhile draws its progress if standard error is a terminal.
+pub async fn carry_out(admin: &Admin, plan: &Plan, dry_run: bool) -> Result<Report> {
     let style = ProgressStyle::with_template("changing interfaces {wide_bar} {pos}/{len}  {eta}");
     let bar = ProgressBar::new(plan.changes() as u64)
         .with_style(style.expect("the template is well formed"))
         .with_finish(ProgressFinish::AndClear);
-    bar.tick();
-    Ok(plan.execute(admin, &|done| bar.inc(done as u64)).await?)
+    if !dry_run {
+        bar.tick();
+    }
+    Ok(plan
+        .carry_out(admin, dry_run, &|done| bar.inc(done as u64))
+        .await?)
 }
 
 /// Prints a report, and fails if one of its changes did. If none was made, the first failure decides the exit status.
@@ -87,12 +87,6 @@ pub fn show(output: Output, report: &Report) -> Result<()> {
     let printed = output.done(&report.text(), report);
     let Some(first) = report.failures.first() else {
         return printed;
-    };
-    let has = |reason: Reason| {
-        report
-            .failures
-            .iter()
-            .any(|it| it.reason == reason.as_str_name())
     };
     let hints = [
         (
@@ -106,15 +100,19 @@ pub fn show(output: Output, report: &Report) -> Result<()> {
     ];
     let hints: String = hints
         .into_iter()
-        .filter(|(reason, _)| has(*reason))
+        .filter(|(reason, _)| report.has_failure(*reason))
         .map(|(_, hint)| hint)
         .collect();
     let failed = counted(report.failed, "change");
-    if !report.dry_run && (!report.groups.is_empty() || has(Reason::OutcomeUnknown)) {
+    if report.may_have_changed() {
         bail!("{failed} did not succeed, and any others were made{hints}");
     }
     let reason = Reason::from_str_name(&first.reason).unwrap_or(Reason::Unspecified);
     let text = format!("nothing was changed: {failed} cannot be made{hints}");
+    // A change that is valid for other interfaces is no usage error.
+    if reason == Reason::InvalidField && (!report.groups.is_empty() || report.unchanged > 0) {
+        bail!(Conflict(text));
+    }
     let refusal = Refusal::from(Failure::new(reason, text).to_status());
     Err(CallError::Refused(Box::new(refusal)).into())
 }

@@ -2,10 +2,9 @@
 
 use anyhow::Result;
 use ordo_client::Admin;
-use ordo_model::declarations;
+use ordo_model::declarations::{self, Format};
 
 use super::bulk;
-use crate::commands::apply::FileFormat;
 use crate::{args, output};
 
 #[derive(Debug, clap::Args)]
@@ -20,12 +19,12 @@ pub struct Export {
     prefix: Option<String>,
     /// The file's format.
     #[arg(long, value_enum, default_value = "toml")]
-    format: FileFormat,
+    format: Format,
 }
 
 impl Export {
     pub async fn run(self, admin: &Admin) -> Result<()> {
         let interfaces = bulk::with_prefix(admin, self.prefix.as_deref()).await?;
-        output::line(declarations::export(&interfaces, self.format.into()).trim_end())
+        output::line(declarations::export(&interfaces, self.format).trim_end())
     }
 }
