@@ -13,6 +13,7 @@ mod error;
 mod guard;
 mod health;
 mod login;
+mod places;
 mod problem;
 mod server;
 mod session;

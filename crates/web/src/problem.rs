@@ -26,10 +26,10 @@ pub(crate) struct Problem {
     pub(crate) expected_producer_sequence: Option<u64>,
 }
 
-/// A field with an invalid value.
+/// A field with an invalid value, or an interface on which a bulk change failed.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub(crate) struct FieldError {
-    /// The parameter, header or field of the body.
+    /// The parameter, header or field of the body, or the name of the interface.
     pub(crate) field: String,
     /// What is wrong with it, and what is allowed.
     pub(crate) detail: String,
@@ -52,7 +52,7 @@ pub(crate) struct ProblemDetails {
     /// Time after which a retry makes sense. More exact than `Retry-After`.
     #[serde(skip_serializing_if = "Option::is_none")]
     retry_after_ms: Option<u64>,
-    /// The invalid fields.
+    /// The invalid fields, or the first 100 failures of a bulk change.
     errors: Vec<FieldError>,
     /// For `REASON_CONFLICTING_PAYLOAD`: the sequence of the message with the same id.
     #[serde(skip_serializing_if = "Option::is_none")]

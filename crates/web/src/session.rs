@@ -61,6 +61,19 @@ impl Session {
         id
     }
 
+    fn limit<T: Any>(&self, most: usize, counts: impl Fn(&T) -> bool) {
+        let mut values = lock(&self.values);
+        let mut counted = 0;
+        for at in (0..values.len()).rev() {
+            if values[at].1.downcast_ref().is_some_and(&counts) {
+                counted += 1;
+                if counted > most {
+                    values.remove(at);
+                }
+            }
+        }
+    }
+
     fn kept<T: Any + Send + Sync>(&self, id: &str) -> Option<Arc<T>> {
         let mut values = lock(&self.values);
         let at = values.iter().position(|(kept, _)| kept == id)?;
@@ -99,5 +112,16 @@ mod tests {
         assert_eq!(session.kept::<usize>(&ids[0]), Some(Arc::new(0)));
         assert_eq!(session.kept::<String>(&ids[0]), None);
         assert_eq!(other.kept::<usize>(&ids[0]), None);
+    }
+
+    #[test]
+    fn a_limit_drops_only_the_oldest_values_of_its_kind() {
+        let session = Session::new(GetCallerResponse::default(), None);
+        let text = session.keep("text");
+        let ids = [1, 2, 3, 5].map(|value: usize| session.keep(value));
+        session.limit(2, |value: &usize| *value != 2);
+        let left = ids.map(|id| session.kept::<usize>(&id).is_some());
+        assert_eq!(left, [false, true, true, true]);
+        assert!(session.kept::<&str>(&text).is_some());
     }
 }

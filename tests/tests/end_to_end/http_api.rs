@@ -137,6 +137,17 @@ async fn callers_act_with_their_own_roles_and_never_with_the_servers() {
     let path = "/message/contents?interface=lab%2F..&sequence=1";
     operator.gets(403, &format!("GET {path}"), "", "").await;
 
+    let typo = r#"{"prefix": "typo/"}"#;
+    operator
+        .gets(404, "POST /dead-letters/redrive", "", typo)
+        .await;
+    let prune = "POST /interfaces/apply?format=csv&prune=true";
+    let (_, refused) = operator.gets(409, prune, "", "name\nrad\n").await;
+    assert_eq!(refused["errors"][0]["field"], "lab/..");
+    operator
+        .gets(404, "GET /interface?interface=rad", "", "")
+        .await;
+
     let pause = json!({ "prefix": "lab/", "settings": { "paused": true } });
     assert_eq!(
         operator.ok("POST /interfaces/update", pause).await["updated"],

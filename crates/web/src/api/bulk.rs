@@ -4,32 +4,22 @@ use axum::http::StatusCode;
 use futures_util::future::BoxFuture;
 use ordo_client::proto::{Role, RoleGrant};
 use ordo_client::{Admin, Reason};
-use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::extract::Json;
-use crate::problem::Problem;
+use crate::places;
+use crate::problem::{FieldError, Problem};
 
-/// Most at once. Each holds all interfaces that it selects in memory.
-const CHANGES_MAX: usize = 8;
+/// Most failures that a problem lists.
+const FAILURES_MAX: usize = 100;
 
-static PLACES: Semaphore = Semaphore::const_new(CHANGES_MAX);
-
-/// The response: 200, or 207 if some parts failed.
+/// The response: 200, or 207 if some parts failed and others may have been done.
 pub(super) type BulkAnswer<T> = Result<(StatusCode, Json<T>), Problem>;
-
-/// Takes one of the places for work on many interfaces.
-pub(super) fn place() -> Result<SemaphorePermit<'static>, Problem> {
-    PLACES.try_acquire().map_err(|_| {
-        let text = format!("this server runs {CHANGES_MAX} bulk operations, which is its limit");
-        Problem::new(StatusCode::TOO_MANY_REQUESTS, text)
-    })
-}
 
 /// Runs a change to its end, also if the client goes away.
 pub(super) async fn run<T: Send + 'static>(
     change: BoxFuture<'static, BulkAnswer<T>>,
 ) -> BulkAnswer<T> {
-    let place = place()?;
+    let place = places::take()?;
     let task = tokio::spawn(async move {
         let _place = place;
         change.await
@@ -52,6 +42,21 @@ pub(super) async fn require_operator(admin: &Admin) -> Result<(), Problem> {
     }
     let text = "this needs the role `operator`; an admin can add it with `ordo access grant`";
     Err(Problem::new(StatusCode::FORBIDDEN, text).because(Reason::PermissionDenied))
+}
+
+/// The problem of a change that failed and changed nothing. `failures` are interfaces with their errors.
+pub(super) fn unchanged(failed: u64, failures: impl Iterator<Item = (String, String)>) -> Problem {
+    let errors = failures
+        .take(FAILURES_MAX)
+        .map(|(field, detail)| FieldError { field, detail });
+    let text = format!(
+        "nothing was changed; see `errors` for {}",
+        ordo_model::counted(failed, "failure")
+    );
+    Problem {
+        errors: errors.collect(),
+        ..Problem::new(StatusCode::CONFLICT, text)
+    }
 }
 
 pub(super) const fn answer<T>(has_failures: bool, outcome: T) -> (StatusCode, Json<T>) {

@@ -21,8 +21,8 @@ use super::extract::{Json, Query};
 use super::settings::InterfaceSettings;
 use super::{Answer, values};
 use crate::app::App;
-use crate::body;
 use crate::problem::Problem;
+use crate::{body, places};
 
 const FILE_BYTES_MAX: usize = 16 << 20;
 
@@ -57,10 +57,10 @@ struct UpdateInterfaces {
 
 /// Change settings of many interfaces
 ///
-/// This also pauses, drains and resumes them. If the cluster would refuse a change, none is made.
+/// This also pauses, drains and resumes them. A change that fails does not stop the others.
 #[utoipa::path(post, path = "/api/v1/interfaces/update", tag = "interfaces", request_body = UpdateInterfaces,
     responses((status = 200, description = "The changes.", body = Report),
-        (status = 207, description = "Some changes were refused. If `dry_run` is true, none was made.", body = Report)))]
+        (status = 207, description = "Some changes failed, and others were or may have been made.", body = Report)))]
 async fn update_interfaces(
     caller: Caller,
     Json(body): Json<UpdateInterfaces>,
@@ -92,28 +92,15 @@ async fn update(admin: Admin, body: UpdateInterfaces) -> BulkAnswer<Report> {
 }
 
 async fn carry_out(admin: &Admin, plan: Plan, dry_run: bool) -> BulkAnswer<Report> {
-    let mut report = plan.check(admin).await?;
-    if report.failed == 0 && !dry_run {
-        report = plan.execute(admin, &|_| {}).await?;
+    let report = plan.carry_out(admin, dry_run, &|_| {}).await?;
+    if report.failed > 0 && !report.may_have_changed() {
+        let failures = report.failures.into_iter().map(|it| match it.line {
+            Some(line) => (it.interface, format!("line {line}: {}", it.error)),
+            None => (it.interface, it.error),
+        });
+        return Err(bulk::unchanged(report.failed, failures));
     }
     Ok(bulk::answer(report.failed > 0, report))
-}
-
-/// The format of a file of interfaces.
-#[derive(Clone, Copy, Deserialize, ToSchema)]
-#[serde(rename_all = "snake_case")]
-enum FileFormat {
-    Toml,
-    Csv,
-}
-
-impl From<FileFormat> for Format {
-    fn from(format: FileFormat) -> Self {
-        match format {
-            FileFormat::Toml => Self::Toml,
-            FileFormat::Csv => Self::Csv,
-        }
-    }
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -122,7 +109,7 @@ impl From<FileFormat> for Format {
 struct ApplyQuery {
     /// The file's format.
     #[param(inline)]
-    format: FileFormat,
+    format: Format,
     /// The file is about the interfaces whose names begin with this. Default: all.
     #[param(min_length = 1)]
     prefix: Option<String>,
@@ -146,7 +133,7 @@ struct ApplyQuery {
 #[utoipa::path(post, path = "/api/v1/interfaces/apply", tag = "interfaces", params(ApplyQuery),
     request_body(description = "The file, at most 16 MiB.", content(("application/octet-stream"))),
     responses((status = 200, description = "The changes.", body = Report),
-        (status = 207, description = "Some changes were refused. If `dry_run` is true, none was made.", body = Report)))]
+        (status = 207, description = "Some changes failed, and others were or may have been made.", body = Report)))]
 async fn apply_interfaces(
     caller: Caller,
     Query(query): Query<ApplyQuery>,
@@ -166,25 +153,16 @@ async fn apply(admin: Admin, query: ApplyQuery, file: Bytes) -> BulkAnswer<Repor
     };
     // Before the file is parsed, which takes long if it is large.
     bulk::require_operator(&admin).await?;
-    let (format, prefix) = (query.format.into(), options.prefix.clone());
+    let (format, prefix) = (query.format, options.prefix.clone());
     let read = spawn_blocking(move || declarations::read(&file, format, &prefix)).await;
     let declared = read.expect("the reader does not panic");
     let declared = declared
         .map_err(|errors| Problem::invalid("body", errors.to_string()))?
         .interfaces;
-    if declared.is_empty() && options.prune {
-        return Err(Problem::invalid(
-            "prune",
-            "the file has no interfaces, so all would be deleted",
-        ));
-    }
     let interfaces = admin.all_interfaces(&options.prefix).await?;
-    carry_out(
-        &admin,
-        Plan::declared(declared, interfaces, &options),
-        query.dry_run,
-    )
-    .await
+    let plan = Plan::declared(declared, interfaces, &options)
+        .map_err(|error| Problem::invalid("prune", error.to_string()))?;
+    carry_out(&admin, plan, query.dry_run).await
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -193,7 +171,7 @@ async fn apply(admin: Admin, query: ApplyQuery, file: Bytes) -> BulkAnswer<Repor
 struct ExportQuery {
     /// The file's format.
     #[param(inline)]
-    format: FileFormat,
+    format: Format,
     /// Only interfaces whose names begin with this.
     #[serde(default)]
     prefix: String,
@@ -206,13 +184,13 @@ async fn export_interfaces(
     caller: Caller,
     Query(query): Query<ExportQuery>,
 ) -> Result<Response, Problem> {
-    let _place = bulk::place()?;
+    let _place = places::take()?;
     let interfaces = caller.admin().all_interfaces(&query.prefix).await?;
     let content_type = match query.format {
-        FileFormat::Toml => "application/toml",
-        FileFormat::Csv => "text/csv; charset=utf-8",
+        Format::Toml => "application/toml",
+        Format::Csv => "text/csv; charset=utf-8",
     };
-    let file = declarations::export(&interfaces, query.format.into());
+    let file = declarations::export(&interfaces, query.format);
     Ok(([(CONTENT_TYPE, content_type)], file).into_response())
 }
 

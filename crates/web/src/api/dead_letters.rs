@@ -3,8 +3,8 @@
 use axum::http::StatusCode;
 use futures_util::FutureExt;
 use ordo_client::proto;
-use ordo_model::DeadLetter;
-use ordo_model::dead_letters::{Action, Outcome, Page, Plan, Selection, Summary};
+use ordo_model::dead_letters::{Action, InterfaceOutcome, Outcome, Page, Plan, Selection, Summary};
+use ordo_model::{DeadLetter, counted};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
@@ -69,19 +69,11 @@ struct LetterFilter {
 
 impl LetterFilter {
     fn select(self, prefix: String, interface: String) -> Result<Selection, Problem> {
-        // The protocol reads an empty text as no condition, which would widen a change.
-        let text = |field, text: Option<String>| match text.as_deref() {
-            Some("") => Err(Problem::invalid(
-                field,
-                "it is empty; give a value or omit it",
-            )),
-            _ => Ok(text.unwrap_or_default()),
-        };
         let filter = proto::DeadLetterFilter {
-            group: text("filter.group", self.group)?,
-            stage: text("filter.stage", self.stage)?,
-            destination: text("filter.destination", self.destination)?,
-            reason: text("filter.reason", self.reason)?,
+            group: values::condition("filter.group", self.group)?,
+            stage: values::condition("filter.stage", self.stage)?,
+            destination: values::condition("filter.destination", self.destination)?,
+            reason: values::condition("filter.reason", self.reason)?,
             cause: self.cause.map_or(0, i32::from),
             key: values::key("filter.key", self.key.as_deref())?,
             failed_from_ms: self.failed_from_ms,
@@ -183,7 +175,7 @@ struct ChangeDeadLetters {
 /// Those that are not released keep their place. The others enter at the tail, in their order.
 #[utoipa::path(post, path = "/api/v1/dead-letters/redrive", tag = "dead letters", request_body = ChangeDeadLetters,
     responses((status = 200, description = "The effect.", body = Outcome),
-        (status = 207, description = "It failed on some or all interfaces.", body = Outcome)))]
+        (status = 207, description = "Some failed or were left out because their key is held, and others were or may have been changed.", body = Outcome)))]
 async fn redrive_dead_letters(
     caller: Caller,
     Json(body): Json<ChangeDeadLetters>,
@@ -194,7 +186,7 @@ async fn redrive_dead_letters(
 /// Discard the dead letters that match a filter
 #[utoipa::path(post, path = "/api/v1/dead-letters/discard", tag = "dead letters", request_body = ChangeDeadLetters,
     responses((status = 200, description = "The effect.", body = Outcome),
-        (status = 207, description = "It failed on some or all interfaces.", body = Outcome)))]
+        (status = 207, description = "Some failed or were left out because their key is held, and others were or may have been changed.", body = Outcome)))]
 async fn discard_dead_letters(
     caller: Caller,
     Json(body): Json<ChangeDeadLetters>,
@@ -211,7 +203,28 @@ async fn change(caller: Caller, action: Action, body: ChangeDeadLetters) -> Bulk
         true => plan.preview(&admin, usize::MAX).await,
         false => plan.execute(&admin, |_| {}).await,
     };
-    Ok(bulk::answer(outcome.failed > 0, outcome))
+    answer(outcome)
+}
+
+/// Dead letters whose key is held are a failure, except in a dry run, whose purpose is to report them.
+fn answer(outcome: Outcome) -> BulkAnswer<Outcome> {
+    let failure = |it: &InterfaceOutcome| {
+        let error = match it.effect.key_held {
+            _ if !it.error.is_empty() => it.error.clone(),
+            held if held > 0 && !outcome.dry_run => format!(
+                "left out {} whose key is held; resolve the hold instead",
+                counted(held, "dead letter")
+            ),
+            _ => return None,
+        };
+        Some((it.interface.clone(), error))
+    };
+    let failures: Vec<_> = outcome.interfaces.iter().filter_map(failure).collect();
+    let may_have_changed = !outcome.dry_run && outcome.total.changed + outcome.unknown > 0;
+    if !failures.is_empty() && !may_have_changed {
+        return Err(bulk::unchanged(failures.len() as u64, failures.into_iter()));
+    }
+    Ok(bulk::answer(!failures.is_empty(), outcome))
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -328,4 +341,43 @@ async fn discard_dead_letter(
     };
     caller.admin().discard_dead_letter_with(request).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+#[cfg(test)]
+mod tests {
+    use ordo_model::dead_letters::Effect;
+
+    use super::*;
+
+    #[test]
+    fn a_change_that_did_nothing_is_no_success() {
+        let status = |dry_run, changed, key_held, error: &str, unknown| {
+            let effect = Effect {
+                changed,
+                key_held,
+                ..Effect::default()
+            };
+            let outcome = Outcome {
+                action: Action::Redrive,
+                dry_run,
+                dead_letters: 2,
+                total: effect,
+                failed: u64::from(!error.is_empty()),
+                unknown: u64::from(unknown),
+                interfaces: vec![InterfaceOutcome {
+                    interface: "rad".to_owned(),
+                    effect,
+                    error: error.to_owned(),
+                    unknown,
+                }],
+            };
+            answer(outcome).map_or_else(|problem| problem.status, |(status, _)| status)
+        };
+        assert_eq!(status(false, 2, 0, "", false), 200);
+        assert_eq!(status(true, 0, 2, "", false), 200);
+        assert_eq!(status(false, 1, 1, "", false), 207);
+        assert_eq!(status(false, 0, 2, "", false), 409);
+        assert_eq!(status(false, 0, 0, "denied", false), 409);
+        assert_eq!(status(false, 0, 0, "no response", true), 207);
+    }
 }

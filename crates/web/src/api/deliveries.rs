@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use futures_util::FutureExt;
-use ordo_client::proto;
+use ordo_client::{CallError, proto};
 use ordo_model::resume::{self, BlockedDelivery, PlanError, ResumeOutcome, ResumeSelection};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -79,8 +79,7 @@ struct ResumeDeliveries {
     #[serde(default)]
     all: bool,
     /// Only destinations of this name.
-    #[serde(default)]
-    destination: String,
+    destination: Option<String>,
     /// Change nothing, and only list the deliveries.
     #[serde(default)]
     dry_run: bool,
@@ -99,7 +98,7 @@ struct DeliveriesResumed {
 /// Resume the suspended and held destinations of many interfaces
 #[utoipa::path(post, path = "/api/v1/deliveries/resume", tag = "deliveries", request_body = ResumeDeliveries,
     responses((status = 200, description = "The result.", body = DeliveriesResumed),
-        (status = 207, description = "It failed for some or all.", body = DeliveriesResumed)))]
+        (status = 207, description = "It failed for some, and others were resumed.", body = DeliveriesResumed)))]
 async fn resume_deliveries(
     caller: Caller,
     Json(body): Json<ResumeDeliveries>,
@@ -108,17 +107,11 @@ async fn resume_deliveries(
 }
 
 async fn resume_all(caller: Caller, body: ResumeDeliveries) -> BulkAnswer<DeliveriesResumed> {
-    if body.problem.as_deref() == Some("") {
-        return Err(Problem::invalid(
-            "problem",
-            "it is empty; give an id or omit it",
-        ));
-    }
     let all = body.all || (body.problem.is_some() && body.prefix.is_none());
     let selection = ResumeSelection {
         prefix: values::prefix(body.prefix, all)?,
-        problem_id: body.problem.unwrap_or_default(),
-        destination: body.destination,
+        problem_id: values::condition("problem", body.problem)?,
+        destination: values::condition("destination", body.destination)?,
     };
     let admin = caller.admin();
     bulk::require_operator(&admin).await?;
@@ -131,7 +124,7 @@ async fn resume_all(caller: Caller, body: ResumeDeliveries) -> BulkAnswer<Delive
         })?;
     let outcome = match body.dry_run {
         true => None,
-        false => Some(plan.run(&admin).await),
+        false => Some(unless_all_failed(plan.run(&admin).await)?),
     };
     let has_failures = outcome
         .as_ref()
@@ -144,6 +137,23 @@ async fn resume_all(caller: Caller, body: ResumeDeliveries) -> BulkAnswer<Delive
             outcome,
         },
     ))
+}
+
+fn unless_all_failed(mut outcome: ResumeOutcome) -> Result<ResumeOutcome, Problem> {
+    let is_unchanged = outcome.resumed + outcome.retried == 0;
+    match outcome.error.take().filter(|_| is_unchanged) {
+        None => Ok(outcome),
+        Some(CallError::Refused(_)) => {
+            let failures = outcome.failures.into_iter().map(|it| {
+                (
+                    it.interface,
+                    format!("destination {}: {}", it.destination, it.error),
+                )
+            });
+            Err(bulk::unchanged(outcome.failed, failures))
+        }
+        Some(error) => Err(error.into()),
+    }
 }
 
 #[derive(Deserialize, ToSchema)]

@@ -183,6 +183,7 @@ async fn an_empty_selection_never_means_everything() {
             r#"{"all": true, "filter": {"group": ""}}"#,
         ),
         ("deliveries/resume", r#"{"problem": ""}"#),
+        ("deliveries/resume", r#"{"all": true, "destination": ""}"#),
         (
             "interfaces/update",
             r#"{"prefix": "", "settings": {"paused": true}}"#,

@@ -15,6 +15,17 @@ use crate::problem::Problem;
 /// Most calls to the cluster for one page of a search. Each does a bounded amount of work.
 pub(super) const CALLS_PER_PAGE: usize = 5;
 
+/// An optional condition. The protocol reads an empty text as none, which would widen a change.
+pub(super) fn condition(field: &str, text: Option<String>) -> Result<String, Problem> {
+    match text.as_deref() {
+        Some("") => Err(Problem::invalid(
+            field,
+            "it is empty; give a value or omit it",
+        )),
+        _ => Ok(text.unwrap_or_default()),
+    }
+}
+
 /// Names an interface in a query.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]

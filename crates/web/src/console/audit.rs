@@ -10,6 +10,7 @@ use serde_json::json;
 use super::csv::{self, Csv};
 use super::paging::PAGE_ROWS;
 use super::{Failure, Page, parse_query, respond};
+use crate::places;
 use crate::session::Visitor;
 
 /// A call examines a bounded number of rows, so a rare match may take several.
@@ -48,10 +49,16 @@ pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
 }
 
 pub(super) async fn export(visitor: Visitor, uri: Uri) -> Response {
-    match find(&visitor, &uri, EXPORT_ROWS_MAX, EXPORT_CALLS_MAX).await {
-        Ok((_, found)) => file(&found).into_response(),
+    match exported(&visitor, &uri).await {
+        Ok(csv) => csv.into_response(),
         Err(failure) => respond(&visitor, Err(failure.no_retry())),
     }
+}
+
+async fn exported(visitor: &Visitor, uri: &Uri) -> Result<Csv, Failure> {
+    let _place = places::take()?;
+    let (_, found) = find(visitor, uri, EXPORT_ROWS_MAX, EXPORT_CALLS_MAX).await?;
+    Ok(file(&found))
 }
 
 async fn find(

@@ -16,6 +16,8 @@ pub(crate) struct Failure {
     detail: String,
     /// The browser asks again until it gets something else.
     retry: bool,
+    /// The label and address of the page that helps.
+    link: Option<(&'static str, &'static str)>,
 }
 
 impl Failure {
@@ -39,6 +41,7 @@ impl Failure {
             title,
             detail: detail.into(),
             retry,
+            link: None,
         }
     }
 
@@ -52,6 +55,13 @@ impl Failure {
 
     pub(crate) fn titled(self, title: &'static str) -> Self {
         Self { title, ..self }
+    }
+
+    pub(crate) fn with_link(self, label: &'static str, address: &'static str) -> Self {
+        Self {
+            link: Some((label, address)),
+            ..self
+        }
     }
 
     /// For the response to a form, which the browser must not send again by itself.
@@ -73,6 +83,7 @@ impl Failure {
             "detail": self.detail,
             "retry": self.retry,
             "symbol": symbol,
+            "link": self.link.map(|(label, href)| json!({ "label": label, "href": href })),
         });
         Page::new("error.html", values).status(self.status)
     }
@@ -113,6 +124,12 @@ mod tests {
         let denied = render(Failure::new(StatusCode::FORBIDDEN, MARKUP).into_page());
         assert!(denied.contains("Your role does not allow this"));
         assert!(!denied.contains("data-retry"));
+    }
+
+    #[test]
+    fn a_failure_may_link_to_the_page_that_helps() {
+        let failure = Failure::invalid(MARKUP).with_link("Show holds", "/holds");
+        assert!(render(failure.into_page()).contains("holds\">Show holds</a>"));
     }
 
     #[test]

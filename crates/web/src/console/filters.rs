@@ -2,6 +2,7 @@
 
 use minijinja::value::Kwargs;
 use minijinja::{Environment, Error, Value};
+use ordo_model::command;
 use url::form_urlencoded::Serializer;
 
 use super::{assets, icons};
@@ -17,6 +18,7 @@ pub(super) fn add_to(environment: &mut Environment<'static>) {
     environment.add_filter("ago", |unix_ms: u64| ago(unix_ms, ordo_model::now_ms()));
     environment.add_filter("words", |name: &str| name.replace('_', " "));
     environment.add_function("url", url);
+    environment.add_function("read_command", read_command);
     environment.add_function("asset", |name: &str| assets::address(name));
     environment.add_function("icon_path", |name: &str| icons::path(name));
 }
@@ -102,6 +104,12 @@ fn url(path: &str, parameters: Kwargs) -> Result<String, Error> {
     texts.sort();
     let pairs: Vec<_> = texts.iter().map(|(name, text)| (*name, &**text)).collect();
     Ok(link(path, &pairs))
+}
+
+/// The command that prints a message's payload.
+fn read_command(interface: &str, sequence: u64, destination: &str) -> String {
+    let options = command::option("destination", destination);
+    command::about("message read", interface, &format!(" {sequence}"), &options)
 }
 
 #[cfg(test)]

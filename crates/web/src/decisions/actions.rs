@@ -43,6 +43,8 @@ use crate::session::{Posted, Visitor, lock};
 const RESULT_WAIT: Duration = Duration::from_secs(3);
 /// Rows that a preview or a result lists.
 const ROWS_MAX: usize = 100;
+/// Unstarted bulk actions that a session keeps. Each may list every interface.
+const BULK_PLANS_MAX: usize = 4;
 
 pub(super) fn routes() -> Router<App> {
     Router::new()
@@ -122,7 +124,11 @@ impl Action {
 
     /// Keeps it in the session, and returns the address of its review page.
     fn keep(self, visitor: &Visitor) -> String {
-        review_link(&visitor.keep(self))
+        let id = visitor.keep(self);
+        visitor.limit(BULK_PLANS_MAX, |it: &Self| {
+            it.preview.interface.is_empty() && !it.is_started()
+        });
+        review_link(&id)
     }
 
     fn is_started(&self) -> bool {

@@ -5,13 +5,14 @@ use axum::response::{IntoResponse, Response};
 use ordo_cli_support::values::shell_word;
 use ordo_client::proto::{DeadLetterCause, DeadLetterFilter, Role};
 use ordo_model::dead_letters::{self, Selection, Summary};
-use ordo_model::{DeadLetterRow, now_ms};
+use ordo_model::{DeadLetterRow, command, now_ms};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::masked;
 use crate::console::csv::{self, Csv};
 use crate::console::{Failure, Page, link, number, parse_query, respond};
+use crate::places;
 use crate::session::Visitor;
 
 const PAGE_ROWS: u32 = 50;
@@ -91,20 +92,31 @@ impl Filter {
             .collect()
     }
 
-    /// The same selection as arguments of `ordo dlq`.
-    pub(super) fn arguments(&self) -> String {
+    /// The command `ordo dlq VERB` for the same selection.
+    pub(super) fn command(&self, verb: &str) -> String {
         let given = self
             .fields()
             .into_iter()
-            .filter(|(.., value)| !value.is_empty());
-        let mut words: Vec<_> = given
-            .map(|(.., option, value)| option.to_owned() + &shell_word(value))
+            .filter(|(.., option, value)| !option.is_empty() && !value.is_empty());
+        let mut options: String = given
+            .map(|(.., option, value)| format!(" {option}{}", shell_word(value)))
             .collect();
-        // It stands for all interfaces, or after an interface's name for all its dead letters.
-        if self.prefix.is_empty() && (self.interface.is_empty() || words.len() == 1) {
-            words.push("--all".to_owned());
+        if !self.interface.is_empty() {
+            let options = if options.is_empty() {
+                " --all"
+            } else {
+                &options
+            };
+            return command::about(&format!("dlq {verb}"), &self.interface, "", options);
         }
-        words.join(" ")
+        if self.prefix.is_empty() {
+            options += if self.group.is_empty() {
+                " --all --yes"
+            } else {
+                " --all"
+            };
+        }
+        format!("ordo dlq {verb}{options}")
     }
 
     pub(super) fn selection(&self) -> Result<Selection, Failure> {
@@ -238,6 +250,7 @@ pub(super) async fn export(visitor: Visitor, uri: Uri) -> Response {
 
 /// A file that is cut off would look complete, so a selection that is too large is refused.
 async fn exported(visitor: &Visitor, uri: &Uri) -> Result<Csv, Failure> {
+    let _place = places::take()?;
     let filter: Filter = parse_query(uri)?;
     let (admin, selection) = (masked(visitor), filter.selection()?);
     let too_many = || {
@@ -315,15 +328,22 @@ mod tests {
             "/dead-letters?prefix=lab%2F&cause=delivery_rejected&within=1h"
         );
         assert_eq!(
-            some.arguments(),
-            "--prefix=lab/ --cause=delivery_rejected --newer-than=1h"
+            some.command("redrive"),
+            "ordo dlq redrive --prefix=lab/ --cause=delivery_rejected --newer-than=1h"
         );
         let request = some.selection().unwrap().filter;
         assert_eq!(request.cause(), DeadLetterCause::DeliveryRejected);
         assert!(request.failed_from_ms > 0);
-        assert_eq!(filter("").arguments(), "--all");
-        assert_eq!(filter("interface=rad").arguments(), "rad --all");
-        assert_eq!(filter("stage=a b").arguments(), "--stage='a b' --all");
+        for (query, arguments) in [
+            ("", "--all --yes"),
+            ("interface=rad", "rad --all"),
+            ("stage=a b", "--stage='a b' --all --yes"),
+            ("group=G", "--group=G --all"),
+            ("interface=--all&group=G", "--group=G -- --all"),
+        ] {
+            let expected = format!("ordo dlq discard {arguments}");
+            assert_eq!(filter(query).command("discard"), expected);
+        }
         for wrong in ["cause=unspecified", "cause=luck", "within=2h"] {
             assert!(filter(wrong).selection().is_err(), "{wrong}");
         }

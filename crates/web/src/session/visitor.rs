@@ -90,6 +90,11 @@ impl Visitor {
         self.session.keep(value)
     }
 
+    /// Drops all but the `most` recently used of the kept values for which `counts` is true.
+    pub(crate) fn limit<T: Any>(&self, most: usize, counts: impl Fn(&T) -> bool) {
+        self.session.limit(most, counts);
+    }
+
     /// The value with this id, if the session still has it.
     pub(crate) fn kept<T: Any + Send + Sync>(&self, id: &str) -> Option<Arc<T>> {
         self.session.kept(id)

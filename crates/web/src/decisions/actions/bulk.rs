@@ -12,6 +12,7 @@ use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do};
 use crate::console::{Failure, number, parse_query};
 use crate::decisions::dead_letters::Filter;
 use crate::decisions::masked;
+use crate::places;
 use crate::session::Visitor;
 
 /// A preview tries the action on at most so many interfaces, and on no more than have so many dead letters.
@@ -41,6 +42,7 @@ pub(super) async fn prepare(
     if !visitor.may_somewhere(Role::Operator) {
         return Err(forbidden());
     }
+    let _place = places::take()?;
     let admin = masked(visitor);
     let mut plan = Plan::new(&admin, action, filter.selection()?).await?;
     let (matching, summary) = (plan.summary.dead_letters, &mut plan.summary);
@@ -71,7 +73,9 @@ pub(super) async fn prepare(
             letters <= TRIED_LETTERS_MAX
         });
     let tried = tried.count().max(1);
-    let mut preview = preview(&plan, &plan.preview(&admin, tried).await);
+    let tried = plan.preview(&admin, tried).await;
+    require_effect(total, tried.total)?;
+    let mut preview = preview(&plan, &tried);
     preview.facts.splice(0..0, filter.facts());
     preview.back = filter.link();
     if total < matching {
@@ -81,7 +85,7 @@ pub(super) async fn prepare(
         ));
     } else {
         let verb = words(action).0.to_lowercase();
-        preview.command = format!("ordo dlq {verb} {}", filter.arguments());
+        preview.command = filter.command(&verb);
     }
     let done = Arc::new(AtomicU64::new(0));
     let progress = (Arc::clone(&done), total);
@@ -92,6 +96,22 @@ pub(super) async fn prepare(
         outcome(plan.execute(&admin, advance).await)
     });
     Ok(Action { progress, ..action })
+}
+
+/// Fails if all of the `planned` dead letters were examined, and the action would leave out each one.
+fn require_effect(planned: u64, effect: Effect) -> Result<(), Failure> {
+    if effect.changed > 0 || effect.examined < planned {
+        return Ok(());
+    }
+    Err(match effect.key_held {
+        0 => nothing_to_do("These dead letters are already being redriven, or resolved."),
+        _ => nothing_to_do("These dead letters wait for the decision about their key. Retry or skip the hold instead.")
+            .with_link("Show holds", "/holds"),
+    })
+}
+
+fn messages(count: u64) -> String {
+    counted(count, "message")
 }
 
 /// The verb of an action, and its past participle.
@@ -119,8 +139,7 @@ pub(super) fn preview_of(
     };
     if action == LetterAction::Discard {
         preview.warnings.push("This cannot be undone.".to_owned());
-        let text = "The dead letters are deleted and their messages are not delivered. Interfaces that are held by \
-                    one of them continue.";
+        let text = "The dead letters are deleted and their messages are not delivered.";
         preview.effects.push(text.to_owned());
     }
     if effect.examined < count {
@@ -130,27 +149,16 @@ pub(super) fn preview_of(
             number(count)
         ));
     }
-    let effects = [
-        (effect.in_place, "In place, keeping the order"),
-        (
-            effect.at_tail,
-            "At the tail under new sequences, in their original order but behind later messages",
-        ),
-        (effect.key_held, "Left out because their key is held"),
-        (
-            effect.unavailable,
-            "Left out because they are already being redriven, or resolved",
-        ),
-    ];
-    for (count, text) in effects.into_iter().filter(|(count, _)| *count > 0) {
-        preview
-            .effects
-            .push(format!("{text}: {}.", counted(count, "message")));
-    }
+    // Disorder within a key is a warning instead.
+    let others = Effect {
+        overtaken_by_key: 0,
+        ..effect
+    };
+    preview.effects.extend(others.lines(messages));
     if effect.overtaken_by_key > 0 {
         preview.warnings.push(format!(
             "Out of order within a key: {} will arrive after later ones with the same key.",
-            counted(effect.overtaken_by_key, "message")
+            messages(effect.overtaken_by_key)
         ));
     } else if effect.at_tail > 0 && effect.examined == count && has_key_order {
         let text = "None of them arrives after a later message with the same key.";
@@ -210,7 +218,6 @@ fn preview(plan: &Plan, tried: &dead_letters::Outcome) -> Preview {
 }
 
 fn outcome(executed: dead_letters::Outcome) -> Outcome {
-    let text = result_text(executed.action, executed.dead_letters, executed.total);
     let failed = executed
         .interfaces
         .into_iter()
@@ -220,24 +227,35 @@ fn outcome(executed: dead_letters::Outcome) -> Outcome {
         sequence: 0,
         cells: vec![there.error],
     });
-    Outcome::of_many(text, executed.total.changed > 0, failures.collect())
+    result(
+        executed.action,
+        executed.dead_letters,
+        executed.total,
+        executed.unknown > 0,
+        failures.collect(),
+    )
 }
 
-/// Says what was done to `planned` dead letters.
-pub(super) fn result_text(action: LetterAction, planned: u64, effect: Effect) -> String {
+/// Says what was done to `planned` dead letters. With `is_unknown`, `effect` is a minimum.
+pub(super) fn result(
+    action: LetterAction,
+    planned: u64,
+    effect: Effect,
+    is_unknown: bool,
+    failures: Vec<Row>,
+) -> Outcome {
     let (changed, planned) = (number(effect.changed), counted(planned, "dead letter"));
-    let mut text = format!("{changed} of {planned} {}.", words(action).1);
-    let parts = [
-        (effect.in_place, "In place"),
-        (effect.at_tail, "At the tail"),
-        (effect.overtaken_by_key, "Out of order within a key"),
-        (effect.key_held, "Left out because their key is held"),
-        (effect.unavailable, "Already being redriven, or resolved"),
-    ];
-    for (count, label) in parts.into_iter().filter(|(count, _)| *count > 0) {
-        text += &format!(" {label}: {}.", number(count));
+    let at_least = if is_unknown { "At least " } else { "" };
+    let mut lines = vec![format!(
+        "{at_least}{changed} of {planned} {}.",
+        words(action).1
+    )];
+    lines.extend(effect.lines(messages));
+    let outcome = Outcome::of_many(lines.join(" "), effect.changed > 0, failures);
+    match is_unknown {
+        true => outcome.partly_unknown(),
+        false => outcome.with_left_out(effect.key_held + effect.unavailable),
     }
-    text
 }
 
 #[cfg(test)]
@@ -266,9 +284,47 @@ mod tests {
         };
         let preview = preview_of(LetterAction::Redrive, 20, overtaken, true);
         assert!(preview.warnings[0].contains("3 messages will arrive after"));
-        assert_eq!(
-            result_text(LetterAction::Redrive, 21, overtaken),
-            "20 of 21 dead letters redriven. At the tail: 20. Out of order within a key: 3."
-        );
+    }
+
+    #[test]
+    fn dead_letters_that_are_left_out_or_in_doubt_are_no_success() {
+        let effect = |changed, key_held| Effect {
+            examined: changed + key_held,
+            changed,
+            key_held,
+            ..Effect::default()
+        };
+        assert!(require_effect(2, effect(0, 2)).is_err());
+        assert!(require_effect(3, effect(0, 2)).is_ok() && require_effect(2, effect(1, 1)).is_ok());
+        for (effect, is_unknown, title, text) in [
+            (
+                effect(2, 0),
+                false,
+                "Done",
+                "2 of 2 dead letters discarded.",
+            ),
+            (
+                effect(1, 1),
+                false,
+                "Partly done",
+                "their key is held: 1 message.",
+            ),
+            (
+                effect(0, 0),
+                true,
+                "The outcome is partly unknown",
+                "At least 0 of 2",
+            ),
+        ] {
+            let outcome = serde_json::json!(result(
+                LetterAction::Discard,
+                2,
+                effect,
+                is_unknown,
+                Vec::new()
+            ));
+            assert_eq!(outcome["title"], title);
+            assert!(outcome["text"].to_string().contains(text), "{outcome}");
+        }
     }
 }

@@ -1,8 +1,8 @@
 //! Canceling a message, for all destinations or for one.
 
-use ordo_cli_support::values::shell_word;
 use ordo_client::MessageSelector;
 use ordo_client::proto::{CancelMessageRequest, MessageStatus};
+use ordo_model::command::{about, option};
 
 use super::subject::Target;
 use super::{Action, Outcome, Preview, nothing_to_do};
@@ -27,11 +27,11 @@ pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action
         None => !message.released && message.status() != MessageStatus::Cancelled,
     };
     let mut name = format!("{} #{sequence}", interface.name);
-    let mut command = format!("ordo cancel {} {sequence}", interface.name);
+    let options = option("destination", &target.destination);
+    let command = about("cancel", &interface.name, &format!(" {sequence}"), &options);
     let mut warnings = vec!["This cannot be undone.".to_owned()];
     if let Some(there) = destination {
         name += &format!(" for {}", there.name);
-        command += &format!(" --destination {}", shell_word(&there.name));
         warnings.push("The message may have reached the receiver already.".to_owned());
     }
     if !is_open && !is_kept {

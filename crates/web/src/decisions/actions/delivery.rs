@@ -3,6 +3,7 @@
 use axum::http::{StatusCode, Uri};
 use ordo_cli_support::values::shell_word;
 use ordo_client::proto::{DestinationState, Interface, Role};
+use ordo_model::command::{about, option};
 use ordo_model::restored::Ahead;
 use ordo_model::resume::{self, PlanError, ResumeOutcome, ResumePlan, ResumeSelection};
 use serde::Deserialize;
@@ -10,6 +11,7 @@ use serde::Deserialize;
 use super::subject::Target;
 use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, decide, nothing_to_do};
 use crate::console::{Failure, link, number, parse_query};
+use crate::places;
 use crate::session::Visitor;
 
 const MAY_FAIL_AGAIN: &str =
@@ -50,9 +52,11 @@ pub(super) async fn resume(visitor: &Visitor, target: &Target) -> Result<Action,
             format!("Message #{next} is sent now, followed by the others. The order is kept."),
             MAY_FAIL_AGAIN.to_owned(),
         ],
-        command: format!(
-            "ordo delivery resume {name} --destination {} --turn {turn}",
-            shell_word(&destination)
+        command: about(
+            "delivery resume",
+            &name,
+            "",
+            &format!("{} --turn {turn}", option("destination", &destination)),
         ),
         back: link("/interface", &[("name", &name)]),
         ..Preview::default()
@@ -115,6 +119,7 @@ struct Query {
 
 pub(super) async fn resume_all(visitor: &Visitor, uri: &Uri) -> Result<Action, Failure> {
     let Query { problem, prefix } = parse_query(uri)?;
+    let _place = places::take()?;
     let mut command = format!("ordo delivery resume --problem {}", shell_word(&problem));
     if !prefix.is_empty() {
         command += &format!(" --prefix={}", shell_word(&prefix));

@@ -84,8 +84,10 @@ async fn opened(visitor: &Visitor, uri: &Uri) -> Result<String, Failure> {
     }
     .ok_or_else(|| Failure::new(StatusCode::FORBIDDEN, "Editing needs the role reader."))?;
     let payload = Editable::new(&payload).map_err(|text| {
-        let command = subject.command("edit", Some("edit"));
-        let text = format!("{text} The command is: {command} --payload FILE");
+        let text = match subject.command("edit --payload FILE", Some("edit --payload FILE")) {
+            command if command.is_empty() => text,
+            command => format!("{text} The command is: {command}"),
+        };
         Failure::new(StatusCode::CONFLICT, text).titled("This message is too large to edit here")
     })?;
     let original = Texts {

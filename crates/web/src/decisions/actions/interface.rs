@@ -1,5 +1,7 @@
 //! Pausing and resuming an interface.
 
+use ordo_model::command::about;
+
 use super::subject::Target;
 use super::{Action, Outcome, Preview, nothing_to_do};
 use crate::console::{Failure, link, number};
@@ -58,7 +60,7 @@ pub(super) async fn prepare(
         ],
         effects: vec![effect.to_owned(), "The order is kept.".to_owned()],
         warnings,
-        command: format!("ordo interface {} {name}", verb.to_lowercase()),
+        command: about(&format!("interface {}", verb.to_lowercase()), &name, "", ""),
         back: link("/interface", &[("name", &name)]),
         ..Preview::default()
     };

@@ -5,6 +5,9 @@ use serde::Serialize;
 
 use super::{ROWS_MAX, Row};
 
+const MAY_HAVE_CHANGED: &str = "More may have been changed, for example just before the leader changed. Check the \
+                                current state or the audit trail before you try again.";
+
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Outcome {
     /// "ok", "warning" or "critical".
@@ -81,6 +84,29 @@ impl Outcome {
             failures,
             failed,
             ..Self::done(text)
+        }
+    }
+
+    /// For a bulk action that has left out items without failing on them.
+    pub(super) fn with_left_out(self, count: u64) -> Self {
+        match self.tone == "ok" && count > 0 {
+            true => Self {
+                tone: "warning",
+                title: "Partly done",
+                ..self
+            },
+            false => self,
+        }
+    }
+
+    /// For a bulk action with failed calls that may have been executed.
+    pub(super) fn partly_unknown(self) -> Self {
+        let text = format!("{} {MAY_HAVE_CHANGED}", self.text);
+        Self {
+            tone: "warning",
+            title: "The outcome is partly unknown",
+            text,
+            ..self
         }
     }
 

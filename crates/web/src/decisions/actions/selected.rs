@@ -9,7 +9,7 @@ use ordo_client::proto::{DeadLetter, Role};
 use ordo_client::{Admin, CallError};
 use ordo_model::dead_letters::{Action as LetterAction, Effect};
 
-use super::bulk::{preview_of, result_text};
+use super::bulk::{preview_of, result};
 use super::decide::{discard_request, redrive_request};
 use super::forecast::{self, Forecast, KEY_ORDER_UNKNOWN};
 use super::{Action, Outcome, ROWS_MAX, Row, counted, nothing_to_do};
@@ -63,12 +63,10 @@ async fn prepared(
         };
         effect.unavailable -= 1;
         if action == LetterAction::Redrive {
-            count_redrive(
-                &mut effect,
-                redrive.in_place,
-                redrive.overtaken_by_key.unwrap_or(0),
-            );
+            effect.count_redrive(redrive.in_place, redrive.overtaken_by_key.unwrap_or(0));
             has_key_order &= redrive.overtaken_by_key.is_some();
+        } else {
+            effect.count_discard(letter.turn);
         }
         rows.push(row(action, &letter, &redrive));
         letters.push(letter);
@@ -148,12 +146,6 @@ async fn read(admin: Admin, name: Name) -> Result<Option<DeadLetter>, CallError>
     Ok(letters.into_iter().find(|it| it.destination == destination))
 }
 
-fn count_redrive(effect: &mut Effect, in_place: bool, overtaken_by_key: u64) {
-    effect.in_place += u64::from(in_place);
-    effect.at_tail += u64::from(!in_place);
-    effect.overtaken_by_key += u64::from(overtaken_by_key > 0);
-}
-
 fn row(action: LetterAction, letter: &DeadLetter, redrive: &Forecast) -> Row {
     let effect = match (action, redrive.in_place, redrive.overtaken_by_key) {
         (LetterAction::Discard, ..) => "deleted".to_owned(),
@@ -183,13 +175,14 @@ fn row(action: LetterAction, letter: &DeadLetter, redrive: &Forecast) -> Row {
 /// remaining redrives are left out: they would overtake the one that failed.
 async fn execute(admin: Admin, action: LetterAction, letters: Vec<DeadLetter>) -> Outcome {
     let (mut effect, mut failures) = (Effect::default(), Vec::<Row>::new());
-    let mut is_unreachable = false;
+    let (mut is_unreachable, mut is_unknown) = (false, false);
     for letter in &letters {
         let follows_failure = failures.iter().any(|row| row.interface == letter.interface);
         let error = if is_unreachable || follows_failure && action == LetterAction::Redrive {
             "not attempted, because an earlier one failed".to_owned()
         } else if let Err(error) = change(&admin, action, letter, &mut effect).await {
             is_unreachable = matches!(error, CallError::Unsent(_));
+            is_unknown |= matches!(error, CallError::OutcomeUnknown(_));
             error.to_string()
         } else {
             continue;
@@ -200,8 +193,7 @@ async fn execute(admin: Admin, action: LetterAction, letters: Vec<DeadLetter>) -
             cells: vec![error],
         });
     }
-    let text = result_text(action, letters.len() as u64, effect);
-    Outcome::of_many(text, effect.changed > 0, failures)
+    result(action, letters.len() as u64, effect, is_unknown, failures)
 }
 
 async fn change(
@@ -214,16 +206,16 @@ async fn change(
         LetterAction::Discard => {
             admin
                 .discard_dead_letter_with(discard_request(letter))
-                .await?
+                .await?;
+            effect.count_discard(letter.turn);
         }
         LetterAction::Redrive => {
             let redriven = admin
                 .redrive_dead_letter_with(redrive_request(letter))
                 .await?;
-            count_redrive(effect, redriven.in_place, redriven.overtaken_by_key);
+            effect.count_redrive(redriven.in_place, redriven.overtaken_by_key);
         }
     }
-    effect.changed += 1;
     Ok(())
 }
 

@@ -1,10 +1,10 @@
 //! The message that an action is about, and the state in which it was found.
 
-use ordo_cli_support::values::shell_word;
 use ordo_client::proto::{
     DeadLetter, DestinationState, Held, Interface, ListHeldRequest, Message, MessageStatus, Role,
 };
 use ordo_client::{Admin, CallError, MessageSelector};
+use ordo_model::command::{about, option};
 use ordo_model::{is_of_key, time, word};
 use serde::{Deserialize, Serialize};
 
@@ -166,23 +166,27 @@ impl Subject {
     }
 
     /// The command for a decision: `resolve` is that of `ordo resolve`, and `dlq` that of `ordo dlq`, if it has one.
+    /// Empty if there is none: `ordo resolve` cannot take a name that looks like an option.
     pub(super) fn command(&self, resolve: &str, dlq: Option<&str>) -> String {
         let (interface, sequence) = (&self.interface, self.sequence);
-        let mut command = match (&self.state, dlq) {
+        let mut options = option("destination", &self.destination);
+        if self.turn() != 0 {
+            options += &format!(" --turn {}", self.turn());
+        }
+        match (&self.state, dlq) {
+            (State::Letter(_), Some(dlq)) => about(
+                &format!("dlq {dlq}"),
+                interface,
+                &format!(" {sequence}"),
+                &options,
+            ),
+            _ if interface.starts_with('-') => String::new(),
             (State::Key(hold), _) => {
                 let generation = hold.generation;
-                return format!("ordo resolve {interface} {resolve} --generation {generation}");
+                format!("ordo resolve {interface} {resolve} --generation {generation}")
             }
-            (State::Letter(_), Some(dlq)) => format!("ordo dlq {dlq} {interface} {sequence}"),
-            _ => format!("ordo resolve {interface} {sequence} {resolve}"),
-        };
-        if !self.destination.is_empty() {
-            command += &format!(" --destination {}", shell_word(&self.destination));
+            _ => format!("ordo resolve {interface} {sequence} {resolve}{options}"),
         }
-        if self.turn() != 0 {
-            command += &format!(" --turn {}", self.turn());
-        }
-        command
     }
 
     /// Begins the preview of an action on it.
@@ -327,5 +331,12 @@ mod tests {
             released.command("retry", Some("redrive")),
             "ordo dlq redrive rad 17"
         );
+        let mut odd = subject("", letter(4));
+        odd.interface = "--all".to_owned();
+        assert_eq!(
+            odd.command("retry", Some("redrive")),
+            "ordo dlq redrive --turn 4 -- --all 17"
+        );
+        assert_eq!(odd.command("skip", None), "");
     }
 }
