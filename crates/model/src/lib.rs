@@ -10,6 +10,7 @@ mod calls;
 pub mod changes;
 pub mod clients;
 pub mod cluster;
+pub mod command;
 pub mod dead_letter;
 pub mod dead_letters;
 pub mod declarations;

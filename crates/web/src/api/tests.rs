@@ -184,6 +184,7 @@ async fn an_empty_selection_never_means_everything() {
         ),
         ("deliveries/resume", r#"{"problem": ""}"#),
         ("holds/resolve", r#"{"problem": "", "decision": "skip"}"#),
+        ("deliveries/resume", r#"{"all": true, "destination": ""}"#),
         (
             "interfaces/update",
             r#"{"prefix": "", "settings": {"paused": true}}"#,

@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::masked;
 use crate::console::{Failure, Page, parse_query, respond};
+use crate::places;
 use crate::session::Visitor;
 
 const PAGE_ROWS: u32 = 50;
@@ -56,6 +57,7 @@ pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
 async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     let query: Query = parse_query(uri)?;
     let admin = masked(visitor);
+    let _place = (!query.problem.is_empty()).then(places::take).transpose()?;
     let (groups, list) = match query.problem.as_str() {
         "" => (groups(&admin, &query).await?, list(&admin, &query).await?),
         _ => match query.selection().read(&admin, HOLDS_MAX).await {

@@ -11,6 +11,7 @@ use ordo_model::resume::PlanError;
 use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do};
 use crate::console::{Failure, number, parse_query};
 use crate::decisions::holds::Query;
+use crate::places;
 use crate::session::Visitor;
 
 pub(super) async fn prepare(
@@ -22,6 +23,7 @@ pub(super) async fn prepare(
     if selection.problem_id.is_empty() {
         return Err(Failure::invalid("The address names no problem."));
     }
+    let _place = places::take()?;
     let mut holds = match selection.decidable(&visitor.admin()).await {
         Ok(holds) => holds,
         Err(PlanError::Call(error)) => return Err(error.into()),
@@ -121,8 +123,12 @@ fn outcome(decided: HoldOutcome) -> Outcome {
         cells: vec![failure.error],
     });
     let may_have_changed = decided.resolved + decided.unknown > 0;
-    Outcome::of_many(text, may_have_changed, failures.collect())
-        .with_failed((decided.failed + decided.unknown) as usize)
+    let outcome = Outcome::of_many(text, may_have_changed, failures.collect())
+        .with_failed((decided.failed + decided.unknown) as usize);
+    match decided.unknown {
+        0 => outcome.with_left_out(decided.unfinished),
+        _ => outcome.partly_unknown(),
+    }
 }
 
 #[cfg(test)]
