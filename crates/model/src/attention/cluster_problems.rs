@@ -239,7 +239,10 @@ fn nodes_down(status: &Status, down: &[&Member]) -> Option<Problem> {
 fn unreachable(down: &[&Member]) -> Vec<String> {
     let line = |node: &&Member| {
         let why = node.unreachable.as_deref().unwrap_or_default();
-        format!("node {} at {}: {why}", node.node_id, node.public_address)
+        // The client's errors begin with the address.
+        let at = format!("{}: ", node.public_address);
+        let why = why.strip_prefix(&at).unwrap_or(why);
+        format!("node {} at {at}{why}", node.node_id)
     };
     down.iter().map(line).collect()
 }

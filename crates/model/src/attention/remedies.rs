@@ -41,6 +41,8 @@ pub(super) const fn advice(kind: ProblemKind) -> &'static str {
             "Repair what the workers depend on. The stage is retried automatically."
         }
         ProblemKind::NoWorkers => "Start a worker for this stage.",
+        ProblemKind::HeadHeld => "Later messages wait until it is retried or skipped.",
+        ProblemKind::KeysHeld => "Only later messages with the same key wait.",
         ProblemKind::DeadLetterCap => {
             "Redrive or discard dead letters, or raise the limit with `ordo interface update`."
         }

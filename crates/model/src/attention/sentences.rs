@@ -34,7 +34,10 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
     };
     let lasting = match problem.since_ms {
         0 => String::new(),
-        since_ms => format!(" for {}", span(now_ms.saturating_sub(since_ms))),
+        since_ms => match now_ms.saturating_sub(since_ms) {
+            ms @ 1_000..60_000 => format!(" for {} s", ms / 1_000),
+            ms => format!(" for {}", span(ms)),
+        },
     };
     let (stage, destination) = (&problem.stage, &problem.destination);
     let at_destination =
@@ -58,7 +61,7 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
         ),
         ProblemKind::StageSuspended => in_stage("suspended"),
         ProblemKind::NoWorkers => in_stage("without a worker"),
-        ProblemKind::HeadHeld => in_stage("where a failed message has been held"),
+        ProblemKind::HeadHeld => in_stage("behind a failed message"),
         ProblemKind::HeadStuck => in_stage("where the oldest message has been"),
         ProblemKind::KeysHeld => has("held key"),
         ProblemKind::OrdersExpired => has("expired order"),
