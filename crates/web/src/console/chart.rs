@@ -10,7 +10,7 @@ use super::filters::{number, rate, span};
 const MINUTE_MS: u64 = 60_000;
 
 /// The minutes that a chart may span, each with the minutes between its ticks.
-const WINDOWS: [(u64, u64); 4] = [(5, 1), (15, 3), (30, 5), (60, 15)];
+const WINDOWS: [(u64, u64); 6] = [(5, 1), (10, 2), (15, 3), (20, 5), (30, 5), (60, 15)];
 
 /// Samples are merged into this many columns.
 const COLUMNS: u64 = 60;
@@ -125,7 +125,7 @@ impl Measure {
         let (unit, suffix) = match (self, peak) {
             (Self::Latency, 7.2e6..) => (3.6e6, " h"),
             (Self::Latency, 1.2e5..) => (6e4, " min"),
-            (Self::Latency, 1e3..) => (1e3, " s"),
+            (Self::Latency, 800.0..) => (1e3, " s"),
             (Self::Latency, _) => (1.0, " ms"),
             (_, 1e6..) => (1e6, "M"),
             (_, 1e3..) => (1e3, "k"),

@@ -61,6 +61,8 @@ struct Preview {
     verb: String,
     /// True if messages are lost or repeated by it.
     danger: bool,
+    /// True if it would change nothing, because all that it selects waits for the decision about a key.
+    needs_key_decision: bool,
     /// Empty if it spans interfaces.
     interface: String,
     /// 0 unless it is about one message.

@@ -219,7 +219,7 @@ fn page(found: Found, revealed: Option<Revealed>, may_operate: bool, may_read: b
         "may_operate": may_operate,
         "may_read": may_read,
     });
-    Page::new("decisions/message.html", values)
+    Page::new("decisions/message.html", values).section("interfaces")
 }
 
 #[cfg(test)]

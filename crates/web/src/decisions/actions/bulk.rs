@@ -162,6 +162,14 @@ pub(super) fn preview_of(
 fn preview(plan: &Plan, tried: &dead_letters::Outcome) -> Preview {
     let summary = &plan.summary;
     let mut preview = preview_of(plan.action, summary.dead_letters, tried.total, true);
+    let left_out = tried.total.key_held + tried.total.unavailable;
+    preview.needs_key_decision = tried.total.key_held == summary.dead_letters;
+    if tried.total.examined == summary.dead_letters && left_out > 0 && !preview.needs_key_decision {
+        let changed = number(summary.dead_letters.saturating_sub(left_out));
+        let selected = counted(summary.dead_letters, "dead letter");
+        preview.title = format!("{} {changed} of {selected}", words(plan.action).0);
+        preview.verb.clone_from(&preview.title);
+    }
     preview
         .facts
         .push(("Interfaces", number(summary.interfaces.len() as u64)));
@@ -170,17 +178,19 @@ fn preview(plan: &Plan, tried: &dead_letters::Outcome) -> Preview {
             "" => group.cause.replace('_', " "),
             reason => reason.to_owned(),
         };
-        preview.facts.push((
-            "Reason",
-            format!("{reason} ({})", number(group.dead_letters)),
-        ));
+        let count = counted(group.dead_letters, "dead letter");
+        preview
+            .facts
+            .push(("Reason", format!("{reason} ({count})")));
     }
     let named = summary.groups.iter().take(REASONS_MAX);
     let others = summary
         .dead_letters
         .saturating_sub(named.map(|group| group.dead_letters).sum());
     if others > 0 {
-        preview.facts.push(("Other reasons", number(others)));
+        preview
+            .facts
+            .push(("Other reasons", counted(others, "dead letter")));
     }
     let text = "Messages that fail after this preview was made are left alone.";
     preview.effects.push(text.to_owned());

@@ -54,8 +54,8 @@ pub(super) async fn retry_preview(
             )
         }
         State::Key(hold) => format!(
-            "The hold of its key ends. It is requeued at the tail, followed by {} and the key's other waiting \
-             messages. The order within the key is kept.",
+            "Its key is no longer held. The message is requeued at the tail, followed by {} and the key's other \
+             waiting messages. The order within the key is kept.",
             counted(hold.behind, "parked message")
         ),
         State::Letter(letter) => {
@@ -72,10 +72,11 @@ pub(super) async fn retry_preview(
                 )),
                 None => preview.warnings.push(KEY_ORDER_UNKNOWN.to_owned()),
             }
-            format!(
-                "Its sequence is already released, so it goes to the tail under a new one, behind {}.",
-                counted(redrive.overtaken_by, "later released message")
-            )
+            let behind = match redrive.overtaken_by {
+                0 => ". No later message has been released yet".to_owned(),
+                count => format!(", behind {}", counted(count, "later released message")),
+            };
+            format!("Its sequence was skipped, so it goes to the tail under a new one{behind}.")
         }
     };
     preview.effects.push(effect);
@@ -90,13 +91,17 @@ pub(super) async fn skip(visitor: &Visitor, target: &Target) -> Result<Action, F
             "Consumers get a skip marker in its place, and the messages behind it are released."
                 .to_owned(),
         ],
+        State::Head(destination, 0) => vec![format!(
+            "It is not sent to {}. No other message waits behind it.",
+            destination.name
+        )],
         State::Head(destination, behind) => vec![format!(
             "It is not sent to {}, and delivery continues with the {} behind it.",
             destination.name,
             counted(*behind, "message")
         )],
         State::Key(hold) => vec![format!(
-            "The hold of its key ends. {} and the key's other waiting messages are requeued at the tail in order, \
+            "Its key is no longer held. {} and the key's other waiting messages are requeued at the tail in order, \
              without it.",
             counted(hold.behind, "parked message")
         )],

@@ -187,7 +187,7 @@ fn preview_of(plan: &ResumePlan) -> Preview {
     };
     if plan.ahead > 0 {
         preview.warnings.push(format!(
-            "Left out: {} whose receiver is ahead since a restore. Decide about each on the page of holds.",
+            "Left out: {} whose receiver is ahead since a restore. Decide about each under Holds.",
             counted(plan.ahead, "interface")
         ));
     }
