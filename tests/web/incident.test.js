@@ -335,11 +335,13 @@ test("ordo status groups the same incident, and its commands fix it as they are 
   assert.match(printed, new RegExp(`${WARDS.length} interfaces wait for destination lis, unreachable.*${labAddress}`));
   assert.match(printed, new RegExp(`${POISONED} interfaces have ${POISONED} dead letters.*${REJECTION}`));
   const commands = printed.match(/(?<=^ +)ordo .*/gm);
-  const fixes = commands.filter((command) => /^ordo (delivery resume|dlq redrive) /.test(command));
-  assert.equal(fixes.length, 2, printed);
+  const fixes = commands.filter((command) => /^ordo (delivery resume |resolve .* retry$|dlq redrive )/.test(command));
+  assert.equal(fixes.length, 3, printed);
+  // The others only look.
   for (const command of commands.filter((command) => !fixes.includes(command))) {
-    const listed = await shell(command);
-    assert.ok(listed.includes(`lab/${EDITED}`) && !listed.includes("archive/"), `${command}: ${listed}`);
+    const shown = await shell(command);
+    assert.ok(shown.includes(command.endsWith("--dry-run") ? `${POISONED}` : `lab/${EDITED}`), `${command}: ${shown}`);
+    assert.doesNotMatch(shown, /archive\//, command);
   }
 
   lab = await laboratory(labAddress);

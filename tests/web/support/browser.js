@@ -135,8 +135,11 @@ export class User {
   async search(text) {
     const box = this.page.getByRole("searchbox", { name: "Find a message" });
     await box.fill(text);
-    await this.navigate(() => box.press("Enter"));
-    await this.main.getByText(/^[\d,]+ messages?\. /).waitFor();
+    await this.navigate(async () => {
+      await Promise.all([this.page.waitForEvent("load"), box.press("Enter")]);
+      // A long search continues by itself, from page to page.
+      await this.main.getByText(/^[\d,]+ messages?\. /).waitFor();
+    });
     return this.main.getByRole("region", { name: "Messages" }).getByRole("link").allInnerTexts();
   }
 
