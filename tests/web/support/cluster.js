@@ -117,8 +117,8 @@ export class Cluster extends Workspace {
     return node;
   }
 
-  /** Starts `ordo web`, and returns its URL. `more` is appended to its configuration, and `log` is its log filter. */
-  async web({ address, more = "", log = "info" } = {}) {
+  /** Starts `ordo web`, and returns its URL. `more` is appended to its configuration; the rest are its options. */
+  async web({ address, more = "", log = "info", timeout = 10 } = {}) {
     address ??= await freeAddress();
     const name = `web-${address.split(":")[1]}`;
     this.write(
@@ -128,7 +128,7 @@ export class Cluster extends Workspace {
        credentials.ca = "pki/ca.crt"
        ${more}`,
     );
-    this.start(name, ORDO, ["web", `--config=${name}.toml`, `--log=${log}`]);
+    this.start(name, ORDO, ["web", `--config=${name}.toml`, `--log=${log}`, `--timeout=${timeout}`]);
     await until("ordo web", async () => (await fetch(`http://${address}/healthz`)).ok);
     return `http://${address}`;
   }
