@@ -13,4 +13,3 @@ mod usage;
 
 pub(crate) use caller::{Caller, Credential, not_current};
 pub(crate) use gate::Gate;
-pub(crate) use oidc::Verifier;

@@ -71,7 +71,12 @@ impl Gate {
             mode: config.mode,
             first_admins: token.into_iter().chain(certificate).collect(),
             restores: Restores::new(Arc::clone(&metrics)),
-            verifier: config.verifier().map_err(invalid)?,
+            verifier: config
+                .oidc
+                .as_ref()
+                .map(Verifier::new)
+                .transpose()
+                .map_err(invalid)?,
             wall,
             metrics,
             view: watch::Sender::default(),

@@ -5,11 +5,11 @@
 mod claims;
 mod keys;
 
-use crate::config::{OidcConfig, Problem};
+use crate::config::{KeySet, OidcConfig, Problem, Verdict};
 pub(crate) use claims::Claims;
 use jsonwebtoken::Header;
 use jsonwebtoken::dangerous::insecure_decode_claims;
-use keys::{KeySet, Keys, Verdict};
+use keys::Keys;
 use ordo_core::WallTime;
 use ordo_core::access::TokenHash;
 use ordo_wire::status::Failure;

@@ -1,7 +1,6 @@
 //! The table `[access]`.
 
 use super::{OidcConfig, Problem, TlsConfig};
-use crate::access::Verifier;
 use ordo_server::config::{Table, is_token};
 use ordo_tls::Mode;
 use ordo_wire::token::Secret;
@@ -115,11 +114,6 @@ impl AccessConfig {
             };
             Problem::new("access.admin_token_file", found, TOKEN_FILE)
         })
-    }
-
-    /// Reads the files of `[access.oidc]`, if there is such a table.
-    pub(crate) fn verifier(&self) -> Result<Option<Verifier>, Problem> {
-        self.oidc.as_ref().map(Verifier::new).transpose()
     }
 
     /// Checks that the first admin can authenticate.

@@ -5,6 +5,7 @@
 mod access;
 mod backup;
 mod host_memory;
+mod key_set;
 mod layers;
 mod oidc;
 mod read;
@@ -12,7 +13,7 @@ mod tls;
 
 pub use access::{AccessConfig, AccessMode};
 pub use backup::BackupConfig;
-pub(crate) use oidc::JWKS_ALLOWED;
+pub(crate) use key_set::{KeySet, Verdict};
 pub use oidc::OidcConfig;
 pub use ordo_server::config::{ConfigErrors, Problem};
 pub(crate) use tls::TlsFiles;
@@ -285,7 +286,7 @@ impl Config {
         let mut problems = Vec::new();
         let files = self.tls.load(self.node_id, &mut problems);
         self.access.check_admin(&self.tls, &mut problems);
-        problems.extend(self.access.verifier().err());
+        problems.extend(self.access.oidc.as_ref().and_then(OidcConfig::check_files));
         if let Some(backup) = &self.backup {
             backup.check_files(&mut problems);
         }

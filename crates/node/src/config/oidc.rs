@@ -1,14 +1,14 @@
 //! The table `[access.oidc]`.
 
+use super::{KeySet, Problem};
 use jsonwebtoken::{Algorithm, AlgorithmFamily};
 use ordo_server::config::Table;
-use ordo_server::oidc::{CA_ALLOWED, ISSUER_ALLOWED, is_issuer};
+use ordo_server::oidc::{CA_ALLOWED, ISSUER_ALLOWED, ProviderClient, is_issuer};
 use serde::Deserialize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// What the key `jwks_file` names.
-pub(crate) const JWKS_ALLOWED: &str =
-    "a file with the provider's public keys, as a JSON Web Key Set";
+const JWKS_ALLOWED: &str = "a file with the provider's public keys, as a JSON Web Key Set";
 const ALGORITHMS_ALLOWED: &str =
     "a list of some of RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 and EdDSA";
 /// Leaves room for a subject in an identity.
@@ -39,6 +39,29 @@ enum Audience {
 }
 
 impl OidcConfig {
+    /// Reads the file that `jwks_file` names.
+    pub(crate) fn read_keys(path: &Path) -> Result<KeySet, Problem> {
+        KeySet::read(path).map_err(|why| {
+            Problem::new(
+                "access.oidc.jwks_file",
+                format!("unusable: {why}"),
+                JWKS_ALLOWED,
+            )
+        })
+    }
+
+    /// Creates a client for the provider, which need not be running.
+    pub(crate) fn provider(&self) -> Result<ProviderClient, Problem> {
+        ProviderClient::new("access.oidc", &self.issuer, self.ca.as_deref())
+    }
+
+    pub(super) fn check_files(&self) -> Option<Problem> {
+        match &self.jwks_file {
+            Some(path) => Self::read_keys(path).err(),
+            None => self.provider().err(),
+        }
+    }
+
     pub(super) fn read(mut table: Table<'_>) -> Self {
         let allowed = format!("{ISSUER_ALLOWED}, of at most {ISSUER_BYTES_MAX} bytes");
         let issuer = table.required_if("issuer", &allowed, |text: &String| {

@@ -1,16 +1,11 @@
 //! The provider's public keys, and the loop that fetches them.
 
-use crate::config::{JWKS_ALLOWED, OidcConfig, Problem};
+use crate::config::{KeySet, OidcConfig, Problem};
 use crate::log_throttle::LogThrottle;
-use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::jwk::{Jwk, KeyAlgorithm, PublicKeyUse};
-use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, Validation};
 use ordo_server::oidc::ProviderClient;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::Reason;
-use serde::de::IgnoredAny;
-use serde_json::Value;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -22,8 +17,6 @@ const RETRY_AFTER: Duration = Duration::from_secs(10);
 const FETCH_EVERY: Duration = Duration::from_secs(5 * 60);
 /// Time that a call with an unknown key waits for the next fetch. After that its client retries.
 const FETCHED_WITHIN: Duration = Duration::from_secs(1);
-/// Keys that are used. A token that names none is tried with all of them.
-const KEYS_MAX: usize = 100;
 
 /// The keys that were last fetched. They stay in use while the provider is unreachable.
 pub(super) struct Keys {
@@ -44,39 +37,15 @@ struct Fetched {
     error: Option<String>,
 }
 
-/// Public keys for signatures.
-#[derive(Default)]
-pub(super) struct KeySet(Vec<(Jwk, DecodingKey)>);
-
-/// What a set of keys says about a signature.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
-    Valid,
-    Invalid,
-    /// A newer key may have made it.
-    UnknownKey,
-}
-
 impl Keys {
     pub(super) fn new(config: &OidcConfig) -> Result<Self, Problem> {
         let mut fetched = Fetched::default();
         let source = match &config.jwks_file {
             Some(path) => {
-                let unusable = |why| {
-                    Problem::new(
-                        "access.oidc.jwks_file",
-                        format!("unusable: {why}"),
-                        JWKS_ALLOWED,
-                    )
-                };
-                fetched.keys = Arc::new(KeySet::read(path).map_err(unusable)?);
+                fetched.keys = Arc::new(OidcConfig::read_keys(path)?);
                 Source::File(path.clone())
             }
-            None => Source::Provider(ProviderClient::new(
-                "access.oidc",
-                &config.issuer,
-                config.ca.as_deref(),
-            )?),
+            None => Source::Provider(config.provider()?),
         };
         Ok(Self {
             source,
@@ -147,68 +116,13 @@ impl Fetched {
             Ok(keys) if !had_failed && keys.jwks().eq(self.keys.jwks()) => {}
             Ok(keys) => {
                 tracing::info!(
-                    keys = keys.0.len(),
+                    keys = keys.jwks().count(),
                     "fetched the keys of the OpenID Connect provider"
                 );
                 self.keys = Arc::new(keys);
             }
             Err(error) => self.error = Some(error),
         }
-    }
-}
-
-impl KeySet {
-    fn read(path: &Path) -> Result<Self, String> {
-        let text = ordo_wire::text::read(path).map_err(|error| format!("{path:?}: {error}"))?;
-        Self::parse(text.as_bytes()).map_err(|why| format!("{path:?}: {why}"))
-    }
-
-    /// Leaves out the keys that are shared secrets, for encryption, or of an unknown type.
-    fn parse(json: &[u8]) -> Result<Self, String> {
-        let set: Value =
-            serde_json::from_slice(json).map_err(|error| format!("not JSON: {error}"))?;
-        let usable = |key: &Value| {
-            let jwk: Jwk = serde_json::from_value(key.clone()).ok()?;
-            let key = DecodingKey::from_jwk(&jwk).ok()?;
-            let signs = matches!(
-                jwk.common.public_key_use,
-                None | Some(PublicKeyUse::Signature)
-            );
-            (signs && key.family() != AlgorithmFamily::Hmac).then_some((jwk, key))
-        };
-        let listed = set["keys"].as_array().into_iter().flatten();
-        let keys: Vec<_> = listed.filter_map(usable).take(KEYS_MAX).collect();
-        match keys.is_empty() {
-            true => Err("its list `keys` has no public key for signatures".to_owned()),
-            false => Ok(Self(keys)),
-        }
-    }
-
-    fn jwks(&self) -> impl Iterator<Item = &Jwk> {
-        self.0.iter().map(|(jwk, _)| jwk)
-    }
-
-    /// Checks the signature of a token whose algorithm is allowed. Keys that the token itself carries are ignored.
-    pub(super) fn verify(&self, token: &[u8], header: &Header) -> Verdict {
-        // The claims are checked elsewhere, by the node's clock.
-        let mut signature_only = Validation::new(header.alg);
-        signature_only.required_spec_claims.clear();
-        (signature_only.validate_exp, signature_only.validate_aud) = (false, false);
-        let mut verdict = Verdict::UnknownKey;
-        for (jwk, key) in &self.0 {
-            let is_named = header.kid.is_some() && header.kid == jwk.common.key_id;
-            let fits = key.family() == header.alg.family()
-                && (jwk.common.key_algorithm).is_none_or(|it| it == KeyAlgorithm::from(header.alg));
-            if !(fits && (is_named || header.kid.is_none())) {
-                continue;
-            }
-            match jsonwebtoken::decode::<IgnoredAny>(token, key, &signature_only) {
-                Ok(_) => return Verdict::Valid,
-                Err(error) if !is_named && *error.kind() == ErrorKind::InvalidSignature => {}
-                Err(_) => verdict = Verdict::Invalid,
-            }
-        }
-        verdict
     }
 }
 
@@ -224,8 +138,14 @@ mod tests {
         fetched.update(parse(&format!(
             r#"{unusable}, {{"kty":"RSA","n":"AQAB","e":"AQAB"}}"#
         )));
-        assert_eq!((fetched.keys.0.len(), fetched.error.is_some()), (1, false));
+        assert_eq!(
+            (fetched.keys.jwks().count(), fetched.error.is_some()),
+            (1, false)
+        );
         fetched.update(parse(unusable));
-        assert_eq!((fetched.keys.0.len(), fetched.error.is_some()), (1, true));
+        assert_eq!(
+            (fetched.keys.jwks().count(), fetched.error.is_some()),
+            (1, true)
+        );
     }
 }

@@ -26,7 +26,7 @@ struct Key {
 
 impl Key {
     fn new(id: &'static str) -> Self {
-        let pair = rcgen::KeyPair::generate().unwrap();
+        let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let private = EncodingKey::from_ec_der(&pair.serialize_der());
         Self { id, private }
     }

@@ -1,0 +1,79 @@
+//! The public keys of an OpenID Connect provider, as a JSON Web Key Set.
+
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::jwk::{Jwk, KeyAlgorithm, PublicKeyUse};
+use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, Validation};
+use serde::de::IgnoredAny;
+use serde_json::Value;
+use std::path::Path;
+
+/// Keys that are used. A token that names none is tried with all of them.
+const KEYS_MAX: usize = 100;
+
+/// Public keys for signatures.
+#[derive(Default)]
+pub(crate) struct KeySet(Vec<(Jwk, DecodingKey)>);
+
+/// What a set of keys says about a signature.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Valid,
+    Invalid,
+    /// A newer key may have made it.
+    UnknownKey,
+}
+
+impl KeySet {
+    pub(crate) fn read(path: &Path) -> Result<Self, String> {
+        let text = ordo_wire::text::read(path).map_err(|error| format!("{path:?}: {error}"))?;
+        Self::parse(text.as_bytes()).map_err(|why| format!("{path:?}: {why}"))
+    }
+
+    /// Leaves out the keys that are shared secrets, for encryption, or of an unknown type.
+    pub(crate) fn parse(json: &[u8]) -> Result<Self, String> {
+        let set: Value =
+            serde_json::from_slice(json).map_err(|error| format!("not JSON: {error}"))?;
+        let usable = |key: &Value| {
+            let jwk: Jwk = serde_json::from_value(key.clone()).ok()?;
+            let key = DecodingKey::from_jwk(&jwk).ok()?;
+            let signs = matches!(
+                jwk.common.public_key_use,
+                None | Some(PublicKeyUse::Signature)
+            );
+            (signs && key.family() != AlgorithmFamily::Hmac).then_some((jwk, key))
+        };
+        let listed = set["keys"].as_array().into_iter().flatten();
+        let keys: Vec<_> = listed.filter_map(usable).take(KEYS_MAX).collect();
+        match keys.is_empty() {
+            true => Err("its list `keys` has no public key for signatures".to_owned()),
+            false => Ok(Self(keys)),
+        }
+    }
+
+    pub(crate) fn jwks(&self) -> impl Iterator<Item = &Jwk> {
+        self.0.iter().map(|(jwk, _)| jwk)
+    }
+
+    /// Checks the signature of a token whose algorithm is allowed. Keys that the token itself carries are ignored.
+    pub(crate) fn verify(&self, token: &[u8], header: &Header) -> Verdict {
+        // The claims are checked elsewhere, by the node's clock.
+        let mut signature_only = Validation::new(header.alg);
+        signature_only.required_spec_claims.clear();
+        (signature_only.validate_exp, signature_only.validate_aud) = (false, false);
+        let mut verdict = Verdict::UnknownKey;
+        for (jwk, key) in &self.0 {
+            let is_named = header.kid.is_some() && header.kid == jwk.common.key_id;
+            let fits = key.family() == header.alg.family()
+                && (jwk.common.key_algorithm).is_none_or(|it| it == KeyAlgorithm::from(header.alg));
+            if !(fits && (is_named || header.kid.is_none())) {
+                continue;
+            }
+            match jsonwebtoken::decode::<IgnoredAny>(token, key, &signature_only) {
+                Ok(_) => return Verdict::Valid,
+                Err(error) if !is_named && *error.kind() == ErrorKind::InvalidSignature => {}
+                Err(_) => verdict = Verdict::Invalid,
+            }
+        }
+        verdict
+    }
+}
