@@ -325,6 +325,7 @@ mod tests {
             cells: vec![text(), text()],
         }];
         let preview = Preview {
+            needs_key_decision: false,
             title: text(),
             verb: text(),
             danger: true,
