@@ -217,7 +217,7 @@ async function pages(session, problems, options) {
   // Exports are not pages, and have no limit.
   options = { ...options, samples: 1 };
   await get("/interfaces.csv", last, 0);
-  await get("/dead-letters.csv", flooded, 0);
+  await get(`/dead-letters.csv?group=${spread.id}`, last, 0);
   await get("/audit.csv", last, 0);
 }
 

@@ -178,8 +178,14 @@ pub(super) async fn show(visitor: Visitor, uri: Uri) -> Response {
 async fn load(visitor: &Visitor, uri: &Uri) -> Result<Page, Failure> {
     let (filter, Position { cursor }): (Filter, _) = (parse_query(uri)?, parse_query(uri)?);
     let (admin, selection) = (masked(visitor), filter.selection()?);
+    // A period that cuts through groups is counted from the disk, where one call takes all the time that a page has.
+    let counting_calls = if filter.within.is_empty() {
+        CALLS_MAX
+    } else {
+        1
+    };
     let (summary, list) = tokio::try_join!(
-        selection.summarize(&admin, CALLS_MAX),
+        selection.summarize(&admin, counting_calls),
         selection.page(&admin, &cursor, PAGE_ROWS, CALLS_MAX),
     )?;
     let may_operate = |interface: &str| visitor.may(Role::Operator, interface);

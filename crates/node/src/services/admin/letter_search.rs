@@ -158,13 +158,23 @@ impl LetterFilter {
         self.stage.is_some() || self.destination.is_some() || self.cause.is_some()
     }
 
-    /// True if either all dead letters of a group fit it, or none.
+    /// True if either all dead letters of a group fit it, or none, apart from their times.
     pub(super) fn selects_whole_groups(&self) -> bool {
-        self.failed_from_ms == 0
-            && self.failed_before_ms.is_none()
-            && self.key.is_none()
-            && self.reason.is_empty()
-            && self.through.is_none()
+        self.key.is_none() && self.reason.is_empty() && self.through.is_none()
+    }
+
+    pub(super) const fn has_times(&self) -> bool {
+        self.failed_from_ms > 0 || self.failed_before_ms.is_some()
+    }
+
+    /// True if all dead letters of a group failed within its times, false if none did, and `None` if their rows must tell.
+    pub(super) fn spans_group(&self, group: &LetterGroup) -> Option<bool> {
+        let times = self.failed_from_ms..self.failed_before_ms.unwrap_or(u64::MAX);
+        let (first, last) = (group.first_failed_at.0, group.last_failed_at.0);
+        if times.contains(&first) && times.contains(&last) {
+            return Some(true);
+        }
+        (last < times.start || first >= times.end).then_some(false)
     }
 
     /// True if a group has the stage, destination and cause that the filter names.

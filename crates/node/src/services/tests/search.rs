@@ -167,6 +167,15 @@ async fn dead_letters_are_counted_alike_from_groups_and_from_rows_and_listed_in_
         ..any()
     });
     assert_eq!(from_rows.await.unwrap(), all);
+    let during = |failed_from_ms, failed_before_ms| v1::DeadLetterFilter {
+        failed_from_ms,
+        failed_before_ms,
+        ..any()
+    };
+    assert_eq!(summary(during(1, u64::MAX)).await.unwrap(), all);
+    for outside in [during(1, 2), during(u64::MAX - 1, 0)] {
+        assert_eq!(summary(outside).await.unwrap().interfaces, []);
+    }
     let group = all.groups[0].id.clone();
     let one = summary(v1::DeadLetterFilter { group, ..any() })
         .await

@@ -138,14 +138,20 @@ fn from_groups(
     }
     let all = interface.dead_letter_groups();
     let has_more = filter.group().is_none() && all.len() > LETTER_GROUPS_LISTED;
-    if has_more && filter.has_place_or_cause() {
+    if has_more && (filter.has_place_or_cause() || filter.has_times()) {
         return None;
     }
     let mut groups: Vec<_> = match filter.group() {
         Some(id) => interface.dead_letter_group(id).into_iter().collect(),
         None => all.take(LETTER_GROUPS_LISTED).collect(),
     };
-    groups.retain(|group| filter.fits_group(group));
+    groups.retain(|group| filter.fits_group(group) && filter.spans_group(group) != Some(false));
+    if groups
+        .iter()
+        .any(|group| filter.spans_group(group).is_none())
+    {
+        return None;
+    }
     let mut total = v1::InterfaceDeadLetters {
         interface: interface.name.to_string(),
         ..Default::default()
