@@ -55,7 +55,9 @@ fn is_secure(url: &Url) -> bool {
     !has_user && (url.scheme() == "https" || (url.scheme() == "http" && is_loopback(url)))
 }
 
-fn is_loopback(url: &Url) -> bool {
+/// Returns true if the URL's host is this machine.
+#[must_use]
+pub fn is_loopback(url: &Url) -> bool {
     match url.host() {
         Some(Host::Domain(name)) => name == "localhost",
         Some(Host::Ipv4(ip)) => ip.is_loopback(),

@@ -11,6 +11,7 @@ use std::time::Duration;
 use ordo_client::{Cluster, ConnectError, Credentials};
 pub use ordo_server::config::ConfigErrors;
 use ordo_server::config::{Layer, Problem};
+use ordo_server::oidc::is_loopback;
 use ordo_tls::{Mode, Settings};
 pub use url::Url;
 
@@ -201,16 +202,6 @@ impl Config {
             url.parse()
                 .expect("an address without a scope is a valid host")
         })
-    }
-}
-
-/// Returns true if the URL's host is this machine.
-pub(crate) fn is_loopback(url: &Url) -> bool {
-    match url.host() {
-        Some(url::Host::Domain(name)) => name == "localhost",
-        Some(url::Host::Ipv4(ip)) => ip.is_loopback(),
-        Some(url::Host::Ipv6(ip)) => ip.is_loopback(),
-        None => false,
     }
 }
 
