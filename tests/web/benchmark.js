@@ -6,6 +6,7 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -221,6 +222,23 @@ async function pages(session, problems, options) {
   await get("/audit.csv", last, 0);
 }
 
+/**
+ * Waits until the nodes use little CPU time. After a change each samples its tables for some seconds, and here all three
+ * do that on the cores that the leader needs.
+ */
+function idle(cluster) {
+  const ticksOf = (node) => {
+    const fields = readFileSync(`/proc/${node.process.pid}/stat`, "utf8").split(" ");
+    return Number(fields[13]) + Number(fields[14]);
+  };
+  const ticks = () => cluster.nodes.reduce((sum, node) => sum + ticksOf(node), 0);
+  return until("idle nodes", async () => {
+    const before = ticks();
+    await sleep(100);
+    return ticks() - before <= 3;
+  });
+}
+
 async function largeCluster(cluster) {
   await cluster.form();
   await apply(cluster);
@@ -231,7 +249,10 @@ async function largeCluster(cluster) {
 
   // The leader keeps its survey of the interfaces for two seconds, or until an operator changes something.
   let window = 200_000;
-  const prepare = () => api.post("interface/update", { interface: nameOf(50), settings: { window: ++window } });
+  async function prepare() {
+    await idle(cluster);
+    await api.post("interface/update", { interface: nameOf(50), settings: { window: ++window } });
+  }
   const uncached = { samples: SAMPLES, prepare };
   if (parts.includes("status")) {
     const { totals } = await measure("ordo status", 200, () => cluster.json("status"), uncached);
