@@ -1,0 +1,250 @@
+package io.ordo.junit;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.net.URI;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Comparator;
+import java.util.List;
+import java.util.concurrent.TimeUnit;
+import java.util.regex.Matcher;
+import java.util.regex.Pattern;
+import java.util.stream.Stream;
+
+/**
+ * A running {@code ordo dev}: one node on free loopback ports, with its data in a temporary
+ * directory. Closing it, or the end of the JVM, stops the node and deletes the data.
+ */
+public final class OrdoServer implements AutoCloseable {
+  private static final Duration WAIT_MAX = Duration.ofMinutes(3);
+  private static final String FREE_PORT = "127.0.0.1:0";
+  private static final int LOG_CHARS_MAX = 4096;
+
+  private static OrdoServer shared;
+
+  private final Path program;
+  private final Path directory;
+  private final Thread exitHook = new Thread(this::close, "ordo-dev-exit");
+  private volatile Process process;
+  private volatile String announcement = "";
+  private volatile boolean closed;
+
+  private OrdoServer(Path program) {
+    this.program = program;
+    try {
+      directory = Files.createTempDirectory("ordo-junit-");
+    } catch (IOException e) {
+      throw new UncheckedIOException("cannot create a directory for `ordo dev`", e);
+    }
+  }
+
+  /** Starts a server with the program of {@link #findProgram}, and waits until it is ready. */
+  public static OrdoServer start() {
+    return start(findProgram());
+  }
+
+  /** Starts a server with the given {@code ordo} program, and waits until it is ready. */
+  public static OrdoServer start(Path program) {
+    OrdoServer server = new OrdoServer(Programs.executable("program", program.toString()));
+    Runtime.getRuntime().addShutdownHook(server.exitHook);
+    try {
+      server.launch(FREE_PORT);
+    } catch (RuntimeException e) {
+      server.close();
+      throw e;
+    }
+    return server;
+  }
+
+  /** Returns the server that all tests of this JVM share, and starts it on first use. */
+  public static synchronized OrdoServer shared() {
+    if (shared == null || shared.closed) {
+      shared = start();
+    }
+    return shared;
+  }
+
+  /**
+   * Returns the {@code ordo} program named by the system property {@code ordo.program}, or else by
+   * the variable {@code ORDO_PROGRAM} or {@code ORDO_TEST_PROGRAM}, or else the one on the PATH.
+   *
+   * @throws IllegalStateException if there is none
+   */
+  public static Path findProgram() {
+    return Programs.find(System.getProperty(Programs.PROPERTY), System.getenv());
+  }
+
+  /** Returns the address for clients, as {@code host:port}. */
+  public String address() {
+    return announced("cluster");
+  }
+
+  /** Returns the address for health checks and metrics, as {@code host:port}. */
+  public String httpAddress() {
+    return announced("http");
+  }
+
+  /** Returns the URL of the console and the HTTP API. */
+  public URI consoleUrl() {
+    return URI.create(announced("url"));
+  }
+
+  /** Returns the {@code ordo} program that this server runs. */
+  public Path program() {
+    return program;
+  }
+
+  /**
+   * Runs an {@code ordo} command against this server, such as {@code run("interface", "create",
+   * "orders")}, and returns its standard output.
+   *
+   * @throws IllegalStateException if the command fails, or does not end within three minutes
+   */
+  public String run(String... arguments) {
+    requireOpen();
+    List<String> all = new ArrayList<>(List.of("--cluster", address()));
+    all.addAll(List.of(arguments));
+    String shown = "`ordo " + String.join(" ", arguments) + "`";
+    try {
+      Path out = Files.createTempFile(directory, "command", ".out");
+      Path err = Files.createTempFile(directory, "command", ".err");
+      Process command = spawn(all, out, err);
+      try {
+        if (!waitFor(command, WAIT_MAX)) {
+          throw failure(shown + " did not end within " + WAIT_MAX.toSeconds() + " s", err);
+        }
+        if (command.exitValue() != 0) {
+          throw failure(shown + " exited with status " + command.exitValue(), err);
+        }
+        return read(out);
+      } finally {
+        stop(command);
+        Files.deleteIfExists(out);
+        Files.deleteIfExists(err);
+      }
+    } catch (IOException e) {
+      throw new UncheckedIOException("cannot run " + shown, e);
+    }
+  }
+
+  /** Kills the node, as a crash would. {@link #restart} starts it again. */
+  public void kill() {
+    Process running = process;
+    if (running != null) {
+      stop(running);
+    }
+  }
+
+  /** Kills the node if it is running, and starts it with the same data and {@link #address}. */
+  public synchronized void restart() {
+    requireOpen();
+    kill();
+    launch(address());
+  }
+
+  /** Stops the node and deletes its data. Closing it again has no effect. */
+  @Override
+  public void close() {
+    closed = true;
+    kill();
+    synchronized (this) {
+      kill();
+      deleteDirectory();
+    }
+    try {
+      Runtime.getRuntime().removeShutdownHook(exitHook);
+    } catch (IllegalStateException ignored) {
+      // The JVM is already exiting.
+    }
+  }
+
+  private void launch(String listen) {
+    Path out = directory.resolve("dev.out");
+    Path log = directory.resolve("dev.log");
+    List<String> arguments = new ArrayList<>(List.of("dev", "-o", "json", "--listen", listen));
+    arguments.addAll(List.of("--http", FREE_PORT, "--web", FREE_PORT));
+    arguments.addAll(List.of("--dir", directory.resolve("data").toString()));
+    try {
+      process = spawn(arguments, out, log);
+      long begin = System.nanoTime();
+      while (!read(out).stripTrailing().endsWith("}")) {
+        if (waitFor(process, Duration.ofMillis(10))) {
+          throw failure("`ordo dev` exited with status " + process.exitValue(), log);
+        }
+        if (System.nanoTime() - begin > WAIT_MAX.toNanos()) {
+          throw failure("`ordo dev` was not ready within " + WAIT_MAX.toSeconds() + " s", log);
+        }
+      }
+      announcement = read(out);
+    } catch (IOException e) {
+      throw new UncheckedIOException("cannot start " + program, e);
+    }
+  }
+
+  private Process spawn(List<String> arguments, Path out, Path err) throws IOException {
+    List<String> command = new ArrayList<>(List.of(program.toString()));
+    command.addAll(arguments);
+    ProcessBuilder builder = new ProcessBuilder(command);
+    // The developer's addresses and credentials are meant for another cluster.
+    builder.environment().keySet().removeIf(n -> n.startsWith("ORDO_") && !n.equals("ORDO_LOG"));
+    Process started = builder.redirectOutput(out.toFile()).redirectError(err.toFile()).start();
+    started.getOutputStream().close();
+    return started;
+  }
+
+  // Addresses need no JSON escapes, and a JSON library would end up on the user's class path.
+  private String announced(String field) {
+    Matcher value = Pattern.compile("\"" + field + "\":\\s*\"([^\"]+)\"").matcher(announcement);
+    if (!value.find()) {
+      throw new IllegalStateException("`ordo dev` did not print the field " + field);
+    }
+    return value.group(1);
+  }
+
+  private void requireOpen() {
+    if (closed) {
+      throw new IllegalStateException("the server is closed");
+    }
+  }
+
+  private void deleteDirectory() {
+    if (!Files.exists(directory)) {
+      return;
+    }
+    try (Stream<Path> paths = Files.walk(directory)) {
+      for (Path path : paths.sorted(Comparator.reverseOrder()).toList()) {
+        Files.deleteIfExists(path);
+      }
+    } catch (IOException e) {
+      throw new UncheckedIOException("cannot delete " + directory, e);
+    }
+  }
+
+  private static void stop(Process process) {
+    process.destroyForcibly().onExit().join();
+  }
+
+  private static boolean waitFor(Process process, Duration limit) {
+    try {
+      return process.waitFor(limit.toMillis(), TimeUnit.MILLISECONDS);
+    } catch (InterruptedException e) {
+      Thread.currentThread().interrupt();
+      throw new IllegalStateException("interrupted while waiting for `ordo`", e);
+    }
+  }
+
+  private static IllegalStateException failure(String what, Path log) throws IOException {
+    String text = read(log).strip();
+    return new IllegalStateException(
+        what + ": " + text.substring(Math.max(0, text.length() - LOG_CHARS_MAX)));
+  }
+
+  private static String read(Path file) throws IOException {
+    return new String(Files.readAllBytes(file), UTF_8);
+  }
+}
