@@ -19,6 +19,8 @@
   <modules>
     <module>protocol</module>
     <module>client</module>
+    <module>junit</module>
+    <module>hapi-tests</module>
   </modules>
 
   <properties>
