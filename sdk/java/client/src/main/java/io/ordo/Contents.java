@@ -1,0 +1,30 @@
+package io.ordo;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import java.util.Map;
+import java.util.Optional;
+
+/** The payload, key and headers of a message that a handler gets. */
+public sealed interface Contents permits Assignment, Delivery {
+  /** Returns a copy of the payload. */
+  byte[] payload();
+
+  /** Returns the payload's length in bytes. */
+  int payloadSize();
+
+  /** Returns the payload decoded as UTF-8, with malformed bytes replaced. */
+  default String text() { return new String(payload(), UTF_8); }
+
+  /** Returns the key, which is empty if the message has none. */
+  byte[] key();
+
+  /** Returns the key decoded as UTF-8. */
+  default String keyText() { return new String(key(), UTF_8); }
+
+  /** Returns the headers in their order, unmodifiable. */
+  Map<String, String> headers();
+
+  /** Returns one header's value. */
+  default Optional<String> header(String name) { return Optional.ofNullable(headers().get(name)); }
+}

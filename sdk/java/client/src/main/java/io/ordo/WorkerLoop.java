@@ -1,0 +1,304 @@
+package io.ordo;
+
+
+import io.grpc.Status;
+import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Iterator;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionStage;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
+import ordo.v1.Work.WorkAssignment;
+import ordo.v1.Work.WorkExtend;
+import ordo.v1.Work.WorkHello;
+import ordo.v1.Work.WorkReport;
+import ordo.v1.Work.WorkRequest;
+import ordo.v1.Work.WorkResponse;
+import ordo.v1.Work.WorkResult;
+import ordo.v1.WorkServiceGrpc;
+
+/** Moves assignments and reports between a worker's handlers and its stream, and extends the leases. */
+final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
+  private static final long HEARTBEAT_EVERY = TimeUnit.SECONDS.toNanos(2);
+  private static final long POSTPONE = TimeUnit.MILLISECONDS.toNanos(50);
+  private static final long EXTEND_EVERY_MIN = TimeUnit.MILLISECONDS.toNanos(10);
+
+  final Pool handlers;
+
+  private final Pool cancellations = new Pool("ordo-worker-cancel", 4);
+  private final Map<String, AsyncStageHandler> stages;
+  private final WorkHello hello;
+  private final long extendMax;
+  private final long drainTimeout;
+  private final boolean sendExceptionText;
+  private final Reports reports = new Reports();
+  private final Set<Job> running = new LinkedHashSet<>();
+  private final Set<Job> toExtend = new LinkedHashSet<>();
+  private final AtomicBoolean closeCalled = new AtomicBoolean();
+  private final Log failures = new Log();
+  private final Log unknownStages = new Log();
+  private long nextLeaseCheck = System.nanoTime();
+  private boolean draining;
+  private boolean resumeScheduled;
+
+  // The state of the current stream.
+  private boolean helloSent;
+  private long heartbeat;
+  private long nextHeartbeat;
+  private long heardAt;
+
+  /** The heartbeat sent with the drain, or 0. After its echo no assignment is on its way. */
+  private long drainHeartbeat;
+
+  private boolean drainConfirmed;
+
+  WorkerLoop(Cluster cluster, Worker.Builder settings) {
+    super(cluster, WorkServiceGrpc.getWorkMethod(), "ordo-worker", Duration.ofSeconds(6), Duration.ofNanos(300_000));
+    handlers = new Pool("ordo-worker", settings.concurrency);
+    stages = Map.copyOf(settings.stages);
+    extendMax = settings.extendMax;
+    drainTimeout = settings.drainTimeout;
+    sendExceptionText = settings.sendExceptionText;
+    hello = WorkHello.newBuilder().setWorkerId(Wire.bytes(UUID.randomUUID())).setName(settings.name).addAllStages(settings.stages.keySet()).setInterfacePrefix(settings.interfacePrefix).setCredits(settings.concurrency)
+        // Work is spread evenly among workers, unless the concurrency suggests that it takes microseconds.
+        .setBatch(settings.concurrency >= 1024 ? 32 : 1).build();
+  }
+
+  /** Starts the drain, and returns false if the worker has ended or was draining. Any thread may call this. */
+  boolean drain() {
+    if (!closeCalled.compareAndSet(false, true)) {
+      return false;
+    }
+    post(() -> {
+      draining = true;
+      after(drainTimeout, this::endDrain);
+    });
+    return true;
+  }
+
+  private void endDrain() {
+    if (!running.isEmpty()) {
+      Log.LOGGER.log(Level.WARNING, "interrupting " + running.size() + " handlers that did not finish within the drain timeout");
+    }
+    stop(reports.size() == 0 ? null : new OutcomeUnknownException(Refusal.local(Status.Code.DEADLINE_EXCEEDED, "the worker closed while " + reports.size() + " reports had no result")));
+  }
+
+  @Override
+  void tick(long now) {
+    if (!running.isEmpty()) {
+      if (now - nextLeaseCheck >= 0) {
+        checkLeases(now);
+      }
+      wakeAt(nextLeaseCheck);
+    }
+    if (draining && running.isEmpty() && reports.size() == 0 && (drainConfirmed || !isOpen())) {
+      stop(null);
+    }
+  }
+
+  /** Extends the leases that are due or nearly so, which keeps these passes rare. */
+  private void checkLeases(long now) {
+    nextLeaseCheck = now + HEARTBEAT_EVERY;
+    for (Job job : running) {
+      if (extendMax == 0) {
+        return;
+      }
+      if (now - job.since >= extendMax) {
+        if (job.signal.abort()) {
+          String reason = "the handler was interrupted after " + TimeUnit.NANOSECONDS.toMillis(extendMax) + " ms";
+          failures.warn(job.assignment + ": " + reason);
+          job.report(Outcome.retry(reason));
+        }
+        continue;
+      }
+      if (job.extendAt - now <= job.extendEvery / 4) {
+        toExtend.add(job);
+        job.extendAt = now + job.extendEvery;
+      }
+      checkLeasesBy(job.extendAt);
+    }
+  }
+
+  private void checkLeasesBy(long at) {
+    if (at - nextLeaseCheck < 0) {
+      nextLeaseCheck = at;
+    }
+  }
+
+  @Override
+  boolean wantsStream() { return true; }
+
+  @Override
+  void streamOpened(long now) {
+    helloSent = false;
+    heardAt = now;
+    drainHeartbeat = 0;
+    // Thousands of workers find a new leader at once, and must not stay in step.
+    nextHeartbeat = now + ThreadLocalRandom.current().nextLong(HEARTBEAT_EVERY);
+  }
+
+  @Override
+  WorkRequest nextFrame(long now) {
+    if (!helloSent) {
+      helloSent = true;
+      WorkHello.Builder first = hello.toBuilder().setCredits(draining ? 0 : hello.getCredits());
+      running.forEach(job -> first.addHolds(job.name()));
+      reports.addHolds(first);
+      return WorkRequest.newBuilder().setHello(first).build();
+    }
+    boolean sendsDrain = draining && drainHeartbeat == 0;
+    boolean sendsHeartbeat = sendsDrain || now - nextHeartbeat >= 0;
+    if (!sendsHeartbeat && !reports.hasUnsent() && toExtend.isEmpty()) {
+      return null;
+    }
+    WorkRequest.Builder frame = WorkRequest.newBuilder().setDrain(sendsDrain);
+    if (sendsHeartbeat) {
+      frame.setHeartbeat(++heartbeat);
+      nextHeartbeat = now + HEARTBEAT_EVERY;
+    }
+    if (sendsDrain) {
+      drainHeartbeat = heartbeat;
+    }
+    reports.fill(frame);
+    for (Iterator<Job> jobs = toExtend.iterator(); jobs.hasNext() && frame.getExtendsCount() < Wire.FRAME_PARTS_MAX; jobs.remove()) {
+      frame.addExtends(jobs.next().name());
+    }
+    return frame.build();
+  }
+
+  @Override
+  void received(WorkResponse frame, long now) throws Refusal {
+    heardAt = now;
+    drainConfirmed |= drainHeartbeat != 0 && frame.getHeartbeat() >= drainHeartbeat;
+    if (frame.getWelcome().getUnknownStagesCount() > 0) {
+      unknownStages.warn("no interface has these stages yet: " + frame.getWelcome().getUnknownStagesList());
+    }
+    for (WorkResult result : frame.getResultsList()) {
+      reports.onResult(result);
+    }
+    if (reports.hasPostponed() && !resumeScheduled) {
+      resumeScheduled = true;
+      after(POSTPONE, () -> {
+        resumeScheduled = false;
+        reports.resumePostponed();
+      });
+    }
+    List<Job> jobs = new ArrayList<>(frame.getAssignmentsCount());
+    for (WorkAssignment assignment : frame.getAssignmentsList()) {
+      if (!stages.containsKey(assignment.getStage())) {
+        unknownStages.warn("ignoring an assignment for the stage " + assignment.getStage() + ", which this worker does not have");
+        continue;
+      }
+      Job job = new Job(assignment, now);
+      running.add(job);
+      checkLeasesBy(job.extendAt);
+      jobs.add(job);
+    }
+    handlers.executeAll(jobs);
+  }
+
+  @Override
+  long silentNanos(long now) { return now - heardAt; }
+
+  @Override
+  void streamEnded(long now) {
+    drainConfirmed = false;
+    reports.streamEnded();
+  }
+
+  @Override
+  void refusedForGood(Refusal refusal) {
+    Log.LOGGER.log(Level.ERROR, "the worker for " + hello.getStagesList() + " has stopped: " + refusal.getMessage());
+    stop(refusal.unexecuted());
+  }
+
+  @Override
+  void cleanUp(Refusal why) {
+    closeCalled.set(true);
+    running.forEach(job -> job.signal.abort());
+    handlers.shutdown();
+    cancellations.shutdown();
+  }
+
+  /** One assignment until it has a report. */
+  private final class Job implements Runnable {
+    final WorkAssignment wire;
+    final Assignment assignment;
+    final AbortSignal signal = new AbortSignal(cancellations);
+    final long extendEvery;
+    long since;
+    long extendAt;
+
+    Job(WorkAssignment wire, long now) {
+      this.wire = wire;
+      assignment = new Assignment(wire, () -> post(this::extend));
+      extendEvery = Math.max(Math.min(assignment.lease().toNanos() / 3, extendMax), EXTEND_EVERY_MIN);
+      since = now;
+      extendAt = now + extendEvery;
+    }
+
+    WorkExtend name() {
+      return WorkExtend.newBuilder().setInterfaceId(wire.getInterfaceId()).setSequence(wire.getSequence()).setStage(wire.getStage()).setTurn(wire.getTurn()).build();
+    }
+
+    private void extend() {
+      if (running.contains(this)) {
+        since = System.nanoTime();
+        toExtend.add(this);
+      }
+    }
+
+    @Override
+    public void run() {
+      if (!signal.enter()) {
+        return;
+      }
+      try {
+        CompletionStage<Outcome> result = stages.get(wire.getStage()).handle(assignment);
+        if (result == null) {
+          finished(null, null);
+          return;
+        }
+        var unused = result.whenComplete(this::finished);
+        if (result instanceof CompletableFuture<Outcome> future) {
+          signal.onAbort(() -> future.cancel(true));
+        }
+      } catch (Throwable e) {
+        finished(null, e);
+      } finally {
+        signal.leave();
+      }
+    }
+
+    private void finished(Outcome outcome, Throwable thrown) {
+      if (!signal.finish()) {
+        return;
+      }
+      if (thrown != null) {
+        report(Outcome.retry(failures.handlerFailed(assignment.toString(), thrown, sendExceptionText)));
+      } else if (outcome == null) {
+        failures.warn(assignment + ": the handler returned null instead of an Outcome");
+        report(Outcome.retry("the handler returned null instead of an Outcome"));
+      } else {
+        report(outcome);
+      }
+    }
+
+    void report(Outcome outcome) {
+      WorkReport report = Reports.of(wire, outcome);
+      post(() -> {
+        running.remove(this);
+        toExtend.remove(this);
+        reports.add(report);
+      });
+    }
+  }
+}
