@@ -1,0 +1,306 @@
+//! Workers and consumers whose handlers ask the suite what to do.
+
+use super::{Break, Running, unsent};
+use crate::protocol::{
+    self, Changes, Contents, Error, Event, Item, Named, Reply, Skip, Work, WorkerSettings,
+};
+use ordo_client::{
+    Answer, Assignment, Cluster, ConsumeError, Content, Delivery, Header, Outcome, Position,
+    SubscribeTo, Subscription, proto,
+};
+use prost::Message as _;
+use serde::Serialize;
+use std::collections::HashMap;
+use std::io::Write as _;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::spawn_local;
+
+pub fn write(line: &impl Serialize) {
+    let line = protocol::format(line);
+    // It fails only if the suite has gone, and then the input ends, too.
+    let _ = std::io::stdout().write_all(line.as_bytes());
+}
+
+pub fn emit(name: &str, event: Event) {
+    let name = name.to_owned();
+    write(&Named { name, event });
+}
+
+type Waiting = HashMap<u64, oneshot::Sender<protocol::Outcome>>;
+
+/// The handler calls of the process. Clones share them.
+#[derive(Clone, Default)]
+pub struct Handlers {
+    pub broken: Option<Break>,
+    numbers: Arc<AtomicU64>,
+    waiting: Arc<Mutex<Waiting>>,
+}
+
+/// Reports a call as aborted if its future is dropped.
+struct AbortReport<'a> {
+    name: &'a str,
+    call: u64,
+}
+
+impl Drop for AbortReport<'_> {
+    fn drop(&mut self) {
+        emit(self.name, Event::Aborted { call: self.call });
+    }
+}
+
+impl Handlers {
+    pub fn new(broken: Option<Break>) -> Self {
+        Self {
+            broken,
+            ..Self::default()
+        }
+    }
+
+    pub fn end_call(&self, call: u64, outcome: protocol::Outcome) {
+        if let Some(sender) = self.waiting().remove(&call) {
+            // The call may have been aborted.
+            let _ = sender.send(outcome);
+        }
+    }
+
+    /// Starts a worker, and returns the future that drains it.
+    pub fn worker(
+        &self,
+        name: &str,
+        cluster: &Cluster,
+        settings: WorkerSettings,
+    ) -> Result<Running, Error> {
+        let extra = u32::from(self.breaks(Break::ExtraCredits));
+        let builder = cluster
+            .worker()
+            .name(name)
+            .interface_prefix(settings.prefix);
+        let mut builder = builder.concurrency(settings.concurrency + extra);
+        if self.breaks(Break::NoExtension) {
+            builder = builder.extend_max(Duration::ZERO);
+        }
+        for stage in settings.stages {
+            let (handlers, name) = (self.clone(), name.to_owned());
+            builder = builder.stage(stage, move |assignment| {
+                let (handlers, name) = (handlers.clone(), name.clone());
+                async move { handlers.work(&name, &assignment, settings.items).await }
+            });
+        }
+        let mut worker = builder.start().map_err(unsent)?;
+        let (drainer, name) = (worker.drainer(), name.to_owned());
+        let task = spawn_local(async move {
+            if let Err(cause) = worker.ended().await {
+                let error = cause.into();
+                emit(&name, Event::Failed { error });
+            }
+            worker.ended().await
+        });
+        let drains = !self.breaks(Break::NoDrain);
+        Ok(Box::pin(async move {
+            if drains {
+                drainer.drain();
+                task.await.map_err(unsent)??;
+            } else {
+                task.abort();
+            }
+            Ok(Reply::default())
+        }))
+    }
+
+    /// Starts a consumer, and returns the future that closes it.
+    pub fn consumer(
+        &self,
+        name: &str,
+        cluster: &Cluster,
+        subscriptions: Vec<protocol::Subscription>,
+    ) -> Result<Running, Error> {
+        let consumer = cluster.consumer().name(name).start().map_err(unsent)?;
+        for wanted in subscriptions {
+            let mut to = SubscribeTo::interface(wanted.interface).destination(wanted.destination);
+            if let Some(stored) = wanted.position
+                && !self.breaks(Break::IgnorePosition)
+            {
+                to = to.position(Position {
+                    interface_id: stored.interface_id,
+                    incarnation: stored.incarnation,
+                    sequence: stored.sequence,
+                });
+            }
+            let (handlers, name) = (self.clone(), name.to_owned());
+            let subscription = consumer.subscribe(to);
+            spawn_local(async move {
+                if let Err(cause) = handlers.consume(&name, subscription).await {
+                    let error = cause.into();
+                    emit(&name, Event::Failed { error });
+                }
+            });
+        }
+        Ok(Box::pin(async move {
+            consumer.close().await;
+            Ok(Reply::default())
+        }))
+    }
+
+    async fn consume(&self, name: &str, mut from: Subscription) -> Result<(), ConsumeError> {
+        if !self.breaks(Break::IgnoreGrant) {
+            return from.run(async |it| self.deliver(name, it).await).await;
+        }
+        let (queue, mut queued) = mpsc::unbounded_channel();
+        let fetching = async move {
+            while let Some(delivery) = from.next().await {
+                let _ = queue.send(delivery?);
+            }
+            Ok(())
+        };
+        let handling = async {
+            while let Some(delivery) = queued.recv().await {
+                let _ = delivery.answer(self.deliver(name, &delivery).await);
+            }
+        };
+        tokio::join!(fetching, handling).0
+    }
+
+    async fn work(&self, name: &str, assignment: &Assignment, has_items: bool) -> Outcome {
+        use protocol::Outcome as Wanted;
+        let event = |call| Event::Work(describe_work(call, assignment, has_items));
+        match self.ask(name, event).await {
+            Wanted::Complete(changes) => complete(changes),
+            Wanted::Retry { reason, .. } => Outcome::retry(reason),
+            Wanted::Reject { reason } => Outcome::reject(reason),
+            Wanted::Filter { reason } => Outcome::filter(reason),
+            Wanted::Defer { after_ms, state } => {
+                Outcome::defer(Duration::from_millis(after_ms), state)
+            }
+            Wanted::Unavailable { after_ms, reason } => {
+                Outcome::unavailable(Duration::from_millis(after_ms), reason)
+            }
+            Wanted::Throw { reason } if self.breaks(Break::LeakException) => Outcome::retry(reason),
+            // Unlike `panic!`, this does not run the program's hook, which would print the text.
+            Wanted::Throw { reason } => std::panic::resume_unwind(Box::new(reason)),
+            Wanted::Ack => Outcome::reject("workers do not acknowledge"),
+        }
+    }
+
+    async fn deliver(&self, name: &str, delivery: &Delivery) -> Answer {
+        use protocol::Outcome as Wanted;
+        if self.breaks(Break::DropDelivery) && delivery.sequence() == 2 {
+            return Answer::Ack;
+        }
+        if self.breaks(Break::AckEarly) {
+            let _ = delivery.answer(Answer::Ack);
+        }
+        let event = |call| Event::Delivery(describe_delivery(call, delivery));
+        match self.ask(name, event).await {
+            Wanted::Ack => Answer::Ack,
+            Wanted::Retry { after_ms, reason } => {
+                Answer::retry(Duration::from_millis(after_ms.unwrap_or(0)), reason)
+            }
+            Wanted::Reject { reason } => Answer::reject(reason),
+            Wanted::Unavailable { after_ms, reason } => {
+                Answer::unavailable(Duration::from_millis(after_ms), reason)
+            }
+            // A consumer's handler in Rust has no exceptions, and maps its errors to answers itself.
+            Wanted::Throw { .. } => Answer::retry(Duration::ZERO, "the handler failed"),
+            _ => Answer::reject("consumers have no such answer"),
+        }
+    }
+
+    /// Writes the event of a new call, and waits for its outcome.
+    async fn ask(&self, name: &str, event: impl FnOnce(u64) -> Event) -> protocol::Outcome {
+        let call = self.numbers.fetch_add(1, Ordering::Relaxed);
+        let (sender, outcome) = oneshot::channel();
+        self.waiting().insert(call, sender);
+        emit(name, event(call));
+        let report = AbortReport { name, call };
+        let outcome = outcome.await.expect("`self` keeps the sender");
+        std::mem::forget(report);
+        outcome
+    }
+
+    fn breaks(&self, rule: Break) -> bool {
+        self.broken == Some(rule)
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn complete(changes: Changes) -> Outcome {
+    let payload = changes.payload;
+    let mut outcome = payload.map_or_else(Outcome::complete, Outcome::complete_with);
+    for (name, value) in changes.headers.into_iter().flatten() {
+        outcome = outcome.with_header(name, value);
+    }
+    outcome
+        .with_key(changes.key.unwrap_or_default())
+        .for_destinations(changes.destinations.unwrap_or_default())
+}
+
+fn describe_work(call: u64, assignment: &Assignment, has_items: bool) -> Work {
+    let payload = assignment.payload();
+    let order = has_items.then(|| proto::Order::decode(payload.clone()).unwrap_or_default());
+    let item = |item: proto::OrderItem| Item {
+        payload: text(&item.payload),
+        key: item.key,
+    };
+    let payload = if has_items { &[][..] } else { payload };
+    Work {
+        call,
+        interface: assignment.interface().to_owned(),
+        stage: assignment.stage().to_owned(),
+        sequence: assignment.sequence(),
+        message_id: assignment.message_id(),
+        turn: assignment.turn(),
+        attempts: assignment.attempts(),
+        idempotency_key: assignment.idempotency_key(),
+        contents: contents(payload, assignment.key(), assignment.headers()),
+        defer_state: text(assignment.defer_state()),
+        items: order.map(|order| order.items.into_iter().map(item).collect()),
+    }
+}
+
+fn describe_delivery(call: u64, delivery: &Delivery) -> protocol::Delivery {
+    let (contents, skip) = match delivery.content() {
+        Content::Message(it) => (contents(&it.payload, &it.key, &it.headers), None),
+        Content::Skip(marker) => {
+            let skip = Skip {
+                reason: marker.reason().as_str_name().to_owned(),
+                dead_letter: marker.dead_letter,
+            };
+            (Contents::default(), Some(skip))
+        }
+    };
+    let position = delivery.position();
+    protocol::Delivery {
+        call,
+        interface: delivery.interface().to_owned(),
+        destination: delivery.destination().to_owned(),
+        epoch: delivery.epoch(),
+        position: protocol::Position {
+            interface_id: position.interface_id,
+            incarnation: position.incarnation,
+            sequence: position.sequence,
+        },
+        message_id: delivery.message_id(),
+        attempts: delivery.attempts(),
+        contents,
+        skip,
+    }
+}
+
+fn contents(payload: &[u8], key: &[u8], headers: &[Header]) -> Contents {
+    let pair = |header: &Header| (header.name.clone(), header.value.clone());
+    Contents {
+        payload: text(payload),
+        key: text(key),
+        headers: headers.iter().map(pair).collect(),
+    }
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}

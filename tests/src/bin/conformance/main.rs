@@ -1,0 +1,74 @@
+//! The conformance suite for client libraries. `tests/conformance/README.md` describes its cases and the drivers'
+//! protocol.
+
+mod actors;
+mod bench;
+mod calls;
+mod case;
+mod cases;
+mod driver;
+mod process;
+mod protocol;
+mod site;
+mod suite;
+
+use anyhow::{Result, bail};
+use clap::Parser;
+use clap::builder::PossibleValuesParser;
+use driver::Break;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::LocalSet;
+
+/// Check a client library against real clusters.
+#[derive(Parser)]
+enum Command {
+    /// Run the cases against a driver.
+    Run {
+        /// Run only this case. Can be repeated.
+        #[arg(long, value_name = "CASE", value_parser = case_names())]
+        only: Vec<String>,
+        /// The driver's command line. Default: the Rust driver.
+        #[arg(last = true)]
+        driver: Vec<String>,
+    },
+    /// Act as the driver of the Rust client library.
+    Driver {
+        /// Break this rule on purpose.
+        #[arg(long = "break", value_name = "RULE")]
+        broken: Option<Break>,
+    },
+    /// Check that the suite fails for drivers that break a rule.
+    SelfTest,
+    /// Measure the throughput of drivers beside that of the Rust driver.
+    Bench(bench::Settings),
+}
+
+fn case_names() -> PossibleValuesParser {
+    PossibleValuesParser::new(cases::ALL.iter().map(|case| case.name))
+}
+
+async fn run(command: Command) -> Result<()> {
+    match command {
+        Command::Run { only, driver } if driver.is_empty() => {
+            suite::run(&only, driver::command_line(None)?).await
+        }
+        Command::Run { only, driver } => suite::run(&only, driver).await,
+        Command::Driver { broken } => driver::run(broken).await,
+        Command::SelfTest => suite::self_test().await,
+        Command::Bench(settings) => bench::run(settings).await,
+    }
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let command = Command::parse();
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut terminate = signal(SignalKind::terminate())?;
+    let tasks = LocalSet::new();
+    // Returning drops the nodes and drivers, which kills them.
+    tokio::select! {
+        result = tasks.run_until(run(command)) => result,
+        _ = interrupt.recv() => bail!("interrupted"),
+        _ = terminate.recv() => bail!("terminated"),
+    }
+}

@@ -1,0 +1,128 @@
+//! Schedules cases on clusters, and prints the results.
+
+use crate::case::{Case, Failure};
+use crate::cases::{self, Definition, Lane};
+use crate::driver::{self, Break};
+use crate::process::Driver;
+use crate::site::Site;
+use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
+use futures_util::future::join_all;
+use std::rc::Rc;
+use std::time::Instant;
+
+/// A case for one driver.
+struct Job {
+    case: &'static Definition,
+    /// Unique among the jobs.
+    name: String,
+    driver: Rc<Driver>,
+    command_line: Rc<[String]>,
+    /// The check that must fail. Without it, none may.
+    expected: Option<&'static str>,
+}
+
+/// Runs the cases in `only`, or all if it is empty.
+pub async fn run(only: &[String], command_line: Vec<String>) -> Result<()> {
+    let command_line: Rc<[String]> = command_line.into();
+    let driver = Driver::start(&command_line)?;
+    let is_selected = |case: &&Definition| only.is_empty() || only.iter().any(|it| it == case.name);
+    let jobs = cases::ALL.iter().filter(is_selected).map(|case| Job {
+        case,
+        name: case.name.to_owned(),
+        driver: Rc::clone(&driver),
+        command_line: Rc::clone(&command_line),
+        expected: None,
+    });
+    let result = run_all(&jobs.collect::<Vec<_>>()).await;
+    if result.is_err() {
+        print!("{}", driver.log_excerpt());
+    }
+    result
+}
+
+/// Runs one case for each rule that the Rust driver can break.
+pub async fn self_test() -> Result<()> {
+    let mut jobs = Vec::new();
+    for rule in Break::value_variants() {
+        let (case, check) = rule.caught_by();
+        let case = cases::ALL.iter().find(|it| it.name == case);
+        let command_line: Rc<[String]> = driver::command_line(Some(*rule))?.into();
+        jobs.push(Job {
+            case: case.context("a rule names an unknown case")?,
+            name: rule.name(),
+            driver: Driver::start(&command_line)?,
+            command_line,
+            expected: Some(check),
+        });
+    }
+    run_all(&jobs).await
+}
+
+async fn run_all(jobs: &[Job]) -> Result<()> {
+    let started = Instant::now();
+    let of = |lane| jobs.iter().filter(|it| it.case.lane == lane).collect();
+    let (shared, first, second) = tokio::try_join!(
+        run_concurrently(of(Lane::Shared)),
+        run_in_turn(of(Lane::Failover)),
+        run_in_turn(of(Lane::Disaster)),
+    )?;
+    let (passed, all) = (shared + first + second, jobs.len());
+    let seconds = started.elapsed().as_secs_f64();
+    println!("{passed} of {all} passed in {seconds:.1} s");
+    ensure!(passed == all, "{} of {all} failed", all - passed);
+    Ok(())
+}
+
+/// Returns the number of jobs that passed.
+async fn run_concurrently(jobs: Vec<&Job>) -> Result<usize> {
+    if jobs.is_empty() {
+        return Ok(0);
+    }
+    let site = Rc::new(Site::start().await?);
+    let results = join_all(jobs.iter().map(|job| job.run(Rc::clone(&site)))).await;
+    Ok(results.into_iter().filter(|passed| *passed).count())
+}
+
+/// Returns the number of jobs that passed.
+async fn run_in_turn(jobs: Vec<&Job>) -> Result<usize> {
+    let (mut healthy, mut passed) = (None, 0);
+    for job in jobs {
+        let site = match healthy.take() {
+            Some(site) => site,
+            None => Rc::new(Site::start().await?),
+        };
+        let has_passed = job.run(Rc::clone(&site)).await;
+        passed += usize::from(has_passed);
+        // A case that ends early may leave nodes killed or frozen.
+        healthy = (has_passed && job.expected.is_none()).then_some(site);
+    }
+    Ok(passed)
+}
+
+impl Job {
+    /// Prints the result, and returns true if it is the expected one.
+    async fn run(&self, site: Rc<Site>) -> bool {
+        let (started, name) = (Instant::now(), &self.name);
+        let (steps, command_line) = (self.case.steps, Rc::clone(&self.command_line));
+        let failures = Case::run(name.clone(), steps, site, &self.driver, command_line).await;
+        let (passed, note) = self.verdict(&failures);
+        let word = if passed { "ok" } else { "FAILED" };
+        let seconds = started.elapsed().as_secs_f64();
+        println!("{word:<7}{name:<22}{seconds:>5.1} s{note}");
+        for failure in failures.iter().filter(|_| !passed) {
+            println!("    {}", failure.to_string().replace('\n', "\n    "));
+        }
+        passed
+    }
+
+    fn verdict(&self, failures: &[Failure]) -> (bool, String) {
+        let Some(check) = self.expected else {
+            return (failures.is_empty(), String::new());
+        };
+        let is_caught = failures.iter().any(|it| it.check == check);
+        let verb = if is_caught { "caught" } else { "not caught" };
+        let case = self.case.name;
+        (is_caught, format!("  {verb} by {check} in {case}"))
+    }
+}
