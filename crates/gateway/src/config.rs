@@ -75,6 +75,10 @@
 //! own in which its list of refused messages survives a restart; without one the list ends with the process;
 //! `min_incarnation` (1), below which no node is used.
 //!
+//! # Webhooks
+//! A `[[send]]` with `url` instead of `address` posts its messages to an HTTP endpoint, and a `[[stage]]` has one work
+//! on a stage. [`WebhookConfig`] has the settings of both.
+//!
 //! # TLS and credentials
 //! - `[credentials]`, for the cluster: `ca`, `certificate`, `key`, `server_name`, `token_file`.
 //! - `[http_tls]`: `mode`, `certificate`, `key`, `ca`, `client_certificate`.
@@ -103,8 +107,10 @@
 mod check;
 mod read;
 mod security;
+mod webhook;
 
 pub use self::security::{CredentialsConfig, Endpoint, SendTls};
+pub use self::webhook::{OnStatus, StageConfig, StatusRules, WebhookConfig, WebhookUrl};
 pub use ordo_server::config::{ConfigErrors, Problem};
 
 use std::collections::BTreeMap;
@@ -143,6 +149,8 @@ pub struct GatewayConfig {
     pub listen: Vec<ListenConfig>,
     /// Receivers that messages are delivered to.
     pub send: Vec<SendConfig>,
+    /// Stages that HTTP endpoints work on.
+    pub stage: Vec<StageConfig>,
     /// Limits for senders.
     pub inbound: InboundConfig,
     /// Limits and pauses for receivers.
@@ -349,6 +357,8 @@ pub struct SendConfig {
     pub connections: Connections,
     /// TLS on its connections; `None` for plaintext.
     pub tls: Option<SendTls>,
+    /// Set if it is an HTTP endpoint. Then `address` is that of the URL, and the settings for MLLP do not apply.
+    pub webhook: Option<WebhookConfig>,
 }
 
 impl SendConfig {
@@ -471,6 +481,7 @@ impl Default for SendConfig {
             connection: ConnectionUse::default(),
             connections: Connections::default(),
             tls: None,
+            webhook: None,
         }
     }
 }
@@ -486,6 +497,7 @@ impl Default for GatewayConfig {
             http_tls: Settings::default(),
             listen: Vec::new(),
             send: Vec::new(),
+            stage: Vec::new(),
             inbound: InboundConfig::default(),
             outbound: OutboundConfig::default(),
             shutdown: Duration::from_secs(10),

@@ -22,9 +22,10 @@ use crate::outbound::{Outbound, PrefixSender};
 use crate::refusals::Refusals;
 use crate::template::Template;
 use crate::tls::Tls;
+use crate::webhook::{Endpoint, Receiver, Stage};
 
-/// Name by which people recognize a gateway's consumer.
-const NAME: &str = "gateway";
+/// Name by which people recognize a gateway's consumer and workers.
+pub(crate) const NAME: &str = "gateway";
 /// Most bytes in flight from an address for many interfaces: the shares of 256 of them.
 const MANY_BYTES_MAX: usize = 256 * SHARE_BYTES;
 
@@ -181,6 +182,7 @@ impl Gateway {
             gateway.tasks.spawn(inbound.listen(listener));
         }
         gateway.start_senders(&config, cluster, &tls)?;
+        gateway.start_stages(&config, cluster, &tls);
         Ok(gateway)
     }
 
@@ -253,18 +255,34 @@ impl Gateway {
             .close_max(config.shutdown)
             .start()?;
         let consumer = Arc::new(consumer);
-        for (to, tls) in config.send.iter().zip(&tls.send) {
+        for ((to, tls), files) in config.send.iter().zip(&tls.send).zip(&tls.send_webhooks) {
+            let webhook = to.webhook.as_ref().zip(files.clone());
+            let webhook = webhook.map(|(webhook, files)| {
+                let metrics = self.metrics.clone();
+                Arc::new(Receiver {
+                    endpoint: Endpoint::new(webhook.clone(), files, &config.outbound, metrics),
+                    destination: to.destination.clone(),
+                    is_prefix: to.prefix().is_some(),
+                    limits: config.outbound.clone(),
+                    admin: cluster.admin(),
+                    denials: self.health.denials.clone(),
+                    metrics: self.metrics.clone(),
+                    abort: self.abort.clone(),
+                })
+            });
             tracing::info!(
                 interface = to.interface,
                 destination = to.destination,
                 address = to.address,
-                tls = tls.is_some(),
-                "MLLP sender"
+                tls = to.tls.is_some(),
+                "{} sender",
+                if webhook.is_some() { "webhook" } else { "MLLP" }
             );
             if to.prefix().is_some() {
                 let sender = PrefixSender {
                     to: to.clone(),
                     tls: tls.clone(),
+                    webhook,
                     denials: self.health.denials.clone(),
                     limits: config.outbound.clone(),
                     metrics: self.metrics.clone(),
@@ -273,6 +291,11 @@ impl Gateway {
                     abort: self.abort.clone(),
                     tasks: self.tasks.clone(),
                 };
+                self.tasks.spawn(sender.run(Arc::clone(&consumer)));
+                continue;
+            }
+            if let Some(webhook) = webhook {
+                let sender = webhook.sender(&to.interface, self.stop.clone());
                 self.tasks.spawn(sender.run(Arc::clone(&consumer)));
                 continue;
             }
@@ -291,6 +314,28 @@ impl Gateway {
         }
         self.consumer = Some(consumer);
         Ok(())
+    }
+
+    fn start_stages(&self, config: &GatewayConfig, cluster: &Cluster, tls: &Tls) {
+        for (stage, files) in config.stage.iter().zip(&tls.stage_webhooks) {
+            let (webhook, metrics) = (stage.webhook.clone(), self.metrics.clone());
+            let endpoint = Endpoint::new(webhook, files.clone(), &config.outbound, metrics);
+            tracing::info!(
+                stage = stage.name,
+                address = endpoint.address(),
+                tls = stage.tls.is_some(),
+                "webhook stage"
+            );
+            let stage = Stage::new(
+                stage,
+                endpoint,
+                config.outbound.pause_min,
+                self.abort.clone(),
+            );
+            let denials = self.health.denials.clone();
+            self.tasks
+                .spawn(stage.run(cluster.clone(), denials, self.stop.clone()));
+        }
     }
 
     /// Listening addresses, in the order of the configuration, with the actual ports in place of port 0.

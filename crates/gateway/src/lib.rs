@@ -5,8 +5,8 @@
 //! writes a message anew. [`hl7`] is a read-only view of segments and fields.
 //!
 //! [`gateway`] connects them to a cluster, as described by a [`config`]: a [`Gateway`](gateway::Gateway) consists of
-//! MLLP listeners that feed interfaces and senders that deliver to receivers. To the cluster it is a client like any
-//! other.
+//! MLLP listeners that feed interfaces and senders that deliver to receivers. It also calls HTTP endpoints, as
+//! receivers and as stages. To the cluster it is a client like any other.
 //!
 //! No error, log line or `Debug` output of this crate holds message content: it is patients' data. Where a place must
 //! be named, it is named by segment and field number or by byte offset.
@@ -31,3 +31,4 @@ pub mod refusals;
 mod template;
 pub mod time;
 mod tls;
+mod webhook;

@@ -80,6 +80,8 @@ struct Registered {
     certificate_expiry_days: Family<OfTable, Days>,
     ca_expiry_days: Family<OfTable, Days>,
     reload_failed: Family<OfTable, Gauge>,
+    webhook_requests: Family<OfTwo, Counter>,
+    webhook_seconds: Histograms,
 }
 
 #[derive(Debug, Default)]
@@ -123,6 +125,8 @@ impl Metrics {
             certificate_expiry_days: Family::default(),
             ca_expiry_days: Family::default(),
             reload_failed: Family::default(),
+            webhook_requests: Family::default(),
+            webhook_seconds: Family::new_with_constructor(seconds),
         };
         shared.register();
         Self(Arc::new(shared))
@@ -234,6 +238,17 @@ impl Metrics {
             .unavailable
             .get_or_create(&[self.interface(interface)])
             .inc();
+    }
+
+    /// Counts a request to the endpoint of `table`, such as `send[0]`. It has no status if it got no response.
+    pub(crate) fn webhook_request(&self, table: &str, status: Option<&str>, took: Duration) {
+        let table = ("table", Arc::from(table));
+        let labels = [table.clone(), ("status", status.unwrap_or("none").into())];
+        self.0.webhook_requests.get_or_create(&labels).inc();
+        self.0
+            .webhook_seconds
+            .get_or_create(&[table])
+            .observe(took.as_secs_f64());
     }
 
     /// Counts a receiver's replies that settled nothing.
@@ -413,7 +428,22 @@ impl Registered {
             self.cluster_reached.clone(),
         );
         self.register_security(r);
+        self.register_webhooks(r);
         self.registry = registry;
+    }
+
+    fn register_webhooks(&self, r: &mut Registry) {
+        r.register(
+            "webhook_requests",
+            "Number of webhook requests, by configuration table (such as send[0] or stage[0]) and HTTP status; the status is none without a response",
+            self.webhook_requests.clone(),
+        );
+        r.register_with_unit(
+            "webhook_request",
+            "Time in seconds that a webhook request took, including connecting, by configuration table",
+            Unit::Seconds,
+            self.webhook_seconds.clone(),
+        );
     }
 
     fn register_security(&self, r: &mut Registry) {
@@ -444,7 +474,7 @@ impl Registered {
         );
         r.register(
             "tls_reload_failed",
-            "1 while a table's certificate, key or CA file cannot be used and the previous files stay in use, otherwise 0",
+            "1 while a table's certificate, key, CA or webhook secret file cannot be used and the previous files stay in use, otherwise 0",
             self.reload_failed.clone(),
         );
     }

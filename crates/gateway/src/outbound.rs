@@ -26,11 +26,12 @@
 //! within) is rejected without asking the receiver. A skip marker is acknowledged at once: the receiver never hears of
 //! it. A message is given up, and the connection closed, before the grant can be another's ([`Delivery::revoked`]).
 
-mod dial;
+pub(crate) mod dial;
 mod expect;
 mod inbox;
 mod prefix_sender;
 mod receiver_client;
+pub(crate) mod resubscribe;
 mod sent_messages;
 mod shared_pause;
 
@@ -50,6 +51,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use self::prefix_sender::PrefixSender;
 
 use self::receiver_client::{ReceiverClient, SendOutcome};
+use self::resubscribe::Resubscribe;
 use self::sent_messages::{Acknowledgement, Message, Note};
 use crate::ack::{AckCode, Verdict};
 use crate::backoff::Backoff;
@@ -59,14 +61,9 @@ use crate::metrics::{ConnectionGauge, Direction, Metrics, Waiting};
 use crate::tls::TlsClient;
 
 /// Deliveries requested at once: enough that the next is at hand, few enough that their payloads take little memory.
-const CREDITS: u32 = 16;
-/// Shortest and longest pause before a subscription that the cluster ended is tried again.
-const RESUBSCRIBE_MIN: Duration = Duration::from_secs(1);
-const RESUBSCRIBE_MAX: Duration = Duration::from_secs(30);
-/// Pause before a subscription is tried again after a refusal of the gateway's credentials or role.
-const RESUBSCRIBE_DENIED: Duration = Duration::from_secs(5);
+pub(crate) const CREDITS: u32 = 16;
 /// Time after its pause for which an unsettled message is still counted as waiting here.
-const COMES_AGAIN_WITHIN: Duration = Duration::from_secs(10);
+pub(crate) const COMES_AGAIN_WITHIN: Duration = Duration::from_secs(10);
 /// Most late replies waiting to be stored, and the tries and pauses for each.
 const NOTES_MAX: usize = 256;
 const NOTE_ATTEMPTS_MAX: u32 = 7;
@@ -75,9 +72,9 @@ const NOTE_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Time for storing the remaining late replies when the gateway stops.
 const NOTES_END_MAX: Duration = Duration::from_secs(1);
 /// Reason given when the cluster has been silent for so long that another consumer may hold the grant.
-const REVOKED: &str = "given up: the grant may have been assigned to another consumer";
+pub(crate) const REVOKED: &str = "given up: the grant may have been assigned to another consumer";
 /// Reason given when the gateway has stopped and its time for messages in flight is over.
-const CUT_OFF: &str = "given up: the gateway stopped before the receiver answered";
+pub(crate) const CUT_OFF: &str = "given up: the gateway stopped before the receiver answered";
 
 /// What a try showed about the receiver.
 #[derive(Debug, PartialEq, Eq)]
@@ -179,9 +176,7 @@ impl Outbound {
     }
 
     async fn run_deliveries(mut self, consumer: &Consumer) {
-        let mut pauses = Backoff::new(RESUBSCRIBE_MIN, RESUBSCRIBE_MAX);
-        // Logged once, not with each try.
-        let mut told = None;
+        let mut resubscribe = Resubscribe::new(self.denials.clone());
         loop {
             let to = SubscribeTo::interface(&self.to.interface)
                 .destination(&self.to.destination)
@@ -192,28 +187,8 @@ impl Outbound {
                 return;
             };
             drop(subscription);
-            if delivered {
-                pauses.reset();
-                told = None;
-            }
-            let text = error.to_string();
-            if told.as_ref() != Some(&text) {
-                let SendConfig {
-                    interface,
-                    destination,
-                    ..
-                } = &self.to;
-                tracing::warn!(interface, destination, %error, "cannot receive deliveries from the cluster; retrying");
-                told = Some(text);
-            }
-            let pause = match &error {
-                ConsumeError::Ended(refusal)
-                    if self.denials.record(refusal, RESUBSCRIBE_DENIED) =>
-                {
-                    RESUBSCRIBE_DENIED
-                }
-                _ => pauses.next(),
-            };
+            let pause =
+                resubscribe.pause(&self.to.interface, &self.to.destination, &error, delivered);
             tokio::select! {
                 () = self.stop.cancelled() => return,
                 () = sleep(pause) => {}
@@ -701,7 +676,7 @@ fn told(code: AckCode, text: &str) -> String {
 }
 
 /// Makes the reason of an outage name the receiver: `ordo status` groups interfaces by that address.
-fn with_address(address: &str, reason: &str) -> String {
+pub(crate) fn with_address(address: &str, reason: &str) -> String {
     match reason.contains(address) {
         true => reason.to_owned(),
         false => format!("{address}: {reason}"),

@@ -1,23 +1,29 @@
-//! The TLS files of a gateway: loaded at the start, and reloaded when they change.
+//! The TLS files of a gateway, and its webhooks' secrets: loaded at the start, and reloaded when they change.
 
 use std::sync::Arc;
 
 use ordo_server::config::file_problem;
 use ordo_server::tls::TlsPort;
 use ordo_tls::{
-    Acceptor, Connector, HandshakeError, Io, LoadError, Mode, Protocol, Reload, Settings,
+    Acceptor, Connector, FileStatus, HandshakeError, Io, LoadError, Mode, Protocol, Reload,
+    Settings,
 };
 use tokio::net::TcpStream;
 
-use crate::config::{ConfigErrors, GatewayConfig, Problem};
+use crate::config::{ConfigErrors, GatewayConfig, Problem, SendTls, WebhookConfig};
 use crate::metrics::Metrics;
+use crate::webhook::{EndpointFiles, Secrets};
 
 /// TLS for every address of a configuration. `None` stands for plaintext.
 pub(crate) struct Tls {
     /// One for each `[[listen]]`.
     pub(crate) listen: Vec<Option<Arc<TlsPort>>>,
-    /// One for each `[[send]]`.
+    /// One for each `[[send]]`; `None` also for a webhook.
     pub(crate) send: Vec<Option<Arc<TlsClient>>>,
+    /// One for each `[[send]]`; `None` for MLLP.
+    pub(crate) send_webhooks: Vec<Option<EndpointFiles>>,
+    /// One for each `[[stage]]`.
+    pub(crate) stage_webhooks: Vec<EndpointFiles>,
     pub(crate) http: Option<Arc<TlsPort>>,
     pub(crate) files: Arc<TlsFiles>,
 }
@@ -48,15 +54,34 @@ impl Tls {
         });
         let listen = listen.collect();
         let send = config.send.iter().enumerate().map(|(i, send)| {
-            let (settings, table) = (&send.tls.as_ref()?.settings, format!("send[{i}].tls"));
+            let tls = send.tls.as_ref().filter(|_| send.webhook.is_none())?;
+            let (settings, table) = (&tls.settings, format!("send[{i}].tls"));
             Some(Arc::new(TlsClient {
-                connector: loader.connector(&table, settings)?,
+                connector: loader.connector(&table, settings, Protocol::Mllp)?,
                 table,
                 server_name: send.server_name().to_owned(),
                 metrics: metrics.clone(),
             }))
         });
         let send = send.collect();
+        let send_webhooks = config.send.iter().enumerate().map(|(i, send)| {
+            loader.webhook(
+                format!("send[{i}]"),
+                send.webhook.as_ref()?,
+                send.tls.as_ref(),
+                metrics,
+            )
+        });
+        let send_webhooks = send_webhooks.collect();
+        let stage_webhooks = config.stage.iter().enumerate().filter_map(|(i, stage)| {
+            loader.webhook(
+                format!("stage[{i}]"),
+                &stage.webhook,
+                stage.tls.as_ref(),
+                metrics,
+            )
+        });
+        let stage_webhooks = stage_webhooks.collect();
         let http = loader.port(
             "http_tls".to_owned(),
             &config.http_tls,
@@ -73,6 +98,8 @@ impl Tls {
         Ok(Self {
             listen,
             send,
+            send_webhooks,
+            stage_webhooks,
             http,
             files: Arc::new(loader.files),
         })
@@ -109,7 +136,7 @@ impl TlsClient {
 #[derive(Default)]
 struct Loader {
     files: TlsFiles,
-    connectors: Vec<(Settings, Arc<Connector>)>,
+    connectors: Vec<(Settings, Protocol, Arc<Connector>)>,
     problems: Vec<Problem>,
 }
 
@@ -131,14 +158,60 @@ impl Loader {
     }
 
     /// Receivers with equal settings share a connector, so that its files are read once. It holds no connections.
-    fn connector(&mut self, table: &str, settings: &Settings) -> Option<Arc<Connector>> {
-        if let Some((_, connector)) = self.connectors.iter().find(|(it, _)| it == settings) {
+    fn connector(
+        &mut self,
+        table: &str,
+        settings: &Settings,
+        protocol: Protocol,
+    ) -> Option<Arc<Connector>> {
+        let mut known = self.connectors.iter();
+        if let Some((.., connector)) = known.find(|it| (&it.0, it.1) == (settings, protocol)) {
             return Some(Arc::clone(connector));
         }
-        let connector = self.keep(table, Connector::new(settings.clone(), Protocol::Mllp))?;
+        let has_trust = settings.ca.is_some() || !settings.fingerprints.is_empty();
+        let connector = if protocol == Protocol::Http && !has_trust {
+            Arc::clone(&self.keep(table, SystemTrust::new(settings))?.0)
+        } else {
+            self.keep(table, Connector::new(settings.clone(), protocol))?
+        };
         self.connectors
-            .push((settings.clone(), Arc::clone(&connector)));
+            .push((settings.clone(), protocol, Arc::clone(&connector)));
         Some(connector)
+    }
+
+    /// `None` if a problem was recorded.
+    fn webhook(
+        &mut self,
+        table: String,
+        webhook: &WebhookConfig,
+        tls: Option<&SendTls>,
+        metrics: &Metrics,
+    ) -> Option<EndpointFiles> {
+        let secrets = Secrets::load(webhook).map(Arc::new);
+        let secrets =
+            secrets.inspect_err(|error| self.problems.push(Secrets::problem(&table, error)));
+        let tls = match tls {
+            None => None,
+            Some(tls) => {
+                let table = format!("{table}.tls");
+                let host = || Connector::host_of(&webhook.url.address()).to_owned();
+                Some(Arc::new(TlsClient {
+                    connector: self.connector(&table, &tls.settings, Protocol::Http)?,
+                    table,
+                    server_name: tls.server_name.clone().unwrap_or_else(host),
+                    metrics: metrics.clone(),
+                }))
+            }
+        };
+        let secrets = secrets.ok()?;
+        self.files
+            .0
+            .push((table.clone(), Arc::<Secrets>::clone(&secrets)));
+        Some(EndpointFiles {
+            table,
+            secrets,
+            tls,
+        })
     }
 
     fn keep<T: Reload>(&mut self, table: &str, loaded: Result<T, LoadError>) -> Option<Arc<T>> {
@@ -148,5 +221,37 @@ impl Loader {
             .0
             .push((table.to_owned(), Arc::<T>::clone(&loaded)));
         Some(loaded)
+    }
+}
+
+/// A connector that trusts the system's CAs.
+struct SystemTrust(Arc<Connector>);
+
+impl SystemTrust {
+    fn new(settings: &Settings) -> Result<Self, LoadError> {
+        let bundle = openssl_probe::probe().cert_file.ok_or_else(|| LoadError {
+            setting: "ca",
+            text: "it is not set, and the system has no CA bundle; set it, or SSL_CERT_FILE"
+                .to_owned(),
+        })?;
+        let settings = Settings {
+            ca: Some(bundle),
+            ..settings.clone()
+        };
+        Ok(Self(Arc::new(Connector::new(settings, Protocol::Http)?)))
+    }
+}
+
+impl Reload for SystemTrust {
+    fn reload(&self) -> bool {
+        self.0.reload()
+    }
+
+    /// Some public CA is always about to expire, which must not raise an alert.
+    fn status(&self) -> FileStatus {
+        FileStatus {
+            ca_expires_at_ms: None,
+            ..self.0.status()
+        }
     }
 }

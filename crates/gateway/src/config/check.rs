@@ -32,15 +32,16 @@ impl GatewayConfig {
                 ));
             }
         }
-        if self.listen.is_empty() && self.send.is_empty() {
+        if self.listen.is_empty() && self.send.is_empty() && self.stage.is_empty() {
             problems.push(Problem::new(
                 "the configuration",
-                "missing both [[listen]] and [[send]]",
+                "missing [[listen]], [[send]] and [[stage]]",
                 "at least one of them",
             ));
         }
         self.check_listen(&mut problems);
         self.check_send(&mut problems);
+        self.check_stages(&mut problems);
         self.check_limits(&mut problems);
         problems
     }
@@ -92,8 +93,10 @@ impl GatewayConfig {
                 None => check_name(key("interface"), &send.interface, problems),
             }
             check_name(key("destination"), &send.destination, problems);
-            // A scheme, as in "mllp://lab:2576", would be looked up as a part of the host's name.
-            if !is_address(&send.address) || send.address.contains(['/', ' ']) {
+            if let Some(webhook) = &send.webhook {
+                self.check_webhook(&key, webhook, send.tls.as_ref(), problems);
+            } else if !is_address(&send.address) || send.address.contains(['/', ' ']) {
+                // A scheme, as in "mllp://lab:2576", would be looked up as a part of the host's name.
                 let found = format!("{:?}", send.address);
                 problems.push(Problem::new(
                     key("address"),
@@ -231,7 +234,7 @@ fn overlap(one: &SendConfig, other: &SendConfig) -> bool {
     interfaces && one.destination == other.destination
 }
 
-fn check_name(key: String, name: &str, problems: &mut Vec<Problem>) {
+pub(super) fn check_name(key: String, name: &str, problems: &mut Vec<Problem>) {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || !name.bytes().all(is_name_byte) {
         problems.push(Problem::new(key, format!("{name:?}"), NAME_ALLOWED));
     }

@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use super::{
     FieldName, GatewayConfig, InboundConfig, KeyField, ListenConfig, MessageConfig, OutboundConfig,
-    Problem, SendConfig, Unknown, security,
+    Problem, SendConfig, Unknown, security, webhook,
 };
 use crate::charset::Charset;
 
@@ -49,6 +49,7 @@ pub(super) fn read(layer: Layer) -> (GatewayConfig, Vec<Problem>) {
     config.http = root.get("http", ADDRESS_ALLOWED);
     let listen = root.tables("listen").into_iter().enumerate();
     let send = root.tables("send").into_iter().enumerate();
+    let stage = root.tables("stage").into_iter().enumerate();
     let inbound = root.table("inbound");
     let outbound = root.table("outbound");
     let credentials = optional_table(&mut root, "credentials");
@@ -58,6 +59,9 @@ pub(super) fn read(layer: Layer) -> (GatewayConfig, Vec<Problem>) {
     config.http_tls = security::read_listener(http_tls, &[TlsKey::Mode, TlsKey::ClientCertificate]);
     config.listen = listen.map(|(i, table)| read_listen(i, table)).collect();
     config.send = send.map(|(i, table)| read_send(i, table)).collect();
+    config.stage = stage
+        .map(|(i, table)| webhook::read_stage(i, table))
+        .collect();
     read_inbound(inbound, &mut config.inbound);
     read_outbound(outbound, &mut config.outbound);
     (config, reader.into_problems())
@@ -96,7 +100,10 @@ fn read_send(i: usize, mut table: Table<'_>) -> SendConfig {
     let mut send = SendConfig::default();
     let destination = &mut send.destination;
     table.set("destination", destination, "the name of a destination");
-    let address = table.required("address", "\"host:port\"");
+    let address = match table.has("url") {
+        true => table.value("address").and(None),
+        false => table.required("address", "\"host:port\", or url instead"),
+    };
     send.charset = read_charset(&mut table);
     table.set("match", &mut send.matching, MATCH_ALLOWED);
     table.set("await", &mut send.awaits, AWAIT_ALLOWED);
@@ -105,8 +112,14 @@ fn read_send(i: usize, mut table: Table<'_>) -> SendConfig {
     table.set("connection", &mut send.connection, CONNECTION_ALLOWED);
     let connections_allowed = "\"each\" or \"shared\"";
     table.set("connections", &mut send.connections, connections_allowed);
-    send.tls = optional_table(&mut table, "tls").map(security::read_send);
+    let tls = optional_table(&mut table, "tls");
+    send.webhook = webhook::read_send(&mut table);
+    send.tls = match &send.webhook {
+        Some(webhook) => security::read_webhook(tls, &webhook.url),
+        None => tls.map(security::read_send),
+    };
     table.finish();
+    let address = send.webhook.as_ref().map(|it| it.url.address()).or(address);
     SendConfig {
         interface: interface.unwrap_or_else(|| format!("-{i}")),
         address: address.unwrap_or_else(|| "127.0.0.1:1".to_owned()),
@@ -140,12 +153,12 @@ fn read_outbound(mut table: Table<'_>, outbound: &mut OutboundConfig) {
 }
 
 /// Opens a subtable that has a meaning even if it is empty.
-fn optional_table<'a>(parent: &mut Table<'a>, name: &'static str) -> Option<Table<'a>> {
+pub(super) fn optional_table<'a>(parent: &mut Table<'a>, name: &'static str) -> Option<Table<'a>> {
     let table = parent.table(name);
     parent.has(name).then_some(table)
 }
 
-fn set_time(table: &mut Table<'_>, name: &'static str, target: &mut Duration) {
+pub(super) fn set_time(table: &mut Table<'_>, name: &'static str, target: &mut Duration) {
     if let Some(ms) = table.duration(name, ANY) {
         *target = Duration::from_millis(ms);
     }

@@ -9,14 +9,15 @@ use ordo_server::config::{Table, TlsKey, TlsTable, is_token};
 use ordo_tls::{Connector, Mode, Settings, is_host};
 
 use super::check::is_loopback;
-use super::{GatewayConfig, SendConfig};
+use super::{GatewayConfig, SendConfig, WebhookUrl};
 
 pub(super) const NAME_ALLOWED: &str = "a DNS name or an IP address, without a port";
 
 /// TLS on the connections to a receiver.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SendTls {
-    /// The CAs or fingerprints that are trusted, and the gateway's client certificate.
+    /// The CAs or fingerprints that are trusted, and the gateway's client certificate. A webhook that has neither
+    /// trusts the system's CAs.
     pub settings: Settings,
     /// Name expected in the receiver's certificate; `None` for the host of its address.
     pub server_name: Option<String>,
@@ -40,7 +41,7 @@ pub struct CredentialsConfig {
 /// How the connections of one address are protected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
-    /// Its key in the configuration: `cluster[0]`, `listen[0]`, `send[0]` or `http`.
+    /// Its key in the configuration: `cluster[0]`, `listen[0]`, `send[0]`, `stage[0]` or `http`.
     pub key: String,
     /// The address.
     pub address: String,
@@ -96,9 +97,13 @@ impl GatewayConfig {
             let tls = send.tls.as_ref().map(|tls| &tls.settings);
             Endpoint::outgoing(format!("send[{i}]"), &send.address, tls)
         });
+        let stage = self.stage.iter().enumerate().map(|(i, stage)| {
+            let tls = stage.tls.as_ref().map(|tls| &tls.settings);
+            Endpoint::outgoing(format!("stage[{i}]"), &stage.webhook.url.address(), tls)
+        });
         let http = |address| Endpoint::incoming("http".to_owned(), address, &self.http_tls);
-        let all = nodes.chain(listen).chain(send).chain(self.http.map(http));
-        all.collect()
+        let all = nodes.chain(listen).chain(send).chain(stage);
+        all.chain(self.http.map(http)).collect()
     }
 
     /// Describes every address beyond loopback on which messages may travel in plaintext.
@@ -191,6 +196,38 @@ pub(super) fn read_send(mut table: Table<'_>) -> SendTls {
         settings,
         server_name,
     }
+}
+
+/// Reads the `tls` table of a webhook. An https URL needs none, and no CA in it.
+pub(super) fn read_webhook(table: Option<Table<'_>>, url: &WebhookUrl) -> Option<SendTls> {
+    let Some(mut table) = table else {
+        return url.is_https().then(SendTls::default);
+    };
+    if table.has("ca") || table.has("fingerprints") {
+        return Some(read_send(table));
+    }
+    // `TlsTable` would report the missing CA. A certificate without its key is reported when the files are read.
+    let certificate = table.path("certificate", "a PEM file with a valid certificate");
+    let key = table.path(
+        "key",
+        "a PEM file with the certificate's unencrypted private key",
+    );
+    for name in ["ca", "fingerprints", "denied_serials"] {
+        if table.value(name).is_some() {
+            table.invalid(name, "set", "only with ca or fingerprints");
+        }
+    }
+    let server_name = read_server_name(&mut table);
+    table.finish();
+    let settings = Settings {
+        certificate,
+        key,
+        ..Settings::default()
+    };
+    Some(SendTls {
+        settings,
+        server_name,
+    })
 }
 
 pub(super) fn read_credentials(mut table: Table<'_>) -> CredentialsConfig {

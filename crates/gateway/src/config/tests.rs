@@ -112,6 +112,7 @@ fn every_key_is_read() {
         connection: ConnectionUse::PerMessage,
         connections: Connections::Each,
         tls: None,
+        webhook: None,
     };
     assert_eq!(config.send[1], archive);
     assert_eq!(config.shutdown, Duration::from_millis(500));
@@ -289,7 +290,7 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
     let plaintext = "a loopback address, any address that requires TLS, or allow_plaintext = true on a trusted network";
     let expected = [
         format!("shutdown_ms is \"soon\"; allowed: a number of milliseconds, or a string with a unit ({})", milliseconds("soon").unwrap_err()),
-        "cluste is not a key of the configuration; allowed: cluster, min_incarnation, allow_plaintext, shutdown_ms, state, http, listen, send, inbound, outbound, credentials, http_tls".to_owned(),
+        "cluste is not a key of the configuration; allowed: cluster, min_incarnation, allow_plaintext, shutdown_ms, state, http, listen, send, stage, inbound, outbound, credentials, http_tls".to_owned(),
         "listen[0].address is \"127.0.0.1\"; allowed: an IP address and port, such as \"127.0.0.1:2575\"".to_owned(),
         format!("listen[1].charset is \"UTF-16\"; allowed: {charset}"),
         "listen[1].batch is \"join\"; allowed: \"refuse\" or \"split\"".to_owned(),
@@ -297,8 +298,8 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
         format!("listen[1].key is \"PID-3.0\"; allowed: {key}"),
         format!("listen[1].ignored is \"MSH-2\"; allowed: {fields}"),
         format!("listen[1].ignored is \"PID\"; allowed: {fields}"),
-        "send[0].address is missing; allowed: \"host:port\"".to_owned(),
-        "send[0].adress is not a key of the configuration; allowed: interface, destination, address, charset, match, await, on_ae, on_ar, connection, connections, tls".to_owned(),
+        "send[0].address is missing; allowed: \"host:port\", or url instead".to_owned(),
+        "send[0].adress is not a key of the configuration; allowed: interface, destination, address, charset, match, await, on_ae, on_ar, connection, connections, tls, url, secret_file, authorization_file, content_type, timeout_ms, concurrency, retry_after_ms_max, rejects_max, status".to_owned(),
         "send[2].match is \"loose\"; allowed: \"strict\", \"lenient\" or \"any\"".to_owned(),
         "send[2].await is \"CA\"; allowed: \"commit\" or \"application\"".to_owned(),
         "send[2].connection is 1; allowed: \"keep\" or \"per_message\"".to_owned(),
@@ -366,7 +367,7 @@ fn what_is_no_configuration_at_all_is_told_so() {
         [
             "listen[0] is 1; allowed: a table: [[listen]]",
             "inbound is 2; allowed: a table: [inbound]",
-            "the configuration is missing both [[listen]] and [[send]]; allowed: at least one of them",
+            "the configuration is missing [[listen]], [[send]] and [[stage]]; allowed: at least one of them",
             "cluster is empty; allowed: addresses of the cluster's nodes, such as [\"127.0.0.1:7400\"]",
         ]
     );

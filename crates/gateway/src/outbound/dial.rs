@@ -12,7 +12,7 @@ use crate::connection;
 use crate::tls::TlsClient;
 
 /// Opens connections to the receiver.
-pub(super) trait Dial {
+pub(crate) trait Dial {
     /// A connection.
     type Stream: AsyncRead + AsyncWrite + Unpin + Send;
     /// Connects; fails with a reason for people.
@@ -24,11 +24,11 @@ pub(super) trait Dial {
 }
 
 /// A receiver's address.
-pub(super) struct Tcp {
-    pub(super) address: String,
+pub(crate) struct Tcp {
+    pub(crate) address: String,
     /// Time limit for TCP. A handshake has its own.
-    pub(super) limit: Duration,
-    pub(super) tls: Option<Arc<TlsClient>>,
+    pub(crate) limit: Duration,
+    pub(crate) tls: Option<Arc<TlsClient>>,
 }
 
 impl Dial for Tcp {
@@ -42,7 +42,7 @@ impl Dial for Tcp {
             Err(_) => return Err(format!("no connection to {address} within {limit:?}")),
         };
         if let Err(error) = connection::prepare(&stream) {
-            tracing::debug!(address, %error, "the options of an MLLP connection could not be set");
+            tracing::debug!(address, %error, "the options of a connection could not be set");
         }
         match &self.tls {
             None => Ok(Box::new(stream)),

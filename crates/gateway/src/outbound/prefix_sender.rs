@@ -26,6 +26,7 @@ use crate::config::{Connections, OutboundConfig, SendConfig};
 use crate::denials::Denials;
 use crate::metrics::Metrics;
 use crate::tls::TlsClient;
+use crate::webhook::Receiver;
 
 /// Pause between looking for new interfaces.
 const ASKED_EVERY: Duration = Duration::from_secs(10);
@@ -40,6 +41,8 @@ type Names = BTreeSet<String>;
 pub(crate) struct PrefixSender {
     pub(crate) to: SendConfig,
     pub(crate) tls: Option<Arc<TlsClient>>,
+    /// Set if the receiver is an HTTP endpoint.
+    pub(crate) webhook: Option<Arc<Receiver>>,
     pub(crate) denials: Denials,
     pub(crate) limits: OutboundConfig,
     pub(crate) metrics: Metrics,
@@ -56,8 +59,10 @@ impl PrefixSender {
         let follow = self.follow(&names);
         let deliver = async {
             match self.to.connections {
-                Connections::Each => self.deliver_apart(found, &consumer).await,
-                Connections::Shared => self.deliver_together(found, &consumer).await,
+                Connections::Shared if self.webhook.is_none() => {
+                    self.deliver_together(found, &consumer).await
+                }
+                _ => self.deliver_apart(found, &consumer).await,
             }
         };
         tokio::select! {
@@ -128,7 +133,7 @@ impl PrefixSender {
         )
     }
 
-    /// Delivers each interface's messages on a connection of its own.
+    /// Delivers each interface's messages on a connection of its own, or on one of a webhook's.
     async fn deliver_apart(&self, mut found: watch::Receiver<Names>, consumer: &Arc<Consumer>) {
         let mut running: BTreeMap<String, CancellationToken> = BTreeMap::new();
         loop {
@@ -145,10 +150,15 @@ impl PrefixSender {
                     continue;
                 }
                 let stop = self.stop.child_token();
-                let outbound = self.outbound(&name, stop.clone());
                 let consumer = Arc::clone(consumer);
-                self.tasks
-                    .spawn(async move { outbound.run(&consumer).await });
+                if let Some(webhook) = &self.webhook {
+                    let sender = webhook.sender(&name, stop.clone());
+                    self.tasks.spawn(sender.run(consumer));
+                } else {
+                    let outbound = self.outbound(&name, stop.clone());
+                    self.tasks
+                        .spawn(async move { outbound.run(&consumer).await });
+                }
                 running.insert(name, stop);
             }
             tokio::select! {

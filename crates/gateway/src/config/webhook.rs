@@ -1,0 +1,360 @@
+//! Settings of HTTP endpoints: a `[[send]]` with `url`, and a `[[stage]]`.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use http::{HeaderValue, Uri};
+use ordo_server::config::Table;
+use serde::Deserialize;
+use url::{Position, Url};
+
+use super::check::{check_name, is_loopback};
+use super::read::{optional_table, set_time};
+use super::{GatewayConfig, Problem, SendTls, security};
+
+const URL_ALLOWED: &str = "an http or https URL without a user, a password or a fragment";
+const PLAINTEXT_ALLOWED: &str =
+    "https, a loopback address, or allow_plaintext = true on a trusted network";
+const STATUS_ALLOWED: &str = "a table that maps statuses from 200 to 599, or classes such as 5xx, to \"ack\", \"retry\", \"reject\", \"unavailable\" or \"hold\"";
+const MLLP_KEYS: [&str; 8] = [
+    "address",
+    "charset",
+    "match",
+    "await",
+    "on_ae",
+    "on_ar",
+    "connection",
+    "connections",
+];
+const WEBHOOK_KEYS: [&str; 9] = [
+    "url",
+    "secret_file",
+    "authorization_file",
+    "content_type",
+    "timeout_ms",
+    "concurrency",
+    "retry_after_ms_max",
+    "rejects_max",
+    "status",
+];
+
+/// An HTTP endpoint, which is called as the Standard Webhooks specification says.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct WebhookConfig {
+    /// Where requests are posted.
+    pub url: WebhookUrl,
+    /// File with the signing secret, or with two during a rotation.
+    pub secret_file: PathBuf,
+    /// File with the value of the `Authorization` header.
+    pub authorization_file: Option<PathBuf>,
+    /// Content type of messages that have no `content-type` header.
+    pub content_type: String,
+    /// Time limit for writing a request and reading its response.
+    pub timeout: Duration,
+    /// Most requests in flight, over all interfaces.
+    pub concurrency: u32,
+    /// Longest pause that `Retry-After` can ask for.
+    pub retry_after_max: Duration,
+    /// Number of consecutive rejections at which delivery is held or the stage suspended; 0 for never.
+    pub rejects_max: u32,
+    /// Meaning of each status.
+    pub status: StatusRules,
+}
+
+/// A stage that an HTTP endpoint works on.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StageConfig {
+    /// Name of the stage.
+    pub name: String,
+    /// Only interfaces whose names begin with this are served.
+    pub interface_prefix: String,
+    /// The endpoint.
+    pub webhook: WebhookConfig,
+    /// TLS on its connections: set exactly if the URL is https.
+    pub tls: Option<SendTls>,
+}
+
+/// The URL of a webhook. Its path and query may contain a secret, so `Debug` leaves them out.
+#[derive(Clone, PartialEq, Eq)]
+pub struct WebhookUrl {
+    url: Url,
+    /// The `Host` header.
+    pub(crate) host: HeaderValue,
+    /// Path and query.
+    pub(crate) target: Uri,
+}
+
+/// Meaning of a response's status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum OnStatus {
+    /// The message is delivered, or its stage is done.
+    Ack,
+    /// The message is sent again after a pause, and an attempt is counted.
+    Retry,
+    /// The message has failed.
+    Reject,
+    /// The endpoint is down: the message is sent again after a pause, and no attempt is counted.
+    Unavailable,
+    /// An operator has to act: the destination is held, or the stage suspended.
+    Hold,
+}
+
+/// Overrides of the default meanings, by status (`409`) or class (`5xx`).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(transparent)]
+pub struct StatusRules(BTreeMap<String, OnStatus>);
+
+impl WebhookConfig {
+    /// Creates an endpoint with every other setting at its default.
+    pub fn new(url: WebhookUrl, secret_file: impl Into<PathBuf>) -> Self {
+        Self {
+            url,
+            secret_file: secret_file.into(),
+            authorization_file: None,
+            content_type: "application/json".to_owned(),
+            timeout: Duration::from_secs(30),
+            concurrency: 16,
+            retry_after_max: Duration::from_secs(60 * 60),
+            rejects_max: 5,
+            status: StatusRules::default(),
+        }
+    }
+}
+
+impl WebhookUrl {
+    /// Parses a URL.
+    ///
+    /// # Errors
+    /// Says what is wrong with it, without quoting it.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let url = Url::parse(text).map_err(|error| format!("not a URL ({error})"))?;
+        if !matches!(url.scheme(), "http" | "https") {
+            return Err("a URL that does not begin with http:// or https://".to_owned());
+        }
+        if !url.username().is_empty() || url.password().is_some() {
+            return Err("a URL with credentials, which belong in authorization_file".to_owned());
+        }
+        if url.fragment().is_some() {
+            return Err("a URL with a fragment".to_owned());
+        }
+        if url.port() == Some(0) {
+            return Err("a URL with port 0".to_owned());
+        }
+        let host = url[Position::BeforeHost..Position::AfterPort].parse();
+        let target = url[Position::BeforePath..].parse();
+        match (host, target) {
+            (Ok(host), Ok(target)) => Ok(Self { url, host, target }),
+            _ => Err("a URL with characters that must be percent-encoded".to_owned()),
+        }
+    }
+
+    /// Its `host:port`.
+    #[must_use]
+    pub fn address(&self) -> String {
+        let host = self.url.host_str().unwrap_or_default();
+        let port = self.url.port_or_known_default().unwrap_or_default();
+        format!("{host}:{port}")
+    }
+
+    /// Returns true if it uses TLS.
+    #[must_use]
+    pub fn is_https(&self) -> bool {
+        self.url.scheme() == "https"
+    }
+}
+
+impl fmt::Debug for WebhookUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}", self.url.scheme(), self.address())
+    }
+}
+
+impl StatusRules {
+    /// The meaning of a status: its own rule, else that of its class, else the default.
+    #[must_use]
+    pub fn of(&self, status: u16) -> OnStatus {
+        let own = self.0.get(&status.to_string());
+        let rule = own.or_else(|| self.0.get(&format!("{}xx", status / 100)));
+        rule.copied().unwrap_or(match status {
+            200..=299 => OnStatus::Ack,
+            300..=399 | 401 | 403 | 404 | 405 | 407 | 410 => OnStatus::Hold,
+            408 | 425 | 429 => OnStatus::Unavailable,
+            400..=499 => OnStatus::Reject,
+            _ => OnStatus::Unavailable,
+        })
+    }
+
+    fn is_valid(&self) -> bool {
+        let is_status = |key: &String| {
+            matches!(
+                key.as_bytes(),
+                [b'2'..=b'5', b'x', b'x'] | [b'2'..=b'5', b'0'..=b'9', b'0'..=b'9']
+            )
+        };
+        self.0.keys().all(is_status)
+    }
+}
+
+/// Reads the webhook of a `[[send]]`, if it has a URL, and reports the keys of the other protocol.
+pub(super) fn read_send(table: &mut Table<'_>) -> Option<WebhookConfig> {
+    if table.has("url") {
+        for name in MLLP_KEYS.into_iter().filter(|name| table.has(name)) {
+            table.invalid(name, "set", "only for MLLP, without url");
+        }
+        return Some(read(table));
+    }
+    for name in WEBHOOK_KEYS {
+        if table.value(name).is_some() {
+            table.invalid(name, "set", "only for a webhook, with url");
+        }
+    }
+    None
+}
+
+/// Reads the `i`th stage.
+pub(super) fn read_stage(i: usize, mut table: Table<'_>) -> StageConfig {
+    let name = table.required("name", "the name of a stage");
+    let interface_prefix = table.get("interface_prefix", "the beginning of interface names");
+    let webhook = read(&mut table);
+    let tls = security::read_webhook(optional_table(&mut table, "tls"), &webhook.url);
+    table.finish();
+    StageConfig {
+        name: name.unwrap_or_else(|| format!("-{i}")),
+        interface_prefix: interface_prefix.unwrap_or_default(),
+        webhook,
+        tls,
+    }
+}
+
+/// An unusable value is reported here, and replaced by one that the later checks do not report again.
+fn read(table: &mut Table<'_>) -> WebhookConfig {
+    let url = match table.value("url") {
+        None => Err("missing".to_owned()),
+        Some(value) => (value.as_str()).map_or(Err("not a string".to_owned()), WebhookUrl::parse),
+    };
+    let url = url.unwrap_or_else(|found| {
+        table.invalid("url", found, URL_ALLOWED);
+        WebhookUrl::parse("https://localhost").expect("it is a URL")
+    });
+    let allowed = "a file with one or two signing secrets";
+    if !table.has("secret_file") {
+        table.invalid("secret_file", "missing", allowed);
+    }
+    let secret_file = secret_path(table, "secret_file", allowed);
+    let mut webhook = WebhookConfig::new(url, secret_file.unwrap_or_default());
+    let allowed = "a file with the value of the Authorization header";
+    webhook.authorization_file = secret_path(table, "authorization_file", allowed);
+    table.set("content_type", &mut webhook.content_type, "a media type");
+    set_time(table, "timeout_ms", &mut webhook.timeout);
+    table.set("concurrency", &mut webhook.concurrency, "a number");
+    set_time(table, "retry_after_ms_max", &mut webhook.retry_after_max);
+    table.set("rejects_max", &mut webhook.rejects_max, "a number");
+    let status = table.get_if("status", STATUS_ALLOWED, StatusRules::is_valid);
+    webhook.status = status.unwrap_or_default();
+    webhook
+}
+
+/// Reads a path without ever quoting the value, which may be the secret itself.
+fn secret_path(table: &mut Table<'_>, name: &'static str, allowed: &str) -> Option<PathBuf> {
+    let is_secret = |text: &str| {
+        let mut prefixes = ["whsec_", "Bearer ", "Basic "].into_iter();
+        prefixes.any(|prefix| text.starts_with(prefix))
+    };
+    let found = match table.value(name)?.as_str() {
+        None => "not a string",
+        Some("") => "empty",
+        Some(text) if is_secret(text) => "a secret instead of its file's path",
+        Some(path) => return Some(path.into()),
+    };
+    table.invalid(name, found, allowed);
+    None
+}
+
+impl GatewayConfig {
+    pub(super) fn check_stages(&self, problems: &mut Vec<Problem>) {
+        for (i, stage) in self.stage.iter().enumerate() {
+            let key = |name: &str| format!("stage[{i}].{name}");
+            let prefix = &stage.interface_prefix;
+            check_name(key("name"), &stage.name, problems);
+            if !prefix.is_empty() {
+                check_name(key("interface_prefix"), prefix, problems);
+            }
+            self.check_webhook(&key, &stage.webhook, stage.tls.as_ref(), problems);
+            let overlaps = |other: &StageConfig| {
+                let other_prefix = &other.interface_prefix;
+                other.name == stage.name
+                    && (prefix.starts_with(other_prefix) || other_prefix.starts_with(prefix))
+            };
+            if self.stage[..i].iter().any(overlaps) {
+                let name = &stage.name;
+                let found = format!("{name:?}, which another [[stage]] serves on these interfaces");
+                let allowed = "one URL for each (interface, stage)";
+                problems.push(Problem::new(key("name"), found, allowed));
+            }
+        }
+    }
+
+    pub(super) fn check_webhook(
+        &self,
+        key: &dyn Fn(&str) -> String,
+        webhook: &WebhookConfig,
+        tls: Option<&SendTls>,
+        problems: &mut Vec<Problem>,
+    ) {
+        let url = &webhook.url;
+        if url.is_https() != tls.is_some() {
+            let found = if tls.is_some() { "set" } else { "missing" };
+            problems.push(Problem::new(key("tls"), found, "only with an https URL"));
+        } else if !url.is_https() && !self.allow_plaintext && !is_loopback(&url.address()) {
+            problems.push(Problem::new(
+                key("url"),
+                format!("{url:?}"),
+                PLAINTEXT_ALLOWED,
+            ));
+        }
+        let content_type = &webhook.content_type;
+        if !content_type.contains('/') || HeaderValue::from_str(content_type).is_err() {
+            let (found, allowed) = (
+                format!("{content_type:?}"),
+                "a media type, such as \"application/json\"",
+            );
+            problems.push(Problem::new(key("content_type"), found, allowed));
+        }
+        const MS: &str = "a number of milliseconds";
+        for (name, found, what, min, max) in [
+            ("timeout_ms", webhook.timeout.as_millis(), MS, 10, 600_000),
+            (
+                "concurrency",
+                webhook.concurrency.into(),
+                "a number",
+                1,
+                1_000,
+            ),
+            (
+                "retry_after_ms_max",
+                webhook.retry_after_max.as_millis(),
+                MS,
+                0,
+                86_400_000,
+            ),
+            (
+                "rejects_max",
+                webhook.rejects_max.into(),
+                "a number",
+                0,
+                1_000_000,
+            ),
+        ] {
+            if !(min..=max).contains(&found) {
+                let allowed = format!("{what} from {min} to {max}");
+                problems.push(Problem::new(key(name), found.to_string(), allowed));
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,17 @@
+//! HTTP endpoints as receivers and as stages, called as the Standard Webhooks specification says.
+//!
+//! An [`Endpoint`] signs and posts requests. A [`Receiver`] turns responses into a consumer's answers, and a [`Stage`]
+//! into a worker's reports. Reasons and logs name an endpoint by `host:port` only: the path and query of its URL may
+//! contain a secret, and a response's body may contain patient data.
+
+mod connection;
+mod endpoint;
+mod headers;
+mod receiver;
+mod secrets;
+mod stage;
+
+pub(crate) use self::endpoint::{Endpoint, EndpointFiles};
+pub(crate) use self::receiver::Receiver;
+pub(crate) use self::secrets::Secrets;
+pub(crate) use self::stage::Stage;

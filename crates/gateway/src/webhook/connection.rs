@@ -1,0 +1,124 @@
+//! One HTTP/1.1 connection to an endpoint.
+//!
+//! It has no task of its own, unlike those of a pooling client. Dropping a request therefore closes the socket at
+//! once, which the grant's deadline needs, and no request is repeated without the cluster counting it.
+
+use std::error::Error;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt;
+use http::{HeaderMap, Request, StatusCode};
+use http_body_util::{BodyExt, Full};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use ordo_tls::{Cause, HandshakeError, Io};
+use tokio::time::{Instant, timeout};
+
+/// An older idle connection is not used: a firewall may have dropped it silently.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+/// Limit for a response's status line and headers.
+const HEAD_BYTES_MAX: usize = 128 << 10;
+/// Limits for reading a body only so that the connection can be used again.
+const DISCARD_BYTES_MAX: usize = 64 << 10;
+const DISCARD_WITHIN: Duration = Duration::from_millis(100);
+
+type Driver = http1::Connection<TokioIo<Box<dyn Io>>, Full<Bytes>>;
+
+pub(super) struct Connection {
+    sender: http1::SendRequest<Full<Bytes>>,
+    /// Does the I/O while it is polled; `None` once the connection has ended.
+    driver: Option<Box<Driver>>,
+    used_at: Instant,
+}
+
+/// A response whose body has not been read.
+pub(super) struct Head {
+    pub(super) status: StatusCode,
+    pub(super) headers: HeaderMap,
+    pub(super) body: Incoming,
+}
+
+impl Connection {
+    pub(super) async fn new(stream: Box<dyn Io>) -> hyper::Result<Self> {
+        let mut builder = http1::Builder::new();
+        builder.max_buf_size(HEAD_BYTES_MAX);
+        let (sender, driver) = builder.handshake(TokioIo::new(stream)).await?;
+        Ok(Self {
+            sender,
+            driver: Some(Box::new(driver)),
+            used_at: Instant::now(),
+        })
+    }
+
+    /// Returns true if an idle connection can take another request.
+    pub(super) fn is_usable(&mut self) -> bool {
+        // Polling notices that the endpoint has closed it.
+        self.driver
+            .take_if(|driver| driver.now_or_never().is_some());
+        self.driver.is_some() && self.sender.is_ready() && self.used_at.elapsed() < IDLE_MAX
+    }
+
+    pub(super) async fn send(&mut self, request: Request<Full<Bytes>>) -> hyper::Result<Head> {
+        let response = self.sender.send_request(request);
+        let (head, body) = self.drive(response).await?.into_parts();
+        self.used_at = Instant::now();
+        Ok(Head {
+            status: head.status,
+            headers: head.headers,
+            body,
+        })
+    }
+
+    /// Reads a body; `None` if it has more than `bytes_max`.
+    pub(super) async fn read(
+        &mut self,
+        mut body: Incoming,
+        bytes_max: usize,
+    ) -> hyper::Result<Option<Bytes>> {
+        let mut bytes = BytesMut::new();
+        while let Some(frame) = self.drive(body.frame()).await {
+            let data = frame?.into_data().unwrap_or_default();
+            if bytes.len() + data.len() > bytes_max {
+                return Ok(None);
+            }
+            bytes.extend_from_slice(&data);
+        }
+        Ok(Some(bytes.freeze()))
+    }
+
+    /// Skips a body. Returns false if it is large or slow, and the connection must be closed instead.
+    pub(super) async fn discard(&mut self, body: Incoming) -> bool {
+        let read = timeout(DISCARD_WITHIN, self.read(body, DISCARD_BYTES_MAX));
+        matches!(read.await, Ok(Ok(Some(_))))
+    }
+
+    async fn drive<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
+        if let Some(driver) = &mut self.driver {
+            tokio::select! {
+                biased;
+                result = &mut work => return result,
+                // Its error also ends `work`.
+                _ = driver => self.driver = None,
+            }
+        }
+        work.await
+    }
+}
+
+/// Finds the endpoint's refusal of the gateway's certificate, which TLS 1.3 reports only at the first read.
+pub(super) fn refusal_in(error: &hyper::Error) -> Option<HandshakeError> {
+    let refusal = HandshakeError::within(error.source()?.downcast_ref()?)?;
+    // These two causes can also occur after the endpoint has read a request.
+    (!matches!(refusal.cause, Cause::Other | Cause::Plaintext)).then_some(refusal)
+}
+
+/// Describes an error with its cause. Neither quotes a request or a response.
+pub(super) fn describe(error: &hyper::Error) -> String {
+    match error.source() {
+        Some(cause) => format!("{error}: {cause}"),
+        None => error.to_string(),
+    }
+}

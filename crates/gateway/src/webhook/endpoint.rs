@@ -1,0 +1,260 @@
+//! Signs requests and posts them to one URL.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::Bytes;
+use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use http::{HeaderMap, Method, Request, StatusCode};
+use http_body_util::Full;
+use ordo_client::Uuid;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::{Instant, timeout_at};
+
+use super::connection::{Connection, describe, refusal_in};
+use super::headers::{retry_after, set};
+use super::secrets::Secrets;
+use crate::config::{OnStatus, OutboundConfig, WebhookConfig};
+use crate::metrics::Metrics;
+use crate::outbound::dial::{Dial, Tcp};
+use crate::outbound::with_address;
+use crate::tls::TlsClient;
+
+/// Largest response body that is kept: no interface allows a larger payload.
+pub(super) const BODY_BYTES_MAX: usize = ordo_wire::limits::PAYLOAD_BYTES_MAX as usize;
+
+/// What an endpoint needs from files.
+#[derive(Clone)]
+pub(crate) struct EndpointFiles {
+    /// Its table in the configuration, such as `send[0]`.
+    pub(crate) table: String,
+    pub(crate) secrets: Arc<Secrets>,
+    pub(crate) tls: Option<Arc<TlsClient>>,
+}
+
+/// One URL, with its connections.
+pub(crate) struct Endpoint {
+    pub(super) config: WebhookConfig,
+    files: EndpointFiles,
+    tcp: Tcp,
+    /// One for each request in flight, which also bounds the connections.
+    slots: Semaphore,
+    idle: Mutex<Vec<Connection>>,
+    metrics: Metrics,
+}
+
+/// A message to post.
+pub(super) struct Post {
+    /// The `webhook-id`.
+    pub(super) id: Uuid,
+    pub(super) headers: HeaderMap,
+    pub(super) payload: Bytes,
+    /// Whether the body of a response with status 200 is needed.
+    pub(super) wants_body: bool,
+}
+
+pub(super) struct Response {
+    pub(super) status: StatusCode,
+    pub(super) headers: HeaderMap,
+    /// Empty unless it was wanted; `None` if it has more than [`BODY_BYTES_MAX`].
+    pub(super) body: Option<Bytes>,
+}
+
+/// A request without a complete response.
+#[derive(Debug)]
+pub(super) struct Failure {
+    /// It names the endpoint's address.
+    pub(super) reason: String,
+    /// The request may have arrived.
+    pub(super) sent: bool,
+}
+
+/// The right to have one request in flight.
+pub(super) struct Slot<'a> {
+    endpoint: &'a Endpoint,
+    sent: bool,
+    _permit: SemaphorePermit<'a>,
+}
+
+impl Endpoint {
+    pub(crate) fn new(
+        config: WebhookConfig,
+        files: EndpointFiles,
+        limits: &OutboundConfig,
+        metrics: Metrics,
+    ) -> Self {
+        Self {
+            tcp: Tcp {
+                address: config.url.address(),
+                limit: limits.connect,
+                tls: files.tls.clone(),
+            },
+            slots: Semaphore::new(config.concurrency as usize),
+            idle: Mutex::default(),
+            config,
+            files,
+            metrics,
+        }
+    }
+
+    /// Its `host:port`.
+    pub(crate) fn address(&self) -> &str {
+        &self.tcp.address
+    }
+
+    /// Waits until fewer than `concurrency` requests are in flight. Callers are served in order.
+    pub(super) async fn slot(&self) -> Slot<'_> {
+        let permit = self.slots.acquire().await;
+        Slot {
+            endpoint: self,
+            sent: false,
+            _permit: permit.expect("the semaphore is never closed"),
+        }
+    }
+
+    pub(super) fn meaning(&self, response: &Response) -> OnStatus {
+        self.config.status.of(response.status.as_u16())
+    }
+
+    /// The longer of `backoff` and what the response asks for, up to the cap.
+    pub(super) fn pause(&self, response: &Response, backoff: Duration) -> Duration {
+        let asked = retry_after(&response.headers, SystemTime::now()).unwrap_or_default();
+        asked.min(self.config.retry_after_max).max(backoff)
+    }
+
+    /// Describes a response for the cluster. Of the endpoint's own text, only `ordo-reason` is included.
+    pub(super) fn reason(&self, response: &Response) -> String {
+        let (address, status) = (self.address(), response.status);
+        let name = status.canonical_reason().unwrap_or("(unknown status)");
+        let reason = format!(
+            "{address}: the endpoint responded {} {name}",
+            status.as_str()
+        );
+        match response.headers.get("ordo-reason").map(|it| it.to_str()) {
+            Some(Ok(text)) if !text.is_empty() => format!("{reason}: {text}"),
+            _ => reason,
+        }
+    }
+
+    /// Returns true if a rejection that follows `earlier` consecutive ones reaches `rejects_max`.
+    pub(super) fn is_too_many(&self, earlier: u32) -> bool {
+        self.config.rejects_max > 0 && earlier.saturating_add(1) >= self.config.rejects_max
+    }
+
+    async fn connection(&self) -> Result<Connection, String> {
+        loop {
+            let Some(mut idle) = self.idle().pop() else {
+                break;
+            };
+            if idle.is_usable() {
+                return Ok(idle);
+            }
+        }
+        let connection = Connection::new(self.tcp.dial().await?).await;
+        connection.map_err(|error| describe(&error))
+    }
+
+    fn request(&self, post: Post) -> Request<Full<Bytes>> {
+        let (keys, id) = (self.files.secrets.keys(), post.id.to_string());
+        let now = SystemTime::now().duration_since(UNIX_EPOCH);
+        let timestamp = now.unwrap_or_default().as_secs();
+        let mut map = post.headers;
+        map.insert(HOST, self.config.url.host.clone());
+        set(
+            &mut map,
+            "user-agent",
+            concat!("ordo/", env!("CARGO_PKG_VERSION")),
+        );
+        set(&mut map, "accept-encoding", "identity");
+        set(&mut map, "content-length", post.payload.len());
+        if !map.contains_key(CONTENT_TYPE) {
+            set(&mut map, "content-type", &self.config.content_type);
+        }
+        if let Some(value) = &keys.authorization {
+            map.insert(AUTHORIZATION, value.clone());
+        }
+        set(&mut map, "webhook-id", &id);
+        set(&mut map, "webhook-timestamp", timestamp);
+        set(
+            &mut map,
+            "webhook-signature",
+            keys.sign(&id, timestamp, &post.payload),
+        );
+        let mut request = Request::new(Full::new(post.payload));
+        *request.method_mut() = Method::POST;
+        *request.uri_mut() = self.config.url.target.clone();
+        *request.headers_mut() = map;
+        request
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Slot<'_> {
+    /// Posts a message. Nothing is written before `may_begin` is ready. When `give_up` returns a reason, the connection
+    /// is closed.
+    pub(super) async fn post(
+        mut self,
+        post: Post,
+        may_begin: impl Future<Output = ()>,
+        give_up: impl Future<Output = &'static str>,
+    ) -> Result<Response, Failure> {
+        let (endpoint, begin) = (self.endpoint, Instant::now());
+        // `give_up` comes first, so that a process that wakes after its deadline writes nothing more.
+        let result = tokio::select! {
+            biased;
+            reason = give_up => Err(reason.to_owned()),
+            result = self.exchange(post, may_begin) => result,
+        };
+        let status = result.as_ref().ok().map(|it| it.status.as_str());
+        (endpoint.metrics).webhook_request(&endpoint.files.table, status, begin.elapsed());
+        result.map_err(|reason| Failure {
+            reason: with_address(endpoint.address(), &reason),
+            sent: self.sent,
+        })
+    }
+
+    async fn exchange(
+        &mut self,
+        post: Post,
+        may_begin: impl Future<Output = ()>,
+    ) -> Result<Response, String> {
+        let (endpoint, wants_body) = (self.endpoint, post.wants_body);
+        let mut connection = endpoint.connection().await?;
+        may_begin.await;
+        let limit = endpoint.config.timeout;
+        let deadline = Instant::now() + limit;
+        let late = |_| format!("no complete response within {limit:?}");
+        let broken = |error| format!("no complete response: {}", describe(&error));
+        self.sent = true;
+        let head = timeout_at(deadline, connection.send(endpoint.request(post))).await;
+        let head = head
+            .map_err(late)?
+            .map_err(|error| match refusal_in(&error) {
+                Some(refusal) => {
+                    self.sent = false;
+                    endpoint.tcp.handshake_failed(&refusal)
+                }
+                None => broken(error),
+            })?;
+        let (body, is_reusable) = if wants_body && head.status == StatusCode::OK {
+            let body = timeout_at(deadline, connection.read(head.body, BODY_BYTES_MAX)).await;
+            let body = body.map_err(late)?.map_err(broken)?;
+            let is_complete = body.is_some();
+            (body, is_complete)
+        } else {
+            (Some(Bytes::new()), connection.discard(head.body).await)
+        };
+        // After an early response, a part of the request may still be unwritten. Then the connection is closed.
+        if is_reusable && connection.is_usable() {
+            endpoint.idle().push(connection);
+        }
+        Ok(Response {
+            status: head.status,
+            headers: head.headers,
+            body,
+        })
+    }
+}

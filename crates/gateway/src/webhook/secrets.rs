@@ -1,0 +1,211 @@
+//! An endpoint's signing secrets and credentials, which follow their files.
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use aws_lc_rs::hmac;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use http::HeaderValue;
+use ordo_tls::{FileStatus, LoadError, Reload};
+
+use crate::config::{Problem, WebhookConfig};
+
+const SECRET_FILE: &str = "secret_file";
+const AUTHORIZATION_FILE: &str = "authorization_file";
+const FILE_BYTES_MAX: u64 = 16 << 10;
+/// The lengths that the specification allows.
+const SECRET_BYTES: std::ops::RangeInclusive<usize> = 24..=64;
+
+/// The files of one endpoint, and their last usable contents.
+pub(crate) struct Secrets {
+    secret_file: PathBuf,
+    authorization_file: Option<PathBuf>,
+    loaded: Mutex<(Arc<Keys>, Option<LoadError>)>,
+}
+
+/// The contents of the files.
+#[derive(PartialEq, Eq)]
+pub(super) struct Keys {
+    secrets: Vec<Vec<u8>>,
+    pub(super) authorization: Option<HeaderValue>,
+}
+
+impl Secrets {
+    pub(crate) fn load(config: &WebhookConfig) -> Result<Self, LoadError> {
+        let keys = Keys::read(&config.secret_file, config.authorization_file.as_deref())?;
+        Ok(Self {
+            secret_file: config.secret_file.clone(),
+            authorization_file: config.authorization_file.clone(),
+            loaded: Mutex::new((Arc::new(keys), None)),
+        })
+    }
+
+    /// Describes an unusable file as a problem of `table`.
+    pub(crate) fn problem(table: &str, error: &LoadError) -> Problem {
+        let allowed = match error.setting {
+            SECRET_FILE => "a file with one or two lines, each whsec_ and 24 to 64 bytes in base64",
+            _ => "a file with one line, such as \"Bearer TOKEN\"",
+        };
+        let key = format!("{table}.{}", error.setting);
+        Problem::new(key, format!("unusable: {}", error.text), allowed)
+    }
+
+    pub(super) fn keys(&self) -> Arc<Keys> {
+        Arc::clone(&self.loaded().0)
+    }
+
+    fn loaded(&self) -> MutexGuard<'_, (Arc<Keys>, Option<LoadError>)> {
+        self.loaded.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Reload for Secrets {
+    fn reload(&self) -> bool {
+        let read = Keys::read(&self.secret_file, self.authorization_file.as_deref());
+        let (keys, last_error) = &mut *self.loaded();
+        match read {
+            Ok(new) => {
+                *last_error = None;
+                let is_changed = new != **keys;
+                if is_changed {
+                    tracing::info!(file = ?self.secret_file, secrets = new.secrets.len(), "reloaded a webhook's secrets");
+                    *keys = Arc::new(new);
+                }
+                is_changed
+            }
+            Err(error) => {
+                if last_error.as_ref() != Some(&error) {
+                    tracing::error!(%error, "a webhook's new secrets cannot be used; the previous ones stay in use");
+                }
+                *last_error = Some(error);
+                false
+            }
+        }
+    }
+
+    fn status(&self) -> FileStatus {
+        FileStatus {
+            error: self.loaded().1.clone(),
+            ..FileStatus::default()
+        }
+    }
+}
+
+impl Keys {
+    /// The `webhook-signature` header: one signature for each secret.
+    pub(super) fn sign(&self, id: &str, timestamp: u64, body: &[u8]) -> String {
+        let sign = |secret: &Vec<u8>| {
+            let mut mac = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, secret));
+            mac.update(format!("{id}.{timestamp}.").as_bytes());
+            mac.update(body);
+            format!("v1,{}", STANDARD.encode(mac.sign()))
+        };
+        self.secrets.iter().map(sign).collect::<Vec<_>>().join(" ")
+    }
+
+    fn read(secret_file: &Path, authorization_file: Option<&Path>) -> Result<Self, LoadError> {
+        let authorization = |path| read_file(AUTHORIZATION_FILE, path, parse_authorization);
+        Ok(Self {
+            secrets: read_file(SECRET_FILE, secret_file, parse_secrets)?,
+            authorization: authorization_file.map(authorization).transpose()?,
+        })
+    }
+}
+
+fn read_file<T>(
+    setting: &'static str,
+    path: &Path,
+    parse: fn(&str) -> Result<T, String>,
+) -> Result<T, LoadError> {
+    let error = |text| LoadError { setting, text };
+    // A path that names no file is not quoted: it may be the secret itself.
+    let unreadable = |cause| error(format!("the file cannot be read: {cause}"));
+    let invalid = |text: &str| error(format!("{path:?} {text}"));
+    let metadata = std::fs::metadata(path).map_err(unreadable)?;
+    if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
+        return Err(invalid("is not a regular file of at most 16 KiB"));
+    }
+    let bytes = std::fs::read(path).map_err(unreadable)?;
+    let text = ordo_wire::text::decode(&bytes).map_err(|_| invalid("is not text"))?;
+    parse(&text).map_err(|text| invalid(&text))
+}
+
+fn parse_secrets(text: &str) -> Result<Vec<Vec<u8>>, String> {
+    let parse = |word: &str| {
+        let encoded = word
+            .strip_prefix("whsec_")
+            .ok_or("has a secret without the prefix whsec_")?;
+        let secret = STANDARD
+            .decode(encoded)
+            .map_err(|_| "has a secret that is not base64")?;
+        match SECRET_BYTES.contains(&secret.len()) {
+            true => Ok(secret),
+            false => Err(format!("has a secret of {} bytes", secret.len())),
+        }
+    };
+    let secrets: Vec<_> = text
+        .split_whitespace()
+        .map(parse)
+        .collect::<Result<_, _>>()?;
+    match secrets.len() {
+        1 | 2 => Ok(secrets),
+        count => Err(format!("has {count} secrets")),
+    }
+}
+
+fn parse_authorization(text: &str) -> Result<HeaderValue, String> {
+    let value = HeaderValue::from_str(text.trim()).ok();
+    let value = value.filter(|value| !value.is_empty());
+    let mut value = value.ok_or("does not have exactly one line of text")?;
+    value.set_sensitive(true);
+    Ok(value)
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
+
+    use super::*;
+    use crate::config::WebhookUrl;
+
+    fn secret(byte: u8, length: usize) -> String {
+        format!("whsec_{}\n", STANDARD.encode(vec![byte; length]))
+    }
+
+    #[test]
+    fn a_file_has_one_or_two_secrets_of_the_specified_form() {
+        let two = secret(1, 24) + "\r\n" + &secret(2, 64);
+        assert_eq!(parse_secrets(&two).unwrap(), [vec![1; 24], vec![2; 64]]);
+        for (text, error) in [
+            (String::new(), "has 0 secrets"),
+            (secret(1, 32).repeat(3), "has 3 secrets"),
+            (secret(1, 23), "has a secret of 23 bytes"),
+            (secret(1, 65), "has a secret of 65 bytes"),
+            ("whsec_!".to_owned(), "has a secret that is not base64"),
+            ("AAAA".to_owned(), "has a secret without the prefix whsec_"),
+        ] {
+            assert_eq!(parse_secrets(&text).unwrap_err(), error);
+        }
+        assert_eq!(parse_authorization("Bearer a\n").unwrap(), "Bearer a");
+        assert!(parse_authorization("\n").is_err() && parse_authorization("a\nb").is_err());
+    }
+
+    #[test]
+    fn a_damaged_file_leaves_the_previous_secrets_in_use() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("secret");
+        std::fs::write(&path, secret(1, 32)).unwrap();
+        let url = WebhookUrl::parse("http://localhost").unwrap();
+        let secrets = Secrets::load(&WebhookConfig::new(url, &path)).unwrap();
+        let sign = || secrets.keys().sign("id", 1, b"body");
+        let first = sign();
+        assert!(!secrets.reload());
+        std::fs::write(&path, "").unwrap();
+        assert!(!secrets.reload() && secrets.status().error.is_some());
+        assert_eq!(sign(), first);
+        std::fs::write(&path, secret(2, 32) + &secret(1, 32)).unwrap();
+        assert!(secrets.reload() && secrets.status().error.is_none());
+        assert_eq!(sign().split_once(' ').unwrap().1, first);
+    }
+}

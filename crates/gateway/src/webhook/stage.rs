@@ -1,0 +1,281 @@
+//! Works on a stage by posting each assignment to an HTTP endpoint.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use http::header::CONTENT_ENCODING;
+use ordo_client::{Assignment, Cluster, Outcome, Uuid, WorkError};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::endpoint::{BODY_BYTES_MAX, Endpoint, Post, Response};
+use super::headers::{self, HEADERS, KEY, STATE, get_bytes, retry_after, set, set_bytes};
+use crate::config::{OnStatus, StageConfig};
+use crate::denials::Denials;
+use crate::gateway::NAME;
+use crate::outbound::CUT_OFF;
+use crate::outbound::resubscribe::RESUBSCRIBE_DENIED;
+
+/// Time for which leases are extended beyond a request's time limit: enough for the slowest connection and handshake.
+const CONNECTED_WITHIN: Duration = Duration::from_secs(120);
+/// Time for reporting the requests that a shutdown has cut off.
+const LAST_REPORTS_WITHIN: Duration = Duration::from_secs(1);
+/// Most interfaces whose rejections are counted. Deleted ones would otherwise add up.
+const COUNTED_MAX: usize = 100_000;
+
+/// One `[[stage]]`.
+pub(crate) struct Stage {
+    name: String,
+    interface_prefix: String,
+    endpoint: Endpoint,
+    pause_min: Duration,
+    /// Consecutive rejections of each interface that has any.
+    rejections: Mutex<HashMap<Uuid, u32>>,
+    abort: CancellationToken,
+}
+
+impl Stage {
+    pub(crate) fn new(
+        config: &StageConfig,
+        endpoint: Endpoint,
+        pause_min: Duration,
+        abort: CancellationToken,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            name: config.name.clone(),
+            interface_prefix: config.interface_prefix.clone(),
+            endpoint,
+            pause_min,
+            rejections: Mutex::default(),
+            abort,
+        })
+    }
+
+    /// Works until it is stopped, and then drains. A worker that the cluster refuses is started again.
+    pub(crate) async fn run(
+        self: Arc<Self>,
+        cluster: Cluster,
+        denials: Denials,
+        stop: CancellationToken,
+    ) {
+        let mut logged = None;
+        while let Err(error) = self.work(&cluster, &stop).await {
+            let is_denied = matches!(&error, WorkError::Refused(refusal) if denials.record(refusal, RESUBSCRIBE_DENIED));
+            let text = Some(error.to_string());
+            if !is_denied && logged != text {
+                tracing::error!(stage = self.name, %error, "the stage's worker has ended");
+                logged = text;
+            }
+            if stop
+                .run_until_cancelled(sleep(RESUBSCRIBE_DENIED))
+                .await
+                .is_none()
+            {
+                return;
+            }
+        }
+    }
+
+    async fn work(
+        self: &Arc<Self>,
+        cluster: &Cluster,
+        stop: &CancellationToken,
+    ) -> Result<(), WorkError> {
+        let (stage, config) = (Arc::clone(self), &self.endpoint.config);
+        let worker = cluster
+            .worker()
+            .name(NAME)
+            .interface_prefix(&self.interface_prefix)
+            .concurrency(config.concurrency)
+            .extend_max(config.timeout + CONNECTED_WITHIN)
+            .stage_spawned(&self.name, move |assignment| {
+                Arc::clone(&stage).process(assignment)
+            });
+        let cut_off = async {
+            self.abort.cancelled().await;
+            sleep(LAST_REPORTS_WITHIN).await;
+        };
+        tokio::select! {
+            result = worker.run_until(stop.cancelled()) => result,
+            () = cut_off => Ok(()),
+        }
+    }
+
+    async fn process(self: Arc<Self>, assignment: Assignment) -> Outcome {
+        let cut_off = async {
+            self.abort.cancelled().await;
+            CUT_OFF
+        };
+        let slot = self.endpoint.slot().await;
+        match slot.post(post_of(&assignment), async {}, cut_off).await {
+            Ok(response) => self.responded(&assignment, response),
+            Err(failure) => {
+                tracing::warn!(
+                    ?assignment,
+                    reason = failure.reason,
+                    "the endpoint is unavailable"
+                );
+                Outcome::unavailable(self.pause_min, failure.reason)
+            }
+        }
+    }
+
+    fn responded(&self, assignment: &Assignment, response: Response) -> Outcome {
+        let endpoint = &self.endpoint;
+        let (meaning, reason) = (endpoint.meaning(&response), endpoint.reason(&response));
+        let (address, status) = (endpoint.address(), response.status.as_u16());
+        if meaning != OnStatus::Ack {
+            tracing::warn!(
+                ?assignment,
+                address,
+                status,
+                ?meaning,
+                "the endpoint did not accept a message"
+            );
+        }
+        let earlier = self.count(assignment.interface_id(), meaning);
+        let pause = endpoint.pause(&response, self.pause_min);
+        match meaning {
+            OnStatus::Ack => outcome_of(response, reason, self.pause_min).unwrap_or_else(|error| {
+                tracing::warn!(
+                    ?assignment,
+                    address,
+                    error,
+                    "the endpoint's response is invalid"
+                );
+                Outcome::retry(format!("{address}: the response is invalid: {error}"))
+            }),
+            OnStatus::Retry => Outcome::retry(reason),
+            OnStatus::Reject if endpoint.is_too_many(earlier) => {
+                let count = endpoint.config.rejects_max;
+                Outcome::unavailable(
+                    pause,
+                    format!("{reason}; {count} messages in a row were rejected"),
+                )
+            }
+            OnStatus::Reject => Outcome::reject(reason),
+            OnStatus::Unavailable | OnStatus::Hold => Outcome::unavailable(pause, reason),
+        }
+    }
+
+    /// Records a response. For a rejection, returns the number of consecutive ones before it.
+    fn count(&self, interface_id: Uuid, meaning: OnStatus) -> u32 {
+        let mut counts = self
+            .rejections
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        if meaning == OnStatus::Ack {
+            counts.remove(&interface_id);
+        }
+        if meaning != OnStatus::Reject {
+            return 0;
+        }
+        if counts.len() > COUNTED_MAX {
+            counts.clear();
+        }
+        let count = counts.entry(interface_id).or_default();
+        std::mem::replace(count, count.saturating_add(1))
+    }
+}
+
+fn post_of(assignment: &Assignment) -> Post {
+    let mut map = headers::of_message(assignment.key(), assignment.headers());
+    set(&mut map, "ordo-interface", assignment.interface());
+    set(&mut map, "ordo-interface-id", assignment.interface_id());
+    set(&mut map, "ordo-stage", assignment.stage());
+    set(&mut map, "ordo-sequence", assignment.sequence());
+    set(&mut map, "ordo-origin", assignment.origin());
+    set(&mut map, "ordo-message-id", assignment.message_id());
+    set(&mut map, "ordo-attempts", assignment.attempts());
+    set(&mut map, "ordo-deferrals", assignment.deferrals());
+    set_bytes(&mut map, STATE, assignment.defer_state());
+    Post {
+        id: assignment.idempotency_key(),
+        headers: map,
+        payload: assignment.payload().clone(),
+        wants_body: true,
+    }
+}
+
+/// Reads the outcome from a successful response. An error never quotes the response.
+fn outcome_of(response: Response, reason: String, defer_min: Duration) -> Result<Outcome, String> {
+    let map = &response.headers;
+    match map.get("ordo-outcome").map(|it| it.as_bytes()) {
+        None | Some(b"complete") => completion_of(response),
+        Some(b"filter") => Ok(Outcome::filter(reason)),
+        Some(b"reject") => Ok(Outcome::reject(reason)),
+        Some(b"retry") => Ok(Outcome::retry(reason)),
+        Some(b"defer") => {
+            let after = retry_after(map, SystemTime::now());
+            let after = after.ok_or("defer needs Retry-After, with seconds or a date")?;
+            Ok(Outcome::defer(after.max(defer_min), get_bytes(map, STATE)))
+        }
+        Some(_) => Err("ordo-outcome must be complete, filter, reject, retry or defer".to_owned()),
+    }
+}
+
+fn completion_of(response: Response) -> Result<Outcome, String> {
+    let map = &response.headers;
+    let is_encoded = map.get(CONTENT_ENCODING).is_some_and(|it| it != "identity");
+    let mut outcome = match response.body {
+        None => return Err(format!("its body has more than {BODY_BYTES_MAX} bytes")),
+        Some(body) if body.is_empty() => Outcome::complete(),
+        Some(_) if is_encoded => return Err("Content-Encoding is not supported".to_owned()),
+        Some(body) => Outcome::complete_with(body),
+    };
+    if map.contains_key(KEY) {
+        outcome = outcome.with_key(get_bytes(map, KEY));
+    }
+    for pairs in map.get_all(HEADERS) {
+        for (name, value) in url::form_urlencoded::parse(pairs.as_bytes()) {
+            outcome = outcome.with_header(name, value);
+        }
+    }
+    for list in map.get_all("ordo-destinations") {
+        let names = list.to_str().unwrap_or_default().split(',').map(str::trim);
+        // An empty list would send the message to every destination, which is hardly what was meant.
+        if names.clone().any(str::is_empty) {
+            return Err("ordo-destinations must be names, separated by commas".to_owned());
+        }
+        outcome = outcome.for_destinations(names);
+    }
+    Ok(outcome)
+}
+
+#[cfg(test)]
+mod tests {
+    use http::{HeaderMap, StatusCode};
+
+    use super::*;
+
+    #[test]
+    fn an_invalid_response_is_described_without_its_contents() {
+        let secret = Some("CANARY");
+        for (name, value, body, expected) in [
+            ("ordo-outcome", "CANARY", secret, "ordo-outcome must be"),
+            ("ordo-outcome", "defer", secret, "defer needs Retry-After"),
+            ("ordo-destinations", "", secret, "ordo-destinations must be"),
+            ("content-encoding", "gzip", secret, "Content-Encoding"),
+            (
+                "ordo-outcome",
+                "complete",
+                None,
+                "its body has more than 16777216",
+            ),
+        ] {
+            let mut headers = HeaderMap::new();
+            set(&mut headers, name, value);
+            let response = Response {
+                status: StatusCode::OK,
+                headers,
+                body: body.map(Into::into),
+            };
+            let error = outcome_of(response, String::new(), Duration::ZERO).expect_err(expected);
+            assert!(
+                error.starts_with(expected) && !error.contains("CANARY"),
+                "{error}"
+            );
+        }
+    }
+}
