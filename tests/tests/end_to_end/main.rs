@@ -47,3 +47,4 @@ mod shell;
 mod shipping;
 mod takeover;
 mod upgrade;
+mod webhooks;

@@ -1,0 +1,96 @@
+//! A `[[stage]]`.
+
+use super::{CANARY, World, column};
+use ordo_client::proto;
+use ordo_tests::eventually;
+use ordo_tests::load::staged;
+use serde_json::{Value, json};
+
+pub async fn a_response_replaces_routes_filters_defers_or_rejects(world: &World) {
+    const NAME: &str = "staged";
+    let destination = |name: &str| proto::DestinationConfig {
+        name: name.to_owned(),
+        ..Default::default()
+    };
+    let config = proto::InterfaceConfig {
+        destinations: vec![destination("default"), destination("archive")],
+        ..staged(&["enrich"])
+    };
+    world.admin.create_interface(NAME, config).await.unwrap();
+    let ok = |headers: Value| json!({ "status": 200, "headers": headers });
+    let replaced = json!([{ "status": 204 }]).to_string();
+    let changes = json!({ "ordo-key": "k%201", "ordo-headers": "Content-Type=text%2Fplain" });
+    for script in [
+        json!([{ "status": 200, "body": replaced, "headers": changes }, { "status": 400 }]),
+        json!([ok(json!({ "ordo-destinations": "archive" }))]),
+        json!([ok(json!({ "ordo-outcome": "filter" }))]),
+        json!([
+            ok(json!({ "ordo-outcome": "defer", "retry-after": "0", "ordo-state": "job%201" })),
+            { "status": 503 },
+            { "status": 202, "body": "not a payload" },
+        ]),
+        json!([{ "status": 422, "body": CANARY, "headers": { "ordo-reason": "no patient" } }]),
+        json!([ok(json!({ "ordo-outcome": CANARY }))]),
+        json!([ok(json!({ "ordo-destinations": "nowhere" }))]),
+    ] {
+        world.send(NAME, script).await;
+    }
+    let stage = format!("[[stage]]\nname = 'enrich'\n{}", world.endpoint());
+    let gateway = world.gateway(&(stage + &world.send_table(NAME)));
+    world.delivered(NAME, 7).await;
+
+    let is_work = |request: &Value| request["ordo-stage"] == "enrich";
+    let (work, mut delivered): (Vec<_>, Vec<_>) =
+        world.requests(NAME).into_iter().partition(is_work);
+    delivered.dedup_by_key(|it| it["webhook-id"].clone());
+    assert_eq!(column(&delivered, "ordo-sequence"), ["1", "4"]);
+    assert_eq!(delivered[0]["content-length"], replaced.len().to_string());
+    assert_eq!(delivered[0]["content-type"], "text/plain");
+    assert_eq!(delivered[0]["ordo-key"], "k%201");
+    let deferred: Vec<_> = work
+        .into_iter()
+        .filter(|it| it["ordo-sequence"] == "4")
+        .collect();
+    assert_eq!(column(&deferred, "ordo-state"), ["", "job%201", "job%201"]);
+    assert_eq!(column(&deferred, "ordo-attempts"), ["0"; 3]);
+    assert_eq!(deferred[0]["webhook-id"], deferred[2]["webhook-id"]);
+    assert_eq!(
+        deferred[0]["content-length"],
+        delivered[1]["content-length"]
+    );
+
+    let (sequences, reasons): (Vec<_>, Vec<_>) = world.dead_letters(NAME).await.into_iter().unzip();
+    assert_eq!(sequences, [5, 6, 7]);
+    for (reason, expected) in reasons.iter().zip([
+        "422 Unprocessable Entity: no patient",
+        "ordo-outcome must be",
+        "nowhere",
+    ]) {
+        assert!(
+            reason.contains(expected) && !reason.contains(CANARY),
+            "{reason}"
+        );
+    }
+    gateway.stop().await;
+}
+
+pub async fn a_wrong_url_and_five_rejections_suspend_a_stage(world: &World) {
+    let cases = [
+        ("missing", &[404][..], "404 Not Found", 0),
+        ("invalid", &[400; 6], "5 messages in a row were rejected", 4),
+    ];
+    let gateway = world.gateway(&format!("[[stage]]\nname = 'check'\n{}", world.endpoint()));
+    for (name, statuses, reason, dead_letters) in cases {
+        world.create(name, &["check"]).await;
+        world.send_statuses(name, statuses).await;
+        let suspension = eventually("a suspension", async || {
+            let state = world.admin.get_interface(name).await.unwrap();
+            assert!(state.dead_letters <= dead_letters);
+            let suspension = state.suspensions.into_iter().next();
+            suspension.filter(|it| it.probes > 0 && state.dead_letters == dead_letters)
+        })
+        .await;
+        assert!(suspension.reason.ends_with(reason), "{suspension:?}");
+    }
+    gateway.stop().await;
+}
