@@ -2,11 +2,12 @@ package io.ordo;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 
 /** The payload, key and headers of a message that a handler gets. */
-public sealed interface Contents permits Assignment, Delivery {
+public sealed interface Contents permits Assignment, Delivery, DeadLetterContents {
   /** Returns a copy of the payload. */
   byte[] payload();
 
@@ -15,6 +16,9 @@ public sealed interface Contents permits Assignment, Delivery {
 
   /** Returns the payload decoded as UTF-8, with malformed bytes replaced. */
   default String text() { return new String(payload(), UTF_8); }
+
+  /** Returns the items of a message that was built as an {@link Order}; see {@link OrderItem#parse}. */
+  default List<OrderItem> orderItems() { return OrderItem.parse(payload()); }
 
   /** Returns the key, which is empty if the message has none. */
   byte[] key();

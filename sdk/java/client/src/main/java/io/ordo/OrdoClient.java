@@ -50,6 +50,15 @@ public final class OrdoClient implements AutoCloseable {
   /** Returns the builder of a consumer. */
   public Consumer.Builder consumer() { return new Consumer.Builder(this); }
 
+  /** Returns the administrative calls. */
+  public Admin admin() { return new Admin(new Caller(cluster)); }
+
+  /** Returns the calls that build a message from parts. */
+  public Orders orders() { return new Orders(new Caller(cluster)); }
+
+  /** Watches the interfaces whose names begin with {@code prefix}, after a stored cursor, {@link Watch#FROM_START} or {@link Watch#FROM_NOW}. The caller must close it. */
+  public Watch watch(String prefix, String cursor) { return new Watch(cluster, prefix, cursor); }
+
   /** Returns the highest incarnation seen. It is 1 until the cluster is restored; nodes with a lower one are not used. */
   public int incarnation() { return cluster.incarnation(); }
 

@@ -1,0 +1,352 @@
+package io.ordo;
+
+import io.ordo.admin.ClusterStatus;
+import io.ordo.admin.DeadLetter;
+import io.ordo.admin.DeadLetterDetails;
+import io.ordo.admin.Explanation;
+import io.ordo.admin.InterfaceConfig;
+import io.ordo.admin.InterfaceInfo;
+import io.ordo.admin.MessageInfo;
+import io.ordo.admin.Problems;
+import io.ordo.admin.Redrive;
+import java.time.Duration;
+import java.util.Collection;
+import java.util.List;
+import java.util.Optional;
+import java.util.UUID;
+import java.util.function.UnaryOperator;
+import java.util.stream.Stream;
+import ordo.v1.Admin.ChangeInterfacesRequest;
+import ordo.v1.Admin.CreateInterfaceRequest;
+import ordo.v1.Admin.DeleteInterfaceRequest;
+import ordo.v1.Admin.DiscardDeadLetterRequest;
+import ordo.v1.Admin.ExplainInterfaceRequest;
+import ordo.v1.Admin.GetClusterStatusRequest;
+import ordo.v1.Admin.GetDeadLetterRequest;
+import ordo.v1.Admin.GetInterfaceRequest;
+import ordo.v1.Admin.GetMessageRequest;
+import ordo.v1.Admin.Interface;
+import ordo.v1.Admin.InterfaceChange;
+import ordo.v1.Admin.ListDeadLettersRequest;
+import ordo.v1.Admin.ListDeadLettersResponse;
+import ordo.v1.Admin.ListInterfacesRequest;
+import ordo.v1.Admin.ListInterfacesResponse;
+import ordo.v1.Admin.RedriveDeadLetterRequest;
+import ordo.v1.Admin.ResumeDeliveryRequest;
+import ordo.v1.Admin.UpdateInterfaceRequest;
+import ordo.v1.AdminServiceGrpc;
+import ordo.v1.Status.ListProblemsRequest;
+import ordo.v1.StatusServiceGrpc;
+
+/**
+ * Administrative calls. Instances are immutable and thread-safe.
+ *
+ * <p>Each call blocks, finds the leader, and throws an {@link OrdoException} if it fails. Reads are
+ * repeated until the timeout. A change is repeated only if it was certainly not executed; after an
+ * {@link OutcomeUnknownException}, read the state before you try again.
+ */
+public final class Admin {
+  private static final int PAGE_ITEMS = 1000;
+  private static final int UPDATE_TRIES = 10;
+  private static final int POLICIES_LEVEL = 3;
+
+  private final Caller caller;
+
+  Admin(Caller caller) {
+    this.caller = caller;
+  }
+
+  /**
+   * Returns a copy whose changes are recorded in the audit trail with a name (at most 255 bytes)
+   * and a reason (at most 1,024 bytes). The name counts only if the client has no identity.
+   */
+  public Admin onBehalfOf(String actor, String why) {
+    return new Admin(caller.onBehalfOf(actor, why));
+  }
+
+  /** Returns a copy with another timeout for each request, including its retries. Default 10 s. */
+  public Admin timeout(Duration timeout) {
+    return new Admin(caller.withTimeout(timeout));
+  }
+
+  /** Creates an interface without stages and with one destination. */
+  public InterfaceInfo createInterface(String name) {
+    return createInterface(name, InterfaceConfig.defaults());
+  }
+
+  /** Creates an interface, or fails with {@link Reason#INTERFACE_EXISTS}. */
+  public InterfaceInfo createInterface(String name, InterfaceConfig config) {
+    var request = CreateInterfaceRequest.newBuilder().setName(name).setConfig(checked(config));
+    var response = caller.change(AdminServiceGrpc.getCreateInterfaceMethod(), request.build());
+    return AdminMapping.interfaceInfo(response.getInterface());
+  }
+
+  /** Creates an interface unless it exists. An existing one keeps its own configuration. */
+  public InterfaceInfo ensureInterface(String name, InterfaceConfig config) {
+    try {
+      return findInterface(name).orElseGet(() -> createInterface(name, config));
+    } catch (RefusedException e) {
+      if (e.reason() != Reason.INTERFACE_EXISTS) {
+        throw e;
+      }
+      return getInterface(name);
+    }
+  }
+
+  /**
+   * Creates interfaces with the same configuration, 1,000 in each request. This is not atomic: if
+   * one is refused, its error is thrown, and others may have been created.
+   */
+  public void createInterfaces(Collection<String> names, InterfaceConfig config) {
+    var create = CreateInterfaceRequest.newBuilder().setConfig(checked(config));
+    List<String> all = List.copyOf(names);
+    for (int from = 0; from < all.size(); from += PAGE_ITEMS) {
+      var request = ChangeInterfacesRequest.newBuilder();
+      for (String name : all.subList(from, Math.min(from + PAGE_ITEMS, all.size()))) {
+        request.addChanges(InterfaceChange.newBuilder().setCreate(create.setName(name)));
+      }
+      var response = caller.change(AdminServiceGrpc.getChangeInterfacesMethod(), request.build());
+      for (var result : response.getResultsList()) {
+        if (!result.getError().isEmpty()) {
+          Refusal refusal = Refusal.ofItem(result.getReasonValue(), result.getError());
+          throw Reason.of(result.getReasonValue()) == Reason.OUTCOME_UNKNOWN
+              ? new OutcomeUnknownException(refusal)
+              : new RefusedException(refusal);
+        }
+      }
+    }
+  }
+
+  /** Returns an interface, or fails with {@link Reason#UNKNOWN_INTERFACE}. */
+  public InterfaceInfo getInterface(String name) {
+    return AdminMapping.interfaceInfo(read(name));
+  }
+
+  /** Returns an interface if it exists. */
+  public Optional<InterfaceInfo> findInterface(String name) {
+    try {
+      return Optional.of(getInterface(name));
+    } catch (RefusedException e) {
+      if (e.reason() != Reason.UNKNOWN_INTERFACE) {
+        throw e;
+      }
+      return Optional.empty();
+    }
+  }
+
+  /** Returns all interfaces whose names begin with {@code prefix}, ordered by name. */
+  public List<InterfaceInfo> listInterfaces(String prefix) {
+    return Pages.stream(
+            interfacesAfter(prefix, ""),
+            ListInterfacesResponse::getInterfacesList,
+            ListInterfacesResponse::getMore,
+            page -> interfacesAfter(prefix, Pages.last(page.getInterfacesList()).getName()))
+        .map(AdminMapping::interfaceInfo)
+        .toList();
+  }
+
+  /**
+   * Replaces an interface's whole configuration, or fails with {@link Reason#CONFIG_VERSION} if
+   * {@code configVersion} is no longer the current version.
+   */
+  public InterfaceInfo updateInterface(String name, long configVersion, InterfaceConfig config) {
+    return write(name, configVersion, checked(config));
+  }
+
+  /**
+   * Changes some settings, as in {@code updateInterface("orders", c -> c.window(1000))}. If another
+   * update comes first, {@code change} is applied again to the new configuration.
+   */
+  public InterfaceInfo updateInterface(String name, UnaryOperator<InterfaceConfig.Builder> change) {
+    return modify(
+        name, config -> checked(change.apply(ConfigMapping.fromWire(config).toBuilder()).build()));
+  }
+
+  /**
+   * Refuses ingest and assigns no more work. Released messages are still delivered. Ends a drain.
+   */
+  public InterfaceInfo pauseInterface(String name) {
+    return modify(name, config -> config.toBuilder().setPaused(true).setDraining(false).build());
+  }
+
+  /** Refuses ingest and lets existing messages finish. It does not wait for them. */
+  public InterfaceInfo drainInterface(String name) {
+    return modify(name, config -> config.toBuilder().setPaused(false).setDraining(true).build());
+  }
+
+  /** Ends a pause or a drain. */
+  public InterfaceInfo resumeInterface(String name) {
+    return modify(name, config -> config.toBuilder().setPaused(false).setDraining(false).build());
+  }
+
+  /** Deletes an interface that is drained and has no dead letters. */
+  public void deleteInterface(String name) {
+    deleteInterface(name, false);
+  }
+
+  /** Deletes an interface; with {@code discard}, also if messages and dead letters are lost. */
+  public void deleteInterface(String name, boolean discard) {
+    var request = DeleteInterfaceRequest.newBuilder().setName(name).setDiscard(discard);
+    caller.change(AdminServiceGrpc.getDeleteInterfaceMethod(), request.build());
+  }
+
+  /** Returns the cluster as one node sees it: the leader, if the client knows it. */
+  public ClusterStatus clusterStatus() {
+    return AdminMapping.clusterStatus(
+        caller.call(
+            Calls.Kind.READ_ANYWHERE,
+            AdminServiceGrpc.getGetClusterStatusMethod(),
+            GetClusterStatusRequest.getDefaultInstance()));
+  }
+
+  /** Returns what needs attention on the interfaces whose names begin with {@code prefix}. */
+  public Problems problems(String prefix) {
+    var request = ListProblemsRequest.newBuilder().setPrefix(prefix).setLimit(PAGE_ITEMS).build();
+    return AdminMapping.problems(caller.read(StatusServiceGrpc.getListProblemsMethod(), request));
+  }
+
+  /** Explains what an interface is waiting for. */
+  public Explanation why(String name) {
+    var request = ExplainInterfaceRequest.newBuilder().setInterface(name).build();
+    return AdminMapping.explanation(
+        caller.read(AdminServiceGrpc.getExplainInterfaceMethod(), request));
+  }
+
+  /** Returns a message's state and history, or fails with {@link Reason#UNKNOWN_MESSAGE}. */
+  public MessageInfo getMessage(String name, long sequence) {
+    return getMessage(GetMessageRequest.newBuilder().setInterface(name).setSequence(sequence));
+  }
+
+  /** Like {@link #getMessage(String, long)}, by the message's id. */
+  public MessageInfo getMessage(String name, UUID messageId) {
+    return getMessage(
+        GetMessageRequest.newBuilder().setInterface(name).setMessageId(Wire.bytes(messageId)));
+  }
+
+  private MessageInfo getMessage(GetMessageRequest.Builder request) {
+    var response = caller.read(AdminServiceGrpc.getGetMessageMethod(), request.build());
+    return AdminMapping.message(response.getMessage(), response.getWithheld());
+  }
+
+  /**
+   * Returns an interface's dead letters in sequence order. The stream fetches further pages as it
+   * is read, so its operations can throw an {@link OrdoException} too.
+   */
+  public Stream<DeadLetter> listDeadLetters(String name) {
+    return Pages.stream(
+            deadLettersAfter(name, 0),
+            ListDeadLettersResponse::getDeadLettersList,
+            ListDeadLettersResponse::getMore,
+            page -> deadLettersAfter(name, Pages.last(page.getDeadLettersList()).getSequence()))
+        .map(AdminMapping::deadLetter);
+  }
+
+  /** Returns the dead letter of a message that failed in a stage. */
+  public DeadLetterDetails getDeadLetter(String name, long sequence) {
+    return getDeadLetter(name, sequence, "");
+  }
+
+  /** Returns a dead letter; {@code destination} is that of {@link DeadLetter#destination}. */
+  public DeadLetterDetails getDeadLetter(String name, long sequence, String destination) {
+    var request = GetDeadLetterRequest.newBuilder();
+    request.setInterface(name).setSequence(sequence).setDestination(destination);
+    return AdminMapping.deadLetterDetails(
+        caller.read(AdminServiceGrpc.getGetDeadLetterMethod(), request.build()));
+  }
+
+  /** Redrives the dead letter of a message that failed in a stage. */
+  public Redrive redriveDeadLetter(String name, long sequence) {
+    return redriveDeadLetter(name, sequence, "");
+  }
+
+  /**
+   * Puts a dead letter back to work: in place if it is not released, and otherwise at the tail.
+   * {@code destination} is that of {@link DeadLetter#destination}.
+   */
+  public Redrive redriveDeadLetter(String name, long sequence, String destination) {
+    var request = RedriveDeadLetterRequest.newBuilder();
+    request.setInterface(name).setSequence(sequence).setDestination(destination);
+    var response = caller.change(AdminServiceGrpc.getRedriveDeadLetterMethod(), request.build());
+    return new Redrive(response.getSequence(), response.getInPlace(), response.getOvertakenByKey());
+  }
+
+  /** Deletes the dead letter of a message that failed in a stage. */
+  public void discardDeadLetter(String name, long sequence) {
+    discardDeadLetter(name, sequence, "");
+  }
+
+  /** Deletes a dead letter; {@code destination} is that of {@link DeadLetter#destination}. */
+  public void discardDeadLetter(String name, long sequence, String destination) {
+    var request = DiscardDeadLetterRequest.newBuilder();
+    request.setInterface(name).setSequence(sequence).setDestination(destination);
+    caller.change(AdminServiceGrpc.getDiscardDeadLetterMethod(), request.build());
+  }
+
+  /**
+   * Ends a destination's pause or hold, so that its next message is sent now. The hold of a
+   * receiver that is ahead after a restore is not ended, and fails with {@link Reason#HELD}.
+   */
+  public void resumeDelivery(String name, String destination) {
+    var request = ResumeDeliveryRequest.newBuilder().setInterface(name).setDestination(destination);
+    caller.change(AdminServiceGrpc.getResumeDeliveryMethod(), request.build());
+  }
+
+  private Interface read(String name) {
+    var request = GetInterfaceRequest.newBuilder().setName(name).build();
+    return caller.read(AdminServiceGrpc.getGetInterfaceMethod(), request).getInterface();
+  }
+
+  private InterfaceInfo write(String name, long version, ordo.v1.Admin.InterfaceConfig config) {
+    var request = UpdateInterfaceRequest.newBuilder();
+    request.setName(name).setConfigVersion(version).setConfig(config);
+    var response = caller.change(AdminServiceGrpc.getUpdateInterfaceMethod(), request.build());
+    return AdminMapping.interfaceInfo(response.getInterface());
+  }
+
+  private InterfaceInfo modify(String name, UnaryOperator<ordo.v1.Admin.InterfaceConfig> change) {
+    for (int tries = 1; ; tries++) {
+      Interface current = read(name);
+      var config = change.apply(current.getConfig());
+      if (config.equals(current.getConfig())) {
+        return AdminMapping.interfaceInfo(current);
+      }
+      try {
+        return write(name, current.getConfigVersion(), config);
+      } catch (RefusedException e) {
+        if (e.reason() != Reason.CONFIG_VERSION || tries == UPDATE_TRIES) {
+          throw e;
+        }
+      }
+    }
+  }
+
+  /** Refuses settings that the cluster lacks, because a leader of version 0.1 would ignore them. */
+  private ordo.v1.Admin.InterfaceConfig checked(InterfaceConfig config) {
+    var converted = ConfigMapping.toWire(config);
+    Optional<String> setting = ConfigMapping.settingOfLevel3(config);
+    if (setting.isPresent()) {
+      // Finds the leader: a follower may not have applied the level yet.
+      caller.read(
+          AdminServiceGrpc.getListInterfacesMethod(),
+          ListInterfacesRequest.newBuilder().setLimit(1).build());
+      if (clusterStatus().featureLevel() < POLICIES_LEVEL) {
+        String text =
+            "%s needs feature level %d; upgrade all nodes, then run `ordo cluster level raise`"
+                .formatted(setting.get(), POLICIES_LEVEL);
+        throw new RefusedException(
+            Refusal.ofItem(ordo.v1.Common.Reason.REASON_FEATURE_LEVEL_VALUE, text));
+      }
+    }
+    return converted;
+  }
+
+  private ListInterfacesResponse interfacesAfter(String prefix, String after) {
+    var request = ListInterfacesRequest.newBuilder().setPrefix(prefix).setAfter(after);
+    return caller.read(AdminServiceGrpc.getListInterfacesMethod(), request.build());
+  }
+
+  private ListDeadLettersResponse deadLettersAfter(String name, long sequence) {
+    var request = ListDeadLettersRequest.newBuilder().setInterface(name).setAfterSequence(sequence);
+    return caller.read(AdminServiceGrpc.getListDeadLettersMethod(), request.build());
+  }
+}

@@ -1,0 +1,190 @@
+package io.ordo;
+
+import io.ordo.admin.DestinationConfig;
+import io.ordo.admin.FailurePolicy;
+import io.ordo.admin.InterfaceConfig;
+import io.ordo.admin.StageConfig;
+import java.time.Duration;
+import java.util.Optional;
+import ordo.v1.Admin.FailureAction;
+
+/**
+ * Converts an interface's configuration. It refuses values that the protocol cannot carry, and
+ * leaves the ranges of the settings to the server.
+ */
+final class ConfigMapping {
+  private static final Duration TIME_MAX = Duration.ofDays(366);
+  private static final Duration SHORT_TIME_MAX = Duration.ofMillis(0xffff_ffffL);
+
+  private ConfigMapping() {}
+
+  static ordo.v1.Admin.InterfaceConfig toWire(InterfaceConfig config) {
+    return ordo.v1.Admin.InterfaceConfig.newBuilder()
+        .addAllStages(config.stages().stream().map(ConfigMapping::toWire).toList())
+        .addAllDestinations(config.destinations().stream().map(ConfigMapping::toWire).toList())
+        .setWindow(count("window", config.window()))
+        .setBacklog(count("backlog", config.backlog()))
+        .setDedupMessages(count("dedupMessages", config.dedupMessages()))
+        .setPaused(config.paused())
+        .setDraining(config.draining())
+        .setPayloadBytesMax(count("payloadBytesMax", config.payloadBytesMax()))
+        .setDeadLettersMax(count("deadLettersMax", config.deadLettersMax()))
+        .setDeadLetterBytesMax(count("deadLetterBytesMax", config.deadLetterBytesMax()))
+        .setOnFailure(toWire(config.onFailure()))
+        .setHaltAfterFailures(count("haltAfterFailures", config.haltAfterFailures()))
+        .setHoldKey(config.holdKey())
+        .setKeepPayloadHours(hours("keepPayload", config.keepPayload()))
+        .setKeepRecordHours(hours("keepRecords", config.keepRecords()))
+        .addAllIndexedHeaders(config.indexedHeaders())
+        .setIndexMessageIds(config.indexMessageIds())
+        .setSilenceMs(millis("silenceAlarm", config.silenceAlarm()))
+        .build();
+  }
+
+  private static ordo.v1.Admin.StageConfig toWire(StageConfig stage) {
+    return ordo.v1.Admin.StageConfig.newBuilder()
+        .setName(stage.name())
+        .setMaxAttempts(count("maxAttempts", stage.maxAttempts()))
+        .setMaxLosses(count("maxLosses", stage.maxLosses()))
+        .setLeaseMs(shortMillis("lease", stage.lease()))
+        .setBackoffMs(shortMillis("backoff", stage.backoff()))
+        .setBackoffMsMax(shortMillis("backoffMax", stage.backoffMax()))
+        .setWorkMsMax(shortMillis("workMax", stage.workMax()))
+        .setDeadlineMs(millis("deadline", stage.deadline()))
+        .setPauseMsMax(shortMillis("pauseMax", stage.pauseMax()))
+        .build();
+  }
+
+  private static ordo.v1.Admin.DestinationConfig toWire(DestinationConfig destination) {
+    return ordo.v1.Admin.DestinationConfig.newBuilder()
+        .setName(destination.name())
+        .setMaxAttempts(count("maxAttempts", destination.maxAttempts()))
+        .setMaxInFlight(count("maxInFlight", destination.maxInFlight()))
+        .setOnFailure(toWire(destination.onFailure()))
+        .setMaxLosses(count("maxLosses", destination.maxLosses()))
+        .setHaltAfterFailures(count("haltAfterFailures", destination.haltAfterFailures()))
+        .build();
+  }
+
+  private static ordo.v1.Admin.FailurePolicy toWire(FailurePolicy policy) {
+    if (policy.action() == FailurePolicy.Action.UNKNOWN) {
+      throw new IllegalArgumentException(
+          "onFailure is a policy that this client does not know; replace it, or upgrade the client");
+    }
+    return ordo.v1.Admin.FailurePolicy.newBuilder()
+        .setAction(FailureAction.valueOf("FAILURE_ACTION_" + policy.action().name()))
+        .setHoldMs(millis("onFailure.holdTime", policy.holdTime()))
+        .build();
+  }
+
+  static InterfaceConfig fromWire(ordo.v1.Admin.InterfaceConfig config) {
+    return InterfaceConfig.builder()
+        .stages(config.getStagesList().stream().map(ConfigMapping::fromWire).toList())
+        .destinations(config.getDestinationsList().stream().map(ConfigMapping::fromWire).toList())
+        .window(config.getWindow())
+        .backlog(config.getBacklog())
+        .dedupMessages(config.getDedupMessages())
+        .paused(config.getPaused())
+        .draining(config.getDraining())
+        .payloadBytesMax(config.getPayloadBytesMax())
+        .deadLettersMax(config.getDeadLettersMax())
+        .deadLetterBytesMax(config.getDeadLetterBytesMax())
+        .onFailure(fromWire(config.getOnFailure()))
+        .haltAfterFailures(config.getHaltAfterFailures())
+        .holdKey(config.getHoldKey())
+        .keepPayload(Duration.ofHours(config.getKeepPayloadHours()))
+        .keepRecords(Duration.ofHours(config.getKeepRecordHours()))
+        .indexedHeaders(config.getIndexedHeadersList().toArray(String[]::new))
+        .indexMessageIds(config.getIndexMessageIds())
+        .silenceAlarm(Duration.ofMillis(config.getSilenceMs()))
+        .build();
+  }
+
+  private static StageConfig fromWire(ordo.v1.Admin.StageConfig stage) {
+    return StageConfig.named(stage.getName())
+        .maxAttempts(stage.getMaxAttempts())
+        .maxLosses(stage.getMaxLosses())
+        .lease(shortTime(stage.getLeaseMs()))
+        .backoff(shortTime(stage.getBackoffMs()))
+        .backoffMax(shortTime(stage.getBackoffMsMax()))
+        .workMax(shortTime(stage.getWorkMsMax()))
+        .deadline(Duration.ofMillis(stage.getDeadlineMs()))
+        .pauseMax(shortTime(stage.getPauseMsMax()))
+        .build();
+  }
+
+  private static DestinationConfig fromWire(ordo.v1.Admin.DestinationConfig destination) {
+    return DestinationConfig.named(destination.getName())
+        .maxAttempts(destination.getMaxAttempts())
+        .maxInFlight(destination.getMaxInFlight())
+        .onFailure(fromWire(destination.getOnFailure()))
+        .maxLosses(destination.getMaxLosses())
+        .haltAfterFailures(destination.getHaltAfterFailures())
+        .build();
+  }
+
+  private static FailurePolicy fromWire(ordo.v1.Admin.FailurePolicy policy) {
+    if (policy.getAction() == FailureAction.FAILURE_ACTION_UNSPECIFIED) {
+      return FailurePolicy.skip();
+    }
+    return new FailurePolicy(
+        AdminMapping.named(policy.getAction(), "FAILURE_ACTION_", FailurePolicy.Action.UNKNOWN),
+        Duration.ofMillis(policy.getHoldMs()));
+  }
+
+  /** Names a setting of the configuration that needs feature level 3. */
+  static Optional<String> settingOfLevel3(InterfaceConfig config) {
+    if (!config.silenceAlarm().isZero()) {
+      return Optional.of("silenceAlarm");
+    }
+    for (DestinationConfig destination : config.destinations()) {
+      if (destination.onFailure().action() == FailurePolicy.Action.HOLD_KEY) {
+        return Optional.of("a destination's onFailure of holdKey");
+      } else if (destination.maxLosses() > 0) {
+        return Optional.of("a destination's maxLosses");
+      } else if (destination.haltAfterFailures() > 0) {
+        return Optional.of("a destination's haltAfterFailures");
+      }
+    }
+    return Optional.empty();
+  }
+
+  static long millis(String field, Duration time) {
+    return millis(field, time, TIME_MAX);
+  }
+
+  /** A time below 1 ms is refused, because it would become 0 and so select the default. */
+  private static long millis(String field, Duration time, Duration max) {
+    if (time.isNegative() || time.compareTo(max) > 0 || (!time.isZero() && time.toMillis() == 0)) {
+      throw new IllegalArgumentException(
+          field + " is " + time + "; it must be zero, or from 1 ms to " + max.toDays() + " days");
+    }
+    return time.toMillis();
+  }
+
+  private static int shortMillis(String field, Duration time) {
+    return (int) millis(field, time, SHORT_TIME_MAX);
+  }
+
+  private static Duration shortTime(int millis) {
+    return Duration.ofMillis(Integer.toUnsignedLong(millis));
+  }
+
+  private static int hours(String field, Duration time) {
+    if (millis(field, time) % Duration.ofHours(1).toMillis() != 0) {
+      throw new IllegalArgumentException(field + " is " + time + "; it must be whole hours");
+    }
+    return (int) time.toHours();
+  }
+
+  private static int count(String field, int value) {
+    return (int) count(field, (long) value);
+  }
+
+  private static long count(String field, long value) {
+    if (value < 0) {
+      throw new IllegalArgumentException(field + " is " + value + "; it must not be negative");
+    }
+    return value;
+  }
+}

@@ -1,0 +1,87 @@
+package io.ordo.admin;
+
+import java.util.Objects;
+
+/**
+ * The settings of a destination. Zero selects the default.
+ *
+ * @param name the name to which consumers subscribe
+ * @param maxAttempts the attempts after which a delivery counts as rejected; default 3
+ * @param maxInFlight the limit of unacknowledged deliveries; default 1,000
+ * @param onFailure what a rejected message does to later ones; default skip
+ * @param maxLosses the lost consumers after which a delivery counts as rejected; default never
+ * @param haltAfterFailures the rejections in a row that hold the destination; default never
+ */
+public record DestinationConfig(
+    String name,
+    int maxAttempts,
+    int maxInFlight,
+    FailurePolicy onFailure,
+    int maxLosses,
+    int haltAfterFailures) {
+  /** Returns a builder for a destination with default settings. */
+  public static Builder named(String name) {
+    return new Builder(name);
+  }
+
+  /** Returns a builder with these settings. */
+  public Builder toBuilder() {
+    Builder builder = new Builder(name);
+    builder.maxAttempts = maxAttempts;
+    builder.maxInFlight = maxInFlight;
+    builder.onFailure = onFailure;
+    builder.maxLosses = maxLosses;
+    builder.haltAfterFailures = haltAfterFailures;
+    return builder;
+  }
+
+  /** Builds a {@link DestinationConfig}, which describes the settings. */
+  public static final class Builder {
+    private final String name;
+    private int maxAttempts;
+    private int maxInFlight;
+    private FailurePolicy onFailure = FailurePolicy.skip();
+    private int maxLosses;
+    private int haltAfterFailures;
+
+    private Builder(String name) {
+      this.name = Objects.requireNonNull(name, "name");
+    }
+
+    /** Sets {@link DestinationConfig#maxAttempts()}. */
+    public Builder maxAttempts(int maxAttempts) {
+      this.maxAttempts = maxAttempts;
+      return this;
+    }
+
+    /** Sets {@link DestinationConfig#maxInFlight()}. */
+    public Builder maxInFlight(int maxInFlight) {
+      this.maxInFlight = maxInFlight;
+      return this;
+    }
+
+    /** Sets {@link DestinationConfig#onFailure()}. */
+    public Builder onFailure(FailurePolicy onFailure) {
+      this.onFailure = Objects.requireNonNull(onFailure, "onFailure");
+      return this;
+    }
+
+    /** Sets {@link DestinationConfig#maxLosses()}. */
+    public Builder maxLosses(int maxLosses) {
+      this.maxLosses = maxLosses;
+      return this;
+    }
+
+    /** Sets {@link DestinationConfig#haltAfterFailures()}. */
+    public Builder haltAfterFailures(int haltAfterFailures) {
+      this.haltAfterFailures = haltAfterFailures;
+      return this;
+    }
+
+    /** Returns the configuration. */
+    public DestinationConfig build() {
+      return new DestinationConfig(
+          name, maxAttempts, maxInFlight, onFailure, maxLosses, haltAfterFailures);
+    }
+  }
+}

@@ -1,0 +1,277 @@
+package io.ordo.admin;
+
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Objects;
+
+/**
+ * The settings of an interface. Zero selects the default.
+ *
+ * @param stages the stages, in order; default none
+ * @param destinations the destinations; default one named {@code default}
+ * @param window the limit of unreleased messages; default 100,000
+ * @param backlog the limit of released messages that are unacknowledged; default 10,000,000
+ * @param dedupMessages how many finished messages are known for deduplication; default 1,000
+ * @param paused whether ingest is refused and no work is assigned
+ * @param draining whether ingest is refused while existing messages finish
+ * @param payloadBytesMax the payload limit; default 1 MiB, at most 16 MiB
+ * @param deadLettersMax the limit of dead letters; default 100,000
+ * @param deadLetterBytesMax the limit of their total size; default 1 GiB
+ * @param onFailure what a message that failed in a stage does to later ones; default skip
+ * @param haltAfterFailures the failures in a row that hold the interface; default never
+ * @param holdKey whether a failed message holds back later ones with the same key
+ * @param keepPayload how long delivered payloads are kept, in whole hours; default not at all
+ * @param keepRecords how long finished messages' records are kept, in whole hours; default 7 days
+ * @param indexedHeaders up to 8 headers by whose values messages can be found
+ * @param indexMessageIds whether a message can be found by id for as long as its record is kept
+ * @param silenceAlarm the time without a new message that raises an alarm; default none
+ */
+public record InterfaceConfig(
+    List<StageConfig> stages,
+    List<DestinationConfig> destinations,
+    int window,
+    long backlog,
+    int dedupMessages,
+    boolean paused,
+    boolean draining,
+    int payloadBytesMax,
+    int deadLettersMax,
+    long deadLetterBytesMax,
+    FailurePolicy onFailure,
+    int haltAfterFailures,
+    boolean holdKey,
+    Duration keepPayload,
+    Duration keepRecords,
+    List<String> indexedHeaders,
+    boolean indexMessageIds,
+    Duration silenceAlarm) {
+  /** Copies the lists. */
+  public InterfaceConfig {
+    stages = List.copyOf(stages);
+    destinations = List.copyOf(destinations);
+    indexedHeaders = List.copyOf(indexedHeaders);
+  }
+
+  /** Returns a configuration without stages and with one destination. */
+  public static InterfaceConfig defaults() {
+    return builder().build();
+  }
+
+  /** Returns a builder with default settings. */
+  public static Builder builder() {
+    return new Builder();
+  }
+
+  /** Returns a builder with these settings. */
+  public Builder toBuilder() {
+    Builder builder = new Builder();
+    builder.stages.addAll(stages);
+    builder.destinations.addAll(destinations);
+    builder.window = window;
+    builder.backlog = backlog;
+    builder.dedupMessages = dedupMessages;
+    builder.paused = paused;
+    builder.draining = draining;
+    builder.payloadBytesMax = payloadBytesMax;
+    builder.deadLettersMax = deadLettersMax;
+    builder.deadLetterBytesMax = deadLetterBytesMax;
+    builder.onFailure = onFailure;
+    builder.haltAfterFailures = haltAfterFailures;
+    builder.holdKey = holdKey;
+    builder.keepPayload = keepPayload;
+    builder.keepRecords = keepRecords;
+    builder.indexedHeaders.addAll(indexedHeaders);
+    builder.indexMessageIds = indexMessageIds;
+    builder.silenceAlarm = silenceAlarm;
+    return builder;
+  }
+
+  /** Builds an {@link InterfaceConfig}, which describes the settings. */
+  public static final class Builder {
+    private final List<StageConfig> stages = new ArrayList<>();
+    private final List<DestinationConfig> destinations = new ArrayList<>();
+    private int window;
+    private long backlog;
+    private int dedupMessages;
+    private boolean paused;
+    private boolean draining;
+    private int payloadBytesMax;
+    private int deadLettersMax;
+    private long deadLetterBytesMax;
+    private FailurePolicy onFailure = FailurePolicy.skip();
+    private int haltAfterFailures;
+    private boolean holdKey;
+    private Duration keepPayload = Duration.ZERO;
+    private Duration keepRecords = Duration.ZERO;
+    private final List<String> indexedHeaders = new ArrayList<>();
+    private boolean indexMessageIds;
+    private Duration silenceAlarm = Duration.ZERO;
+
+    private Builder() {}
+
+    /** Replaces the stages with the named ones, which get default settings. */
+    public Builder stages(String... names) {
+      return stages(Arrays.stream(names).map(name -> StageConfig.named(name).build()).toList());
+    }
+
+    /** Replaces the stages. */
+    public Builder stages(List<StageConfig> stages) {
+      this.stages.clear();
+      this.stages.addAll(stages);
+      return this;
+    }
+
+    /** Appends a stage, or replaces the one with the same name. */
+    public Builder stage(StageConfig stage) {
+      stages.replaceAll(old -> old.name().equals(stage.name()) ? stage : old);
+      if (!stages.contains(stage)) {
+        stages.add(stage);
+      }
+      return this;
+    }
+
+    /** Replaces the destinations with the named ones, which get default settings. */
+    public Builder destinations(String... names) {
+      return destinations(
+          Arrays.stream(names).map(name -> DestinationConfig.named(name).build()).toList());
+    }
+
+    /** Replaces the destinations. */
+    public Builder destinations(List<DestinationConfig> destinations) {
+      this.destinations.clear();
+      this.destinations.addAll(destinations);
+      return this;
+    }
+
+    /** Appends a destination, or replaces the one with the same name. */
+    public Builder destination(DestinationConfig destination) {
+      destinations.replaceAll(old -> old.name().equals(destination.name()) ? destination : old);
+      if (!destinations.contains(destination)) {
+        destinations.add(destination);
+      }
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#indexedHeaders()}. */
+    public Builder indexedHeaders(String... names) {
+      indexedHeaders.clear();
+      indexedHeaders.addAll(List.of(names));
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#window()}. */
+    public Builder window(int window) {
+      this.window = window;
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#backlog()}. */
+    public Builder backlog(long backlog) {
+      this.backlog = backlog;
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#dedupMessages()}. */
+    public Builder dedupMessages(int dedupMessages) {
+      this.dedupMessages = dedupMessages;
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#paused()}. */
+    public Builder paused(boolean paused) {
+      this.paused = paused;
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#draining()}. */
+    public Builder draining(boolean draining) {
+      this.draining = draining;
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#payloadBytesMax()}. */
+    public Builder payloadBytesMax(int payloadBytesMax) {
+      this.payloadBytesMax = payloadBytesMax;
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#deadLettersMax()}. */
+    public Builder deadLettersMax(int deadLettersMax) {
+      this.deadLettersMax = deadLettersMax;
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#deadLetterBytesMax()}. */
+    public Builder deadLetterBytesMax(long deadLetterBytesMax) {
+      this.deadLetterBytesMax = deadLetterBytesMax;
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#onFailure()}. */
+    public Builder onFailure(FailurePolicy onFailure) {
+      this.onFailure = Objects.requireNonNull(onFailure, "onFailure");
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#haltAfterFailures()}. */
+    public Builder haltAfterFailures(int haltAfterFailures) {
+      this.haltAfterFailures = haltAfterFailures;
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#holdKey()}. */
+    public Builder holdKey(boolean holdKey) {
+      this.holdKey = holdKey;
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#keepPayload()}. */
+    public Builder keepPayload(Duration keepPayload) {
+      this.keepPayload = Objects.requireNonNull(keepPayload, "keepPayload");
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#keepRecords()}. */
+    public Builder keepRecords(Duration keepRecords) {
+      this.keepRecords = Objects.requireNonNull(keepRecords, "keepRecords");
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#indexMessageIds()}. */
+    public Builder indexMessageIds(boolean indexMessageIds) {
+      this.indexMessageIds = indexMessageIds;
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#silenceAlarm()}. */
+    public Builder silenceAlarm(Duration silenceAlarm) {
+      this.silenceAlarm = Objects.requireNonNull(silenceAlarm, "silenceAlarm");
+      return this;
+    }
+
+    /** Returns the configuration. */
+    public InterfaceConfig build() {
+      return new InterfaceConfig(
+          stages,
+          destinations,
+          window,
+          backlog,
+          dedupMessages,
+          paused,
+          draining,
+          payloadBytesMax,
+          deadLettersMax,
+          deadLetterBytesMax,
+          onFailure,
+          haltAfterFailures,
+          holdKey,
+          keepPayload,
+          keepRecords,
+          indexedHeaders,
+          indexMessageIds,
+          silenceAlarm);
+    }
+  }
+}

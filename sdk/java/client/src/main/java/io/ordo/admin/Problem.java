@@ -1,0 +1,96 @@
+package io.ordo.admin;
+
+import java.time.Instant;
+import java.util.List;
+import java.util.Optional;
+
+/**
+ * One cause that needs attention, with the interfaces that it affects.
+ *
+ * @param id stays the same for as long as the cause does
+ * @param kind the kind of cause
+ * @param severity determined by the kind
+ * @param stage the stage concerned, or empty
+ * @param destination the destination concerned, or empty
+ * @param reason as a worker or consumer gave it for one of the interfaces
+ * @param interfaces the number of affected interfaces
+ * @param examples the names of the first five
+ * @param waiting the number of messages that wait because of it
+ * @param count the number of dead letters, held keys or expired orders; 0 for other kinds
+ * @param since when it began, if that is known
+ */
+public record Problem(
+    String id,
+    Kind kind,
+    Severity severity,
+    String stage,
+    String destination,
+    String reason,
+    long interfaces,
+    List<String> examples,
+    long waiting,
+    long count,
+    Optional<Instant> since) {
+  /** Copies the lists. */
+  public Problem {
+    examples = List.copyOf(examples);
+  }
+
+  /** How bad a problem is. */
+  public enum Severity {
+    /** A state that an operator chose, and may have forgotten. */
+    NOTICE,
+    /** Some messages need attention, or the delay may end by itself. */
+    WARNING,
+    /** Messages are blocked or refused. */
+    CRITICAL,
+    /** A value that this client does not know, from a newer server. */
+    UNKNOWN
+  }
+
+  /** The kinds of problem. */
+  public enum Kind {
+    /** The interface is quarantined. */
+    QUARANTINED,
+    /** A consumer cannot reach its receiver. */
+    DESTINATION_UNREACHABLE,
+    /** A receiver asks for the next message to be retried. */
+    DESTINATION_RETRYING,
+    /** A destination waits for an operator. */
+    DESTINATION_HELD,
+    /** A receiver has messages that a restore has lost. */
+    RECEIVER_AHEAD,
+    /** Messages wait for a destination that has no consumer. */
+    NO_CONSUMER,
+    /** A stage's workers found something unavailable. */
+    STAGE_SUSPENDED,
+    /** The head waits in a stage that has no worker. */
+    NO_WORKERS,
+    /** The head failed in a stage and waits for an operator. */
+    HEAD_HELD,
+    /** The head has been in one stage for 5 minutes or more. */
+    HEAD_STUCK,
+    /** Keys are held. */
+    KEYS_HELD,
+    /** Orders were left open for too long. */
+    ORDERS_EXPIRED,
+    /** There are dead letters. */
+    DEAD_LETTERS,
+    /** There is no capacity for more dead letters or parked messages. */
+    DEAD_LETTER_CAP,
+    /** Too many messages are unreleased. */
+    WINDOW_FULL,
+    /** Too many released messages are unacknowledged. */
+    BACKLOG_FULL,
+    /** The silence alarm is raised. */
+    SILENT,
+    /** The interface is held since a restore. */
+    RESTORE_HOLD,
+    /** The interface is paused while messages wait in its stages. */
+    PAUSED,
+    /** A consumer has not answered a delivery for 5 minutes or more. */
+    DELIVERY_STUCK,
+    /** A value that this client does not know, from a newer server. */
+    UNKNOWN
+  }
+}

@@ -1,0 +1,216 @@
+package io.ordo;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import io.ordo.admin.ClusterStatus;
+import io.ordo.admin.DeadLetter;
+import io.ordo.admin.DeadLetterDetails;
+import io.ordo.admin.DestinationConfig;
+import io.ordo.admin.Explanation;
+import io.ordo.admin.FailurePolicy;
+import io.ordo.admin.InterfaceConfig;
+import io.ordo.admin.InterfaceInfo;
+import io.ordo.admin.MessageEvent;
+import io.ordo.admin.MessageInfo;
+import io.ordo.admin.Problem;
+import io.ordo.admin.Redrive;
+import io.ordo.admin.StageConfig;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.UUID;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.IntStream;
+import java.util.stream.LongStream;
+import org.junit.jupiter.api.Test;
+
+class AdminTest extends SharedServerTest {
+  @Test
+  void everySettingSurvivesTheRoundTrip() {
+    InterfaceConfig config =
+        InterfaceConfig.builder()
+            .stage(
+                StageConfig.named("check")
+                    .maxAttempts(4)
+                    .maxLosses(5)
+                    .lease(Duration.ofSeconds(6))
+                    .backoff(Duration.ofSeconds(7))
+                    .backoffMax(Duration.ofSeconds(8))
+                    .workMax(Duration.ofSeconds(9))
+                    .deadline(Duration.ofDays(29))
+                    .pauseMax(Duration.ofSeconds(11))
+                    .build())
+            .destination(
+                DestinationConfig.named("lab")
+                    .maxAttempts(12)
+                    .maxInFlight(13)
+                    .onFailure(FailurePolicy.holdKey())
+                    .maxLosses(14)
+                    .haltAfterFailures(15)
+                    .build())
+            .window(1600)
+            .backlog(1700)
+            .dedupMessages(1800)
+            .paused(true)
+            .payloadBytesMax(1900)
+            .deadLettersMax(2000)
+            .deadLetterBytesMax(21_000_000)
+            .onFailure(FailurePolicy.holdThenHalt(Duration.ofMinutes(22)))
+            .haltAfterFailures(23)
+            .holdKey(true)
+            .keepPayload(Duration.ofHours(24))
+            .keepRecords(Duration.ofHours(25))
+            .indexedHeaders("MSH-10")
+            .indexMessageIds(true)
+            .silenceAlarm(Duration.ofDays(260))
+            .build();
+    assertThat(admin.createInterface(name, config).config()).isEqualTo(config);
+    assertThat(admin.getInterface(name).config().toBuilder().build()).isEqualTo(config);
+  }
+
+  @Test
+  void anInterfaceIsCreatedPausedAndDeleted() {
+    assertThat(admin.findInterface(name)).isEmpty();
+    UUID id = admin.onBehalfOf("tester", "für den Test").createInterface(name).id();
+    assertThat(ordo.server().run("audit", "list", name)).contains("tester", "für den Test");
+    assertRefused(Reason.INTERFACE_EXISTS, () -> admin.createInterface(name));
+    assertThat(admin.ensureInterface(name, InterfaceConfig.defaults()).id()).isEqualTo(id);
+
+    InterfaceInfo paused = admin.pauseInterface(name);
+    assertThat(paused.config().paused()).isTrue();
+    assertThat(admin.pauseInterface(name).configVersion()).isEqualTo(paused.configVersion());
+    assertThat(admin.drainInterface(name).config()).matches(c -> c.draining() && !c.paused());
+    assertThat(admin.resumeInterface(name).config()).matches(c -> !c.draining() && !c.paused());
+
+    send(Message.of("a"));
+    assertRefused(Reason.NOT_DRAINED, () -> admin.deleteInterface(name));
+    admin.deleteInterface(name, true);
+    assertRefused(Reason.UNKNOWN_INTERFACE, () -> admin.getInterface(name));
+  }
+
+  @Test
+  void anUpdateKeepsAConcurrentChange() {
+    InterfaceInfo first = admin.createInterface(name);
+    AtomicInteger calls = new AtomicInteger();
+    InterfaceInfo updated =
+        admin.updateInterface(
+            name,
+            config -> {
+              if (calls.getAndIncrement() == 0) {
+                admin.pauseInterface(name);
+              }
+              return config.window(7);
+            });
+    assertThat(updated.config()).matches(config -> config.paused() && config.window() == 7);
+    assertRefused(
+        Reason.CONFIG_VERSION,
+        () -> admin.updateInterface(name, first.configVersion(), first.config()));
+  }
+
+  @Test
+  void manyInterfacesAreCreatedAndListedInPages() {
+    List<String> names = IntStream.range(1000, 2001).mapToObj(n -> name + "/" + n).toList();
+    admin.createInterfaces(names, InterfaceConfig.defaults());
+    assertThat(admin.listInterfaces(name + "/").stream().map(InterfaceInfo::name)).isEqualTo(names);
+    assertRefused(
+        Reason.INTERFACE_EXISTS,
+        () -> admin.createInterfaces(names.subList(0, 1), InterfaceConfig.defaults()));
+  }
+
+  @Test
+  void badArgumentsNameTheField() {
+    InterfaceConfig.Builder config = InterfaceConfig.builder();
+    assertThatThrownBy(() -> admin.createInterface(name, config.window(-1).build()))
+        .hasMessageContaining("window is -1");
+    config.window(0).keepRecords(Duration.ofMinutes(90));
+    assertThatThrownBy(() -> admin.createInterface(name, config.build()))
+        .hasMessageContaining("keepRecords is PT1H30M");
+    config
+        .keepRecords(Duration.ZERO)
+        .stage(StageConfig.named("a").lease(Duration.ofDays(50)).build());
+    assertThatThrownBy(() -> admin.createInterface(name, config.build()))
+        .hasMessageContaining("lease is PT1200H");
+    assertThatThrownBy(() -> admin.onBehalfOf("a".repeat(256), "")).hasMessageContaining("255");
+    assertThatThrownBy(() -> admin.timeout(Duration.ZERO)).hasMessageContaining("timeout");
+    assertRefused(Reason.INVALID_FIELD, () -> admin.createInterface(""));
+  }
+
+  @Test
+  void theStatusNamesTheLeader() {
+    admin.createInterface(name);
+    ClusterStatus status = admin.clusterStatus();
+    assertThat(status.leaderId()).hasValue(status.nodeId());
+    assertThat(status.nodes())
+        .singleElement()
+        .matches(node -> node.role() == ClusterStatus.Role.LEADER)
+        .matches(node -> node.address().equals(ordo.address()));
+  }
+
+  @Test
+  void aWaitingMessageIsExplained() {
+    admin.createInterface(name, InterfaceConfig.builder().stages("absent").build());
+    UUID id = UUID.randomUUID();
+    send(Message.of("a").withId(id).withKey("secret").withHeader("ward", "secret"));
+
+    Explanation why = admin.why(name);
+    assertThat(String.join(" ", why.sentences())).contains("absent");
+    assertThat(why.head().orElseThrow().messageId()).isEqualTo(id);
+    MessageInfo message = admin.getMessage(name, id);
+    assertThat(message).isEqualTo(admin.getMessage(name, 1));
+    assertThat(message.status()).isEqualTo(MessageInfo.Status.PENDING);
+    assertThat(message.events().get(0).kind()).isEqualTo(MessageEvent.Kind.ACCEPTED);
+    assertThat(message.attributes().orElseThrow().keyText()).isEqualTo("secret");
+    assertThat(message.toString()).doesNotContain("secret");
+    assertRefused(Reason.UNKNOWN_MESSAGE, () -> admin.getMessage(name, 2));
+  }
+
+  @Test
+  void deadLettersAreListedReadRedrivenAndDiscarded() {
+    admin.createInterface(name, InterfaceConfig.builder().stages(name).build());
+    try (Producer producer = client.producer().start();
+        Worker worker = client.worker().stage(name, a -> Outcome.reject("invalid")).start()) {
+      for (int n = 1; n <= 1001; n++) {
+        var unused = producer.sendAsync(name, Message.of("secret " + n).withHeader("h", "secret"));
+      }
+      await().until(() -> admin.getInterface(name).watermark() == 1001);
+    }
+    assertThat(admin.listDeadLetters(name).map(DeadLetter::sequence))
+        .isEqualTo(LongStream.rangeClosed(1, 1001).boxed().toList());
+    await()
+        .untilAsserted(
+            () ->
+                assertThat(admin.problems(name).problems())
+                    .anyMatch(p -> p.kind() == Problem.Kind.DEAD_LETTERS && p.count() == 1001));
+
+    DeadLetterDetails details = admin.getDeadLetter(name, 2);
+    assertThat(details.deadLetter().cause()).isEqualTo(DeadLetter.Cause.REJECTED);
+    assertThat(details.deadLetter().reason()).isEqualTo("invalid");
+    assertThat(details.contents().orElseThrow().text()).isEqualTo("secret 2");
+    assertThat(details.contents().orElseThrow().headers()).isEqualTo(Map.of("h", "secret"));
+    assertThat(details.toString()).doesNotContain("secret");
+
+    assertThat(admin.redriveDeadLetter(name, 2)).isEqualTo(new Redrive(1002, false, 0));
+    admin.discardDeadLetter(name, 1);
+    assertRefused(Reason.UNKNOWN_DEAD_LETTER, () -> admin.discardDeadLetter(name, 1));
+  }
+
+  @Test
+  void aHeldDestinationIsResumedAndItsDeadLetterDiscarded() {
+    admin.createInterface(name, InterfaceConfig.builder().destinations("lab").build());
+    send(Message.of("a"));
+    AtomicInteger calls = new AtomicInteger();
+    client
+        .consumer()
+        .start()
+        .subscribeAnswering(
+            SubscribeTo.of(name).destination("lab"),
+            d -> calls.getAndIncrement() == 0 ? Answer.hold("check", false) : Answer.reject("no"));
+    await().until(() -> admin.getInterface(name).destination("lab").held());
+    admin.resumeDelivery(name, "lab");
+    await().until(() -> admin.getInterface(name).deadLetters() == 1);
+    assertThat(admin.getDeadLetter(name, 1, "lab").deadLetter().destination()).isEqualTo("lab");
+    admin.discardDeadLetter(name, 1, "lab");
+    assertThat(admin.listDeadLetters(name)).isEmpty();
+  }
+}
