@@ -22,9 +22,9 @@ import org.junit.jupiter.api.extension.ParameterResolver;
  * }
  * }</pre>
  *
- * <p>Constructors, tests and lifecycle methods can also take an {@link OrdoServer} parameter. {@code
- * ExtendWith(OrdoExtension.class)} is the same as {@link #perClass}. {@link OrdoServer#findProgram}
- * says where the program is looked for.
+ * <p>Constructors, tests and lifecycle methods can also take an {@link OrdoServer} parameter.
+ * {@code ExtendWith(OrdoExtension.class)} is the same as {@link #perClass}. {@link
+ * OrdoServer#findProgram} says where the program is looked for.
  */
 public final class OrdoExtension
     implements BeforeAllCallback, AfterAllCallback, AfterEachCallback, ParameterResolver {

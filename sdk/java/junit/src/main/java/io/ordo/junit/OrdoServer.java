@@ -94,6 +94,11 @@ public final class OrdoServer implements AutoCloseable {
     return URI.create(announced("url"));
   }
 
+  /** Returns the {@code --dir} of {@code ordo dev}. */
+  public Path dataDirectory() {
+    return directory.resolve("data");
+  }
+
   /** Returns the {@code ordo} program that this server runs. */
   public Path program() {
     return program;
@@ -168,7 +173,7 @@ public final class OrdoServer implements AutoCloseable {
     Path log = directory.resolve("dev.log");
     List<String> arguments = new ArrayList<>(List.of("dev", "-o", "json", "--listen", listen));
     arguments.addAll(List.of("--http", FREE_PORT, "--web", FREE_PORT));
-    arguments.addAll(List.of("--dir", directory.resolve("data").toString()));
+    arguments.addAll(List.of("--dir", dataDirectory().toString()));
     try {
       process = spawn(arguments, out, log);
       long begin = System.nanoTime();

@@ -38,7 +38,10 @@ final class Programs {
     Path path = Path.of(value).toAbsolutePath();
     if (!isExecutable(path)) {
       throw new IllegalStateException(
-          setting + " is \"" + value + "\", which is not an executable file; give the path of `ordo`");
+          setting
+              + " is \""
+              + value
+              + "\", which is not an executable file; give the path of `ordo`");
     }
     return path;
   }
