@@ -20,6 +20,7 @@
     <module>protocol</module>
     <module>client</module>
     <module>junit</module>
+    <module>jdbc</module>
     <module>hapi-tests</module>
   </modules>
 

@@ -1,0 +1,117 @@
+package io.ordo.jdbc;
+
+import io.ordo.Answer;
+import io.ordo.Consumer;
+import io.ordo.Position;
+import io.ordo.SubscribeTo;
+import io.ordo.Subscription;
+import java.sql.SQLException;
+import java.util.Objects;
+import java.util.Optional;
+import javax.sql.DataSource;
+
+/**
+ * Applies each message to a database exactly once, by storing its position in the same transaction
+ * as its effects.
+ *
+ * <pre>{@code
+ * JdbcReceiver receiver = JdbcReceiver.create(dataSource);
+ * receiver.subscribe(consumer, "results", (connection, delivery) -> {
+ *   try (var insert = connection.prepareStatement("INSERT INTO results (text) VALUES (?)")) {
+ *     insert.setString(1, delivery.text());
+ *     insert.executeUpdate();
+ *   }
+ * });
+ * }</pre>
+ *
+ * <ul>
+ *   <li>A delivery that was already applied is acknowledged without calling the handler.
+ *   <li>Transactions of one destination exclude each other, and one whose epoch is lower than the
+ *       stored epoch is refused.
+ *   <li>A handler's exception counts as an attempt. A database outage, a deadlock or a commit whose
+ *       outcome is unknown does not: the destination is suspended and tried again.
+ *   <li>After a restore of the cluster, a position beyond the branch point holds the destination
+ *       until an operator decides.
+ * </ul>
+ *
+ * <p>Each delivery takes a connection from the data source, which should be a pool. Instances are
+ * thread-safe, and one can serve any number of subscriptions.
+ */
+public final class JdbcReceiver {
+  private final DataSource dataSource;
+  private final PositionTable table;
+
+  private JdbcReceiver(DataSource dataSource, PositionTable table) {
+    this.dataSource = Objects.requireNonNull(dataSource, "dataSource");
+    this.table = table;
+  }
+
+  /** Like {@link #create(DataSource, String)}, with the table {@code ordo_positions}. */
+  public static JdbcReceiver create(DataSource dataSource) throws SQLException {
+    return create(dataSource, "ordo_positions");
+  }
+
+  /**
+   * Returns a receiver that stores positions in {@code table}, and creates the table unless it
+   * exists. Use one table for each cluster. Without the privilege to create it, have it created as:
+   *
+   * <pre>{@code
+   * CREATE TABLE ordo_positions (
+   *   interface_name VARCHAR(255) NOT NULL, destination VARCHAR(255) NOT NULL,
+   *   interface_id VARCHAR(36) NOT NULL, incarnation NUMERIC(10) NOT NULL,
+   *   last_sequence NUMERIC(19) NOT NULL, epoch NUMERIC(19) NOT NULL,
+   *   PRIMARY KEY (interface_name, destination))
+   * }</pre>
+   *
+   * @param table an unquoted name, optionally with a schema
+   */
+  public static JdbcReceiver create(DataSource dataSource, String table) throws SQLException {
+    JdbcReceiver receiver = new JdbcReceiver(dataSource, new PositionTable(table));
+    receiver.table.createUnlessPresent(dataSource);
+    return receiver;
+  }
+
+  /** Subscribes to the default destination of an interface. */
+  public Subscription subscribe(Consumer consumer, String interfaceName, JdbcHandler handler) {
+    return subscribe(consumer, SubscribeTo.of(interfaceName), handler);
+  }
+
+  /** Subscribes with the stored position, which replaces any position that {@code to} has. */
+  public Subscription subscribe(Consumer consumer, SubscribeTo to, JdbcHandler handler) {
+    Objects.requireNonNull(handler, "handler");
+    return subscribeAnswering(
+        consumer,
+        to,
+        (connection, delivery) -> {
+          handler.handle(connection, delivery);
+          return Answer.ack();
+        });
+  }
+
+  /** Like {@link #subscribe(Consumer, SubscribeTo, JdbcHandler)}; the handler may also reject. */
+  public Subscription subscribeAnswering(
+      Consumer consumer, SubscribeTo to, JdbcDeliveryHandler handler) {
+    TransactionalHandler transactional = transactional(to, handler);
+    return consumer.subscribeAnswering(to.position(transactional::present), transactional);
+  }
+
+  /** Returns the position of the last delivery that was applied for a destination. */
+  public Optional<Position> position(String interfaceName, String destination) throws SQLException {
+    return table.position(dataSource, new PositionTable.Key(interfaceName, destination));
+  }
+
+  /**
+   * Deletes a destination's position, and returns whether there was one. Call it when the interface
+   * was deleted and created again: until then, its subscription fails with {@link
+   * io.ordo.Reason#POSITION}.
+   */
+  public boolean forget(String interfaceName, String destination) throws SQLException {
+    return table.delete(dataSource, new PositionTable.Key(interfaceName, destination));
+  }
+
+  TransactionalHandler transactional(SubscribeTo to, JdbcDeliveryHandler handler) {
+    var key = new PositionTable.Key(to.interfaceName(), to.destination());
+    return new TransactionalHandler(
+        dataSource, table, key, Objects.requireNonNull(handler, "handler"));
+  }
+}

@@ -1,0 +1,166 @@
+package io.ordo.jdbc;
+
+import io.ordo.Answer;
+import io.ordo.Delivery;
+import io.ordo.DeliveryHandler;
+import io.ordo.Position;
+import io.ordo.jdbc.PositionTable.Row;
+import java.sql.SQLException;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+import java.util.Optional;
+import javax.sql.DataSource;
+
+/** Runs each delivery of one subscription in a transaction that also stores its position. */
+final class TransactionalHandler implements DeliveryHandler {
+  private static final Duration PAUSE_MIN = Duration.ofMillis(250);
+  private static final Duration PAUSE_MAX = Duration.ofMinutes(1);
+  private static final int CAUSES_MAX = 16;
+
+  /**
+   * SQLSTATEs that say nothing about the message: a broken connection, a deadlock or serialization
+   * failure, a lack of resources, a shutdown, and a read-only standby.
+   */
+  private static final List<String> OUTAGES =
+      List.of("08", "40001", "40003", "40P01", "53", "57P", "25006");
+
+  private final DataSource dataSource;
+  private final PositionTable table;
+  private final PositionTable.Key key;
+  private final JdbcDeliveryHandler handler;
+  private volatile Optional<Position> presented = Optional.empty();
+  private volatile Duration pause = PAUSE_MIN;
+
+  TransactionalHandler(
+      DataSource dataSource,
+      PositionTable table,
+      PositionTable.Key key,
+      JdbcDeliveryHandler handler) {
+    this.dataSource = dataSource;
+    this.table = table;
+    this.key = key;
+    this.handler = handler;
+  }
+
+  /** Reads the position for a subscribe request. */
+  Optional<Position> present() throws SQLException {
+    Optional<Position> position = table.position(dataSource, key);
+    presented = position;
+    return position;
+  }
+
+  @Override
+  public Answer handle(Delivery delivery) throws Exception {
+    Transaction transaction;
+    try {
+      transaction = new Transaction(dataSource);
+    } catch (SQLException | RuntimeException e) {
+      return unavailable("cannot connect to the database" + describe(e));
+    }
+    try (transaction) {
+      delivery.onAbort(transaction::abort);
+      Position position = delivery.position();
+      Row stored;
+      try {
+        Position start = new Position(position.interfaceId(), position.incarnation(), 0);
+        stored = table.lock(transaction.connection(), key, new Row(start, 0));
+      } catch (SQLException | RuntimeException e) {
+        return unavailable("cannot lock the position in the database" + describe(e));
+      }
+      Optional<Answer> answer = check(stored, delivery);
+      return answer.isPresent() ? answer.get() : apply(transaction, delivery);
+    }
+  }
+
+  /** Returns the answer for a delivery that must not be applied. */
+  private Optional<Answer> check(Row stored, Delivery delivery) {
+    Position last = stored.position();
+    Position next = delivery.position();
+    if (!last.interfaceId().equals(next.interfaceId())) {
+      return Optional.of(unavailable("the stored position is of another interface with this name"));
+    }
+    if (stored.epoch() > delivery.epoch() || last.incarnation() > next.incarnation()) {
+      return Optional.of(unavailable("the database has seen a consumer with a higher epoch"));
+    }
+    if (last.incarnation() == next.incarnation()) {
+      return next.sequence() <= last.sequence() ? Optional.of(ack()) : Optional.empty();
+    }
+    // Only the cluster can compare sequences across a restore, so it must have seen this position.
+    if (!presented.equals(Optional.of(last))) {
+      return Optional.of(
+          unavailable(
+              "the stored position from before the restore has changed since this consumer"
+                  + " subscribed; stop the consumers of the old cluster, and restart this one"));
+    }
+    return Optional.empty();
+  }
+
+  private Answer apply(Transaction transaction, Delivery delivery) throws Exception {
+    boolean committing = false;
+    try {
+      Answer answer = handler.handle(transaction.guarded(), delivery);
+      if (!Objects.requireNonNull(answer, "answer").equals(Answer.ack())) {
+        return answer;
+      }
+      // Written last: if the handler has swallowed an error that ended the transaction, this
+      // fails, whereas PostgreSQL's commit would silently roll back.
+      table.write(transaction.connection(), key, new Row(delivery.position(), delivery.epoch()));
+      if (delivery.isAborted()) {
+        return unavailable("the grant ended before the commit");
+      }
+      committing = true;
+      transaction.commit();
+      return ack();
+    } catch (Exception e) {
+      if (transaction.rollBack() && !isOutage(e)) {
+        throw e;
+      }
+      // When it comes again, the stored position tells whether the commit took effect.
+      return committing
+          ? Answer.unavailableSent(nextPause(), "the commit was not confirmed" + describe(e))
+          : unavailable("the database is unavailable" + describe(e));
+    }
+  }
+
+  private Answer ack() {
+    pause = PAUSE_MIN;
+    return Answer.ack();
+  }
+
+  private Answer unavailable(String reason) {
+    return Answer.unavailable(nextPause(), reason);
+  }
+
+  private Duration nextPause() {
+    Duration current = pause;
+    Duration doubled = current.multipliedBy(2);
+    pause = doubled.compareTo(PAUSE_MAX) < 0 ? doubled : PAUSE_MAX;
+    return current;
+  }
+
+  private static boolean isOutage(Exception error) {
+    return sqlState(error)
+        .filter(state -> OUTAGES.stream().anyMatch(state::startsWith))
+        .isPresent();
+  }
+
+  /** Leaves out the text, in which drivers quote values. */
+  private static String describe(Exception error) {
+    return " ("
+        + sqlState(error).map(s -> "SQLSTATE " + s).orElse(error.getClass().getName())
+        + ")";
+  }
+
+  /** Looks through causes, because frameworks wrap the driver's exception. */
+  private static Optional<String> sqlState(Exception error) {
+    Throwable cause = error;
+    for (int i = 0; cause != null && i < CAUSES_MAX; i++) {
+      if (cause instanceof SQLException sql && sql.getSQLState() != null) {
+        return Optional.of(sql.getSQLState());
+      }
+      cause = cause.getCause();
+    }
+    return Optional.empty();
+  }
+}

@@ -1,0 +1,418 @@
+package io.ordo.jdbc;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.awaitility.Awaitility.await;
+
+import io.ordo.Admin;
+import io.ordo.Answer;
+import io.ordo.Consumer;
+import io.ordo.Delivery;
+import io.ordo.Message;
+import io.ordo.OrdoClient;
+import io.ordo.Position;
+import io.ordo.Producer;
+import io.ordo.Reason;
+import io.ordo.SubscribeTo;
+import io.ordo.Subscription;
+import io.ordo.admin.DeadLetter;
+import io.ordo.admin.DestinationConfig;
+import io.ordo.admin.DestinationState;
+import io.ordo.admin.InterfaceConfig;
+import io.ordo.junit.OrdoExtension;
+import io.ordo.junit.OrdoServer;
+import java.io.IOException;
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.Proxy;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.sql.Connection;
+import java.sql.PreparedStatement;
+import java.sql.SQLException;
+import java.time.Duration;
+import java.util.List;
+import java.util.UUID;
+import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.Stream;
+import javax.sql.DataSource;
+import org.awaitility.Awaitility;
+import org.junit.jupiter.api.AfterAll;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeAll;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.extension.RegisterExtension;
+import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
+
+@Timeout(300)
+class JdbcReceiverTest {
+  @RegisterExtension static final OrdoExtension ordo = OrdoExtension.perClass();
+
+  /** With one attempt, anything that is wrongly counted as one leaves a dead letter. */
+  private static final InterfaceConfig ONE_ATTEMPT =
+      InterfaceConfig.builder()
+          .destination(DestinationConfig.named("default").maxAttempts(1).build())
+          .build();
+
+  private static Postgres postgres;
+  private static JdbcReceiver receiver;
+
+  private final String name = "jdbc-" + UUID.randomUUID();
+  private OrdoClient client;
+  private Admin admin;
+  private Consumer consumer;
+
+  @BeforeAll
+  static void startPostgres() throws Exception {
+    Awaitility.setDefaultTimeout(Duration.ofMinutes(2));
+    Awaitility.setDefaultPollInterval(Duration.ofMillis(20));
+    postgres = new Postgres();
+    postgres.start();
+    postgres.execute("CREATE TABLE results (n SERIAL, interface_name TEXT, payload TEXT)");
+    receiver = JdbcReceiver.create(postgres.dataSource());
+  }
+
+  @AfterAll
+  static void stopPostgres() throws IOException {
+    if (postgres != null) {
+      postgres.close();
+    }
+  }
+
+  @BeforeEach
+  void createInterface() {
+    connect(ordo.server());
+    admin.createInterface(name, ONE_ATTEMPT);
+  }
+
+  @AfterEach
+  void disconnect() {
+    client.close();
+  }
+
+  @Test
+  void aNewConsumerContinuesAfterTheStoredPosition() throws Exception {
+    send("a", "b");
+    receiver.subscribe(consumer, name, this::insert);
+    awaitCheckpoint(2);
+    consumer.close();
+    UUID id = admin.getInterface(name).id();
+    assertThat(receiver.position(name, "default")).contains(new Position(id, 1, 2));
+
+    // As if a consumer had committed "c" and crashed before it acknowledged.
+    send("c", "d");
+    postgres.execute(updatePosition("last_sequence = 3"));
+    JdbcReceiver restarted = JdbcReceiver.create(postgres.dataSource());
+    restarted.subscribe(client.consumer().start(), name, this::insert);
+    awaitCheckpoint(4);
+    assertThat(results()).containsExactly("a", "b", "d");
+  }
+
+  @Test
+  void eachDestinationHasItsOwnPosition() throws Exception {
+    admin.updateInterface(name, c -> c.destination(DestinationConfig.named("archive").build()));
+    send("a");
+    receiver.subscribe(consumer, name, this::insert);
+    awaitCheckpoint(1);
+    receiver.subscribe(consumer, SubscribeTo.of(name).destination("archive"), this::insert);
+    await().until(() -> admin.getInterface(name).destination("archive").checkpoint() == 1);
+    assertThat(results()).containsExactly("a", "a");
+  }
+
+  @Test
+  void aFailedHandlerLeavesNoEffectAndNoText() throws Exception {
+    send("throw", "sql", "swallow", "commit", "reject", "close");
+    receiver.subscribeAnswering(
+        consumer,
+        SubscribeTo.of(name),
+        (connection, delivery) -> {
+          insert(connection, delivery);
+          switch (delivery.text()) {
+            case "throw" -> throw new IllegalStateException("patient 4711");
+            case "sql" -> Postgres.execute(connection, "SELECT CAST('patient 4711' AS INT)");
+            case "swallow" ->
+                assertThatThrownBy(() -> Postgres.execute(connection, "SELECT 1 / 0"))
+                    .isInstanceOf(SQLException.class);
+            case "commit" -> connection.commit();
+            case "close" -> connection.close();
+            default -> {
+              return Answer.reject("unknown test");
+            }
+          }
+          return Answer.ack();
+        });
+    awaitCheckpoint(6);
+    assertThat(results()).containsExactly("close");
+    assertThat(admin.listDeadLetters(name).map(DeadLetter::reason))
+        .hasSize(5)
+        .noneMatch(reason -> reason.contains("4711"));
+  }
+
+  @Test
+  void anOutageOrASerializationFailureCostsNoAttempt() throws Exception {
+    AtomicInteger refusals = new AtomicInteger();
+    DataSource flaky =
+        proxy(
+            DataSource.class,
+            (self, method, arguments) -> {
+              if (refusals.getAndDecrement() > 0) {
+                throw new SQLException("refused", "08001");
+              }
+              return postgres.dataSource().getConnection();
+            });
+    AtomicInteger calls = new AtomicInteger();
+    send("a", "b");
+    JdbcReceiver.create(flaky)
+        .subscribe(
+            consumer,
+            name,
+            (connection, delivery) -> {
+              insert(connection, delivery);
+              int call = calls.incrementAndGet();
+              if (call == 1) {
+                refusals.set(1);
+                Postgres.execute(connection, "SELECT pg_terminate_backend(pg_backend_pid())");
+              } else if (call == 3) {
+                throw new IllegalStateException(new SQLException("conflict", "40001"));
+              }
+            });
+    awaitCheckpoint(2);
+    assertThat(results()).containsExactly("a", "b");
+    assertThat(calls).hasValue(4);
+  }
+
+  @ParameterizedTest(name = "committed: {0}")
+  @ValueSource(booleans = {true, false})
+  void anUncertainCommitIsAppliedOnce(boolean committed) throws Exception {
+    AtomicBoolean armed = new AtomicBoolean(true);
+    DataSource losingOneCommit =
+        proxy(
+            DataSource.class,
+            (source, getConnection, none) -> {
+              Connection real = postgres.dataSource().getConnection();
+              return proxy(
+                  Connection.class,
+                  (self, method, arguments) -> {
+                    if (method.getName().equals("commit") && armed.getAndSet(false)) {
+                      if (committed) {
+                        real.commit();
+                      }
+                      throw new SQLException("connection reset", "08006");
+                    }
+                    return method.invoke(real, arguments);
+                  });
+            });
+    List<String> handled = new CopyOnWriteArrayList<>();
+    send("a", "b");
+    JdbcReceiver.create(losingOneCommit)
+        .subscribe(
+            consumer,
+            name,
+            (connection, delivery) -> {
+              handled.add(delivery.text());
+              insert(connection, delivery);
+            });
+    awaitCheckpoint(2);
+    assertThat(results()).containsExactly("a", "b");
+    assertThat(handled).isEqualTo(committed ? List.of("a", "b") : List.of("a", "a", "b"));
+  }
+
+  @Test
+  void aLowerEpochIsRefused() throws Exception {
+    receiver.subscribe(consumer, name, this::insert);
+    send("a");
+    awaitCheckpoint(1);
+    assertThat(postgres.column("SELECT epoch FROM ordo_positions" + where()))
+        .containsExactly(String.valueOf(destination().epoch()));
+    postgres.execute(updatePosition("epoch = epoch + 1000"));
+    send("b");
+    await().until(() -> destination().reason().contains("higher epoch"));
+    assertThat(results()).containsExactly("a");
+  }
+
+  @Test
+  void aDeliveryWaitsForTheTransactionOfAnEarlierConsumer() throws Exception {
+    receiver.subscribe(consumer, name, this::insert);
+    send("a");
+    awaitCheckpoint(1);
+    try (Connection earlier = postgres.dataSource().getConnection()) {
+      earlier.setAutoCommit(false);
+      Postgres.execute(earlier, updatePosition("last_sequence = 2"));
+      send("b", "c");
+      awaitBackend("wait_event_type = 'Lock'");
+      earlier.commit();
+    }
+    awaitCheckpoint(3);
+    assertThat(results()).containsExactly("a", "c");
+  }
+
+  @Test
+  void anAbortedDeliveryBreaksItsConnection() throws Exception {
+    Consumer hanging = client.consumer().closeTimeout(Duration.ofMillis(1)).start();
+    send("a");
+    receiver.subscribe(
+        hanging,
+        name,
+        (connection, delivery) -> {
+          insert(connection, delivery);
+          Postgres.execute(connection, "SET client_connection_check_interval = 20");
+          Postgres.execute(connection, "SELECT pg_sleep(3600)");
+        });
+    awaitBackend("wait_event = 'PgSleep'");
+    hanging.close();
+    await().until(() -> backends("wait_event = 'PgSleep'").isEmpty());
+    assertThat(results()).isEmpty();
+  }
+
+  @Test
+  void aRecreatedInterfaceFailsUntilThePositionIsForgotten() throws Exception {
+    receiver.subscribe(consumer, name, this::insert);
+    send("a");
+    awaitCheckpoint(1);
+    consumer.close();
+    admin.deleteInterface(name, true);
+    admin.createInterface(name);
+    send("b");
+
+    Subscription refused = receiver.subscribe(client.consumer().start(), name, this::insert);
+    await().until(() -> refused.failure().isPresent());
+    assertThat(refused.failure().orElseThrow().reason()).isEqualTo(Reason.POSITION);
+
+    assertThat(receiver.forget(name, "default")).isTrue();
+    assertThat(receiver.forget(name, "default")).isFalse();
+    receiver.subscribe(client.consumer().start(), name, this::insert);
+    awaitCheckpoint(1);
+    assertThat(results()).containsExactly("a", "b");
+  }
+
+  @Test
+  void afterARestoreAReusedSequenceIsANewMessage(@TempDir Path temporary) throws Exception {
+    client.close();
+    try (OrdoServer server = OrdoServer.start()) {
+      connect(server);
+      admin.createInterface(name, ONE_ATTEMPT);
+      send("kept");
+      // Later entries make sure that the message is not in the uncommitted tail.
+      admin.createInterface(name + "-later");
+      server.kill();
+      copy(server.dataDirectory(), temporary.resolve("copy"));
+      server.restart();
+      send("lost 2", "lost 3");
+      receiver.subscribe(consumer, name, this::insert);
+      awaitCheckpoint(3);
+      client.close();
+
+      server.kill();
+      Files.move(server.dataDirectory(), temporary.resolve("old"));
+      copy(temporary.resolve("copy"), server.dataDirectory());
+      String data = server.dataDirectory().resolve("dev-node").toString();
+      server.run(
+          "cluster",
+          "recover",
+          "--force",
+          "--yes",
+          "--node-id=1",
+          "--data-dir=" + data,
+          "--public=" + server.address(),
+          "--peer=" + server.httpAddress());
+      server.restart();
+
+      connect(server);
+      receiver.subscribe(consumer, name, this::insert);
+      await().until(() -> destination().receiverAhead());
+      server.run("delivery", "received", name, "--through", "1");
+
+      // A consumer of the old cluster commits once more after the position was presented.
+      postgres.execute(updatePosition("last_sequence = 4"));
+      server.run("interface", "release", name);
+      send("new 2");
+      await().until(() -> destination().reason().contains("restart this one"));
+      assertThat(results()).containsExactly("kept", "lost 2", "lost 3");
+
+      postgres.execute(updatePosition("last_sequence = 3"));
+      awaitCheckpoint(2);
+      assertThat(results()).containsExactly("kept", "lost 2", "lost 3", "new 2");
+      assertThat(receiver.position(name, "default").orElseThrow().incarnation()).isGreaterThan(1);
+      client.close();
+    }
+  }
+
+  @Test
+  void aTableThatCannotBeUsedFailsAtTheStart() throws Exception {
+    DataSource source = postgres.dataSource();
+    assertThatThrownBy(() -> JdbcReceiver.create(source, "two words"))
+        .hasMessageContaining("table is \"two words\"");
+    assertThatThrownBy(() -> JdbcReceiver.create(source, "results"))
+        .hasMessageContaining("cannot read or create the table results");
+    assertThat(JdbcReceiver.create(source, "public.other").position(name, "default")).isEmpty();
+  }
+
+  private void connect(OrdoServer server) {
+    client = OrdoClient.connect(server.address());
+    admin = client.admin().timeout(Duration.ofMinutes(2));
+    consumer = client.consumer().start();
+  }
+
+  private void send(String... payloads) {
+    try (Producer producer = client.producer().start()) {
+      for (String payload : payloads) {
+        producer.send(name, Message.of(payload));
+      }
+    }
+  }
+
+  private void insert(Connection connection, Delivery delivery) throws SQLException {
+    String sql = "INSERT INTO results (interface_name, payload) VALUES (?, ?)";
+    try (PreparedStatement insert = connection.prepareStatement(sql)) {
+      insert.setString(1, name);
+      insert.setString(2, delivery.text());
+      insert.executeUpdate();
+    }
+  }
+
+  private List<String> results() throws SQLException {
+    return postgres.column("SELECT payload FROM results" + where() + " ORDER BY n");
+  }
+
+  private String updatePosition(String assignment) {
+    return "UPDATE ordo_positions SET " + assignment + where();
+  }
+
+  private String where() {
+    return " WHERE interface_name = '" + name + "'";
+  }
+
+  private DestinationState destination() {
+    return admin.getInterface(name).destination("default");
+  }
+
+  private void awaitCheckpoint(long sequence) {
+    await().until(this::destination, state -> state.checkpoint() == sequence);
+  }
+
+  private static void awaitBackend(String condition) {
+    await().until(() -> !backends(condition).isEmpty());
+  }
+
+  private static List<String> backends(String condition) throws SQLException {
+    return postgres.column("SELECT pid FROM pg_stat_activity WHERE " + condition);
+  }
+
+  private static <T> T proxy(Class<T> type, InvocationHandler handler) {
+    ClassLoader loader = JdbcReceiverTest.class.getClassLoader();
+    return type.cast(Proxy.newProxyInstance(loader, new Class<?>[] {type}, handler));
+  }
+
+  private static void copy(Path from, Path to) throws IOException {
+    try (Stream<Path> paths = Files.walk(from)) {
+      for (Path path : paths.toList()) {
+        Files.copy(path, to.resolve(from.relativize(path)));
+      }
+    }
+  }
+}
