@@ -16,9 +16,13 @@ final class AbortSignal {
   private int callbacksRunning;
   private Runnable afterCallbacks;
 
-  AbortSignal(Executor executor) { this.executor = executor; }
+  AbortSignal(Executor executor) {
+    this.executor = executor;
+  }
 
-  boolean isAborted() { return aborted; }
+  boolean isAborted() {
+    return aborted;
+  }
 
   /** Makes an abort interrupt the current thread. Returns false if it has happened already. */
   synchronized boolean enter() {
@@ -67,7 +71,10 @@ final class AbortSignal {
     return true;
   }
 
-  /** Returns true if callbacks are running, and then runs {@code then}, which must not block, after the last one. */
+  /**
+   * Returns true if callbacks are running, and then runs {@code then}, which must not block, after
+   * the last one.
+   */
   synchronized boolean hasRunningCallbacks(Runnable then) {
     afterCallbacks = callbacksRunning > 0 ? then : null;
     return callbacksRunning > 0;
@@ -75,13 +82,14 @@ final class AbortSignal {
 
   private void start(Runnable callback) {
     callbacksRunning++;
-    executor.execute(() -> {
-      try {
-        callback.run();
-      } finally {
-        callbackEnded();
-      }
-    });
+    executor.execute(
+        () -> {
+          try {
+            callback.run();
+          } finally {
+            callbackEnded();
+          }
+        });
   }
 
   private synchronized void callbackEnded() {

@@ -1,7 +1,5 @@
 package io.ordo;
 
-
-
 /**
  * The cluster's response to a message, which is now on disk on a quorum.
  *

@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import com.google.protobuf.ByteString;
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
@@ -20,42 +19,69 @@ public final class Assignment implements Contents {
   }
 
   /** Returns the interface's name. */
-  public String interfaceName() { return wire.getInterface(); }
+  public String interfaceName() {
+    return wire.getInterface();
+  }
 
   /** Returns the interface's UUID. */
-  public UUID interfaceId() { return Wire.uuid(wire.getInterfaceId()); }
+  public UUID interfaceId() {
+    return Wire.uuid(wire.getInterfaceId());
+  }
 
   /** Returns the incarnation in which the message was accepted or last edited. */
-  public int incarnation() { return wire.getIncarnation(); }
+  public int incarnation() {
+    return wire.getIncarnation();
+  }
 
   /** Returns the message's number on its interface. */
-  public long sequence() { return wire.getSequence(); }
+  public long sequence() {
+    return wire.getSequence();
+  }
 
   /** Returns the message's first sequence, which its redrives and resends share. */
-  public long origin() { return wire.getOrigin(); }
+  public long origin() {
+    return wire.getOrigin();
+  }
 
   /** Returns how often an operator has edited the message. */
-  public int edits() { return wire.getEdits(); }
+  public int edits() {
+    return wire.getEdits();
+  }
 
   /** Returns the stage to work on. */
-  public String stage() { return wire.getStage(); }
+  public String stage() {
+    return wire.getStage();
+  }
 
   /** Returns the message's turn, which is opaque. */
-  public long turn() { return Integer.toUnsignedLong(wire.getTurn()); }
+  public long turn() {
+    return Integer.toUnsignedLong(wire.getTurn());
+  }
 
   /** Returns the number of failed attempts at this stage. */
-  public int attempts() { return wire.getAttempts(); }
+  public int attempts() {
+    return wire.getAttempts();
+  }
 
   /** Returns how often this stage has deferred the message. */
-  public int deferrals() { return wire.getDeferrals(); }
+  public int deferrals() {
+    return wire.getDeferrals();
+  }
 
   /** Returns the state that the last {@linkplain Outcome#defer deferral} left, or nothing. */
-  public byte[] deferState() { return wire.getDeferState().toByteArray(); }
+  public byte[] deferState() {
+    return wire.getDeferState().toByteArray();
+  }
 
   /** Returns the id that the producer chose. */
-  public UUID messageId() { return Wire.uuid(wire.getMessageId()); }
+  public UUID messageId() {
+    return Wire.uuid(wire.getMessageId());
+  }
 
-  /** Returns the key with which other systems can deduplicate this stage's side effects. It stays the same across retries, redrives and restores. */
+  /**
+   * Returns the key with which other systems can deduplicate this stage's side effects. It stays
+   * the same across retries, redrives and restores.
+   */
   public UUID idempotencyKey() {
     if (!wire.getIdempotencyKey().isEmpty()) {
       return Wire.uuid(wire.getIdempotencyKey());
@@ -63,7 +89,9 @@ public final class Assignment implements Contents {
     // Nodes of version 0.1 leave it to the client: a UUID of version 5.
     String name = incarnation() + "/" + origin() + "/" + stage() + "/" + edits();
     try {
-      byte[] hash = MessageDigest.getInstance("SHA-1").digest(wire.getInterfaceId().concat(ByteString.copyFromUtf8(name)).toByteArray());
+      byte[] hash =
+          MessageDigest.getInstance("SHA-1")
+              .digest(wire.getInterfaceId().concat(ByteString.copyFromUtf8(name)).toByteArray());
       hash[6] = (byte) ((hash[6] & 0x0F) | 0x50);
       hash[8] = (byte) ((hash[8] & 0x3F) | 0x80);
       return Wire.uuid(ByteString.copyFrom(hash, 0, 16));
@@ -73,23 +101,46 @@ public final class Assignment implements Contents {
   }
 
   /** Returns the length of the lease, which the worker extends by itself. */
-  public Duration lease() { return Duration.ofMillis(Integer.toUnsignedLong(wire.getLeaseMs())); }
+  public Duration lease() {
+    return Duration.ofMillis(Integer.toUnsignedLong(wire.getLeaseMs()));
+  }
 
-  /** Restarts the lease and the {@linkplain Worker.Builder#extendMax time limit}, for a long handler that makes progress. */
-  public void extend() { extend.run(); }
-
-  @Override
-  public byte[] payload() { return wire.getPayload().toByteArray(); }
-
-  @Override
-  public int payloadSize() { return wire.getPayload().size(); }
-
-  @Override
-  public byte[] key() { return wire.getKey().toByteArray(); }
+  /**
+   * Restarts the lease and the {@linkplain Worker.Builder#extendMax time limit}, for a long handler
+   * that makes progress.
+   */
+  public void extend() {
+    extend.run();
+  }
 
   @Override
-  public Map<String, String> headers() { return Wire.headers(wire.getHeadersList()); }
+  public byte[] payload() {
+    return wire.getPayload().toByteArray();
+  }
 
   @Override
-  public String toString() { return "Assignment[" + interfaceName() + ", sequence " + sequence() + ", stage " + stage() + "]"; }
+  public int payloadSize() {
+    return wire.getPayload().size();
+  }
+
+  @Override
+  public byte[] key() {
+    return wire.getKey().toByteArray();
+  }
+
+  @Override
+  public Map<String, String> headers() {
+    return Wire.headers(wire.getHeadersList());
+  }
+
+  @Override
+  public String toString() {
+    return "Assignment["
+        + interfaceName()
+        + ", sequence "
+        + sequence()
+        + ", stage "
+        + stage()
+        + "]";
+  }
 }

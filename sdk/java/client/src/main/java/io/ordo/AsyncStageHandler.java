@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import java.util.concurrent.CompletionStage;
 
 /** Works on one stage without occupying a thread while it waits. */

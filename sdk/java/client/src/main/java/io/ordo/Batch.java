@@ -6,7 +6,8 @@ import java.util.Collections;
 import java.util.List;
 
 /**
- * Deliveries of any number of subscriptions, each subscription's in order. Until the batch is closed, those subscriptions are in no other batch. One thread at a time may answer it.
+ * Deliveries of any number of subscriptions, each subscription's in order. Until the batch is
+ * closed, those subscriptions are in no other batch. One thread at a time may answer it.
  */
 public final class Batch implements AutoCloseable {
   private final List<Delivery> deliveries;
@@ -24,27 +25,46 @@ public final class Batch implements AutoCloseable {
   }
 
   /** Returns the deliveries, which are none if the poll timed out. */
-  public List<Delivery> deliveries() { return deliveries; }
+  public List<Delivery> deliveries() {
+    return deliveries;
+  }
 
   /** Returns true if all of them may be sent to the receiver now. */
-  public boolean mayBegin() { return lasts.stream().allMatch(Delivery::mayBegin); }
-
-  /** Returns true if the work must stop, because another consumer may soon have one of the grants. */
-  public boolean isAborted() { return lasts.stream().anyMatch(Delivery::isAborted); }
-
-  /** Runs a callback on another thread if the batch is aborted before it is closed. No thread is interrupted. */
-  public void onAbort(Runnable callback) { signal.onAbort(callback); }
-
-  /** Acknowledges every delivery. */
-  public void ackAll() { lasts.forEach(this::ack); }
-
-  /** Acknowledges this delivery and the earlier ones of its subscription. */
-  public void ack(Delivery delivery) { answer(delivery, Answer.ack()); }
+  public boolean mayBegin() {
+    return lasts.stream().allMatch(Delivery::mayBegin);
+  }
 
   /**
-   * Answers a delivery. Any answer but an acknowledgment voids its subscription's later deliveries, which come again.
+   * Returns true if the work must stop, because another consumer may soon have one of the grants.
+   */
+  public boolean isAborted() {
+    return lasts.stream().anyMatch(Delivery::isAborted);
+  }
+
+  /**
+   * Runs a callback on another thread if the batch is aborted before it is closed. No thread is
+   * interrupted.
+   */
+  public void onAbort(Runnable callback) {
+    signal.onAbort(callback);
+  }
+
+  /** Acknowledges every delivery. */
+  public void ackAll() {
+    lasts.forEach(this::ack);
+  }
+
+  /** Acknowledges this delivery and the earlier ones of its subscription. */
+  public void ack(Delivery delivery) {
+    answer(delivery, Answer.ack());
+  }
+
+  /**
+   * Answers a delivery. Any answer but an acknowledgment voids its subscription's later deliveries,
+   * which come again.
    *
-   * @throws IllegalStateException if it is not an acknowledgment, and earlier deliveries of the subscription have none
+   * @throws IllegalStateException if it is not an acknowledgment, and earlier deliveries of the
+   *     subscription have none
    */
   public void answer(Delivery delivery, Answer answer) {
     if (closed) {
@@ -67,5 +87,7 @@ public final class Batch implements AutoCloseable {
   }
 
   @Override
-  public String toString() { return "Batch[" + deliveries.size() + " deliveries]"; }
+  public String toString() {
+    return "Batch[" + deliveries.size() + " deliveries]";
+  }
 }

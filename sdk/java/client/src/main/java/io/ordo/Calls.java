@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import io.grpc.Metadata;
 import io.grpc.MethodDescriptor;
 import io.grpc.Status;
@@ -19,12 +18,20 @@ final class Calls {
     /** Like {@link #REPEATABLE}, but back-pressure is an error. */
     REPEATABLE_WITHOUT_WAITING;
 
-    boolean isRead() { return this == READ || this == READ_ANYWHERE; }
+    boolean isRead() {
+      return this == READ || this == READ_ANYWHERE;
+    }
   }
 
   private Calls() {}
 
-  static <Q, R> R call(Cluster cluster, Kind kind, MethodDescriptor<Q, R> method, Q request, Duration timeout, Metadata extra) {
+  static <Q, R> R call(
+      Cluster cluster,
+      Kind kind,
+      MethodDescriptor<Q, R> method,
+      Q request,
+      Duration timeout,
+      Metadata extra) {
     if (cluster.isClosed()) {
       throw new IllegalStateException("the client is closed");
     }
@@ -37,16 +44,30 @@ final class Calls {
       String address = finder.next();
       long left = deadline - System.nanoTime();
       try {
-        R response = attempt(cluster, address, method, request, kind.isRead() ? Math.min(left, total / 3) : left, extra);
+        R response =
+            attempt(
+                cluster,
+                address,
+                method,
+                request,
+                kind.isRead() ? Math.min(left, total / 3) : left,
+                extra);
         if (kind != Kind.READ_ANYWHERE) {
           finder.succeeded(address);
         }
         return response;
       } catch (Refusal refusal) {
-        boolean unknown = !kind.isRead() && !refusal.isCertainlyUnexecuted() && (refusal.reason == Reason.UNSPECIFIED || refusal.reason == Reason.OUTCOME_UNKNOWN);
-        if (!refusal.isTransient() || (kind == Kind.REPEATABLE_WITHOUT_WAITING && refusal.isBackPressure())) {
+        boolean unknown =
+            !kind.isRead()
+                && !refusal.isCertainlyUnexecuted()
+                && (refusal.reason == Reason.UNSPECIFIED
+                    || refusal.reason == Reason.OUTCOME_UNKNOWN);
+        if (!refusal.isTransient()
+            || (kind == Kind.REPEATABLE_WITHOUT_WAITING && refusal.isBackPressure())) {
           // A denial comes before deduplication, so it says nothing about an earlier try.
-          throw inDoubt && refusal.isAboutCredentials() ? new OutcomeUnknownException(refusal) : new RefusedException(refusal);
+          throw inDoubt && refusal.isAboutCredentials()
+              ? new OutcomeUnknownException(refusal)
+              : new RefusedException(refusal);
         }
         finder.failed(address, refusal);
         if (kind == Kind.CHANGE && !refusal.isCertainlyUnexecuted()) {
@@ -63,7 +84,14 @@ final class Calls {
   }
 
   /** Calls one node once. An interrupt ends the call, and stays set. */
-  static <Q, R> R attempt(Cluster cluster, String address, MethodDescriptor<Q, R> method, Q request, long timeoutNanos, Metadata extra) throws Refusal {
+  static <Q, R> R attempt(
+      Cluster cluster,
+      String address,
+      MethodDescriptor<Q, R> method,
+      Q request,
+      long timeoutNanos,
+      Metadata extra)
+      throws Refusal {
     Connection connection = cluster.shared(address);
     NodeStream<Q, R> call = new NodeStream<>(connection, method, extra, () -> {});
     try {
@@ -74,7 +102,12 @@ final class Calls {
         return response;
       }
       call.cancel();
-      throw Refusal.local(Status.Code.DEADLINE_EXCEEDED, address + " did not respond within " + TimeUnit.NANOSECONDS.toMillis(timeoutNanos) + " ms");
+      throw Refusal.local(
+          Status.Code.DEADLINE_EXCEEDED,
+          address
+              + " did not respond within "
+              + TimeUnit.NANOSECONDS.toMillis(timeoutNanos)
+              + " ms");
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
       call.cancel();

@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import com.google.common.net.HostAndPort;
 import com.google.common.net.InetAddresses;
 import io.grpc.Metadata;
@@ -15,7 +14,10 @@ import java.util.concurrent.atomic.AtomicInteger;
 import ordo.v1.Admin.GetClusterStatusRequest;
 import ordo.v1.AdminServiceGrpc;
 
-/** What all parts of one client know about the cluster: its addresses, its leader and its incarnation. */
+/**
+ * What all parts of one client know about the cluster: its addresses, its leader and its
+ * incarnation.
+ */
 final class Cluster {
   private static final int ADDRESSES_MAX = 64;
   private static final Duration LEARN_MAX = Duration.ofSeconds(2);
@@ -36,7 +38,12 @@ final class Cluster {
   private String leader;
   private String askedForMembers;
 
-  Cluster(List<String> addresses, Credentials credentials, String serverName, boolean allowPlaintextToken, int minIncarnation) {
+  Cluster(
+      List<String> addresses,
+      Credentials credentials,
+      String serverName,
+      boolean allowPlaintextToken,
+      int minIncarnation) {
     this.credentials = credentials;
     this.serverName = serverName;
     this.loopbackOnly = credentials.hasPlaintextToken() && !allowPlaintextToken;
@@ -46,13 +53,22 @@ final class Cluster {
     this.addresses.forEach(this::check);
   }
 
-  /** Parses an address, and throws {@link IllegalArgumentException} if this client must not connect to it. */
+  /**
+   * Parses an address, and throws {@link IllegalArgumentException} if this client must not connect
+   * to it.
+   */
   HostAndPort check(String address) {
     HostAndPort parsed = parse(address);
     String host = parsed.getHost();
-    boolean loopback = host.equalsIgnoreCase("localhost") || (InetAddresses.isInetAddress(host) && InetAddresses.forString(host).isLoopbackAddress());
+    boolean loopback =
+        host.equalsIgnoreCase("localhost")
+            || (InetAddresses.isInetAddress(host)
+                && InetAddresses.forString(host).isLoopbackAddress());
     if (loopbackOnly && !loopback) {
-      throw new IllegalArgumentException("a token is not sent in plaintext to " + address + ", which is not a loopback address; set the CA of the nodes' certificates to use TLS");
+      throw new IllegalArgumentException(
+          "a token is not sent in plaintext to "
+              + address
+              + ", which is not a loopback address; set the CA of the nodes' certificates to use TLS");
     }
     return parsed;
   }
@@ -71,22 +87,37 @@ final class Cluster {
     return parsed;
   }
 
-  List<String> addresses() { return addresses; }
+  List<String> addresses() {
+    return addresses;
+  }
 
-  int incarnation() { return incarnation.get(); }
+  int incarnation() {
+    return incarnation.get();
+  }
 
   /** Records a node's incarnation, and refuses the node if this client has seen a higher one. */
   void admit(String address, int seen) throws Refusal {
     int highest = incarnation.accumulateAndGet(seen, Math::max);
     if (seen < highest) {
-      throw Refusal.ofItem(Reason.OLD_INCARNATION, address + " has incarnation " + seen + ", but this client has seen " + highest + "; stop the nodes of the cluster from before the restore");
+      throw Refusal.ofItem(
+          Reason.OLD_INCARNATION,
+          address
+              + " has incarnation "
+              + seen
+              + ", but this client has seen "
+              + highest
+              + "; stop the nodes of the cluster from before the restore");
     }
   }
 
   /** Returns the last known leader, or null. */
-  synchronized String leader() { return leader; }
+  synchronized String leader() {
+    return leader;
+  }
 
-  synchronized void setLeader(String address) { leader = address; }
+  synchronized void setLeader(String address) {
+    leader = address;
+  }
 
   synchronized void forgetLeader(String address) {
     if (address.equals(leader)) {
@@ -94,25 +125,37 @@ final class Cluster {
     }
   }
 
-  /** Asks a new leader for the other members, so that one address is enough to survive a failover. */
+  /**
+   * Asks a new leader for the other members, so that one address is enough to survive a failover.
+   */
   synchronized void learnMembers(String address) {
     if (address.equals(askedForMembers) || closed) {
       return;
     }
     askedForMembers = address;
     learn(address);
-    background.execute(() -> {
-      try {
-        Calls.attempt(this, address, AdminServiceGrpc.getGetClusterStatusMethod(), GetClusterStatusRequest.getDefaultInstance(), LEARN_MAX.toNanos(), new Metadata())
-            .getNodesList().forEach(node -> learn(node.getPublicAddress()));
-      } catch (Refusal e) {
-        Log.LOGGER.log(Level.DEBUG, () -> "the members are unknown: " + e.getMessage());
-        askAgain();
-      }
-    });
+    background.execute(
+        () -> {
+          try {
+            Calls.attempt(
+                    this,
+                    address,
+                    AdminServiceGrpc.getGetClusterStatusMethod(),
+                    GetClusterStatusRequest.getDefaultInstance(),
+                    LEARN_MAX.toNanos(),
+                    new Metadata())
+                .getNodesList()
+                .forEach(node -> learn(node.getPublicAddress()));
+          } catch (Refusal e) {
+            Log.LOGGER.log(Level.DEBUG, () -> "the members are unknown: " + e.getMessage());
+            askAgain();
+          }
+        });
   }
 
-  private synchronized void askAgain() { askedForMembers = null; }
+  private synchronized void askAgain() {
+    askedForMembers = null;
+  }
 
   private synchronized void learn(String address) {
     if (addresses.size() >= ADDRESSES_MAX || addresses.contains(address)) {
@@ -146,7 +189,10 @@ final class Cluster {
     }
   }
 
-  /** Makes the next call connect again, at once and with the current credentials. Calls in progress continue. */
+  /**
+   * Makes the next call connect again, at once and with the current credentials. Calls in progress
+   * continue.
+   */
   void discard(Connection connection) {
     synchronized (shared) {
       shared.remove(connection.address, connection);
@@ -154,7 +200,9 @@ final class Cluster {
     connection.channel.shutdown();
   }
 
-  boolean isClosed() { return closed; }
+  boolean isClosed() {
+    return closed;
+  }
 
   void close() {
     synchronized (shared) {

@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import com.google.common.net.HostAndPort;
 import io.grpc.ManagedChannel;
 import io.grpc.Metadata;
@@ -10,8 +9,10 @@ import java.util.concurrent.TimeUnit;
 
 /** One connection to one node, with the credentials that were current when it was opened. */
 final class Connection {
-  private static final Metadata.Key<String> AUTHORIZATION = Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER);
-  private static final Metadata.Key<String> INCARNATION = Metadata.Key.of("ordo-incarnation", Metadata.ASCII_STRING_MARSHALLER);
+  private static final Metadata.Key<String> AUTHORIZATION =
+      Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER);
+  private static final Metadata.Key<String> INCARNATION =
+      Metadata.Key.of("ordo-incarnation", Metadata.ASCII_STRING_MARSHALLER);
 
   final String address;
   final ManagedChannel channel;
@@ -23,22 +24,24 @@ final class Connection {
     this.cluster = cluster;
     this.address = address;
     credentials = cluster.credentials.current();
-    NettyChannelBuilder builder = NettyChannelBuilder.forAddress(target.getHost(), target.getPort())
-        .directExecutor()
-        .disableRetry()
-        .disableServiceConfigLookUp()
-        .proxyDetector(unused -> null)
-        .keepAliveTime(10, TimeUnit.SECONDS)
-        .keepAliveTimeout(20, TimeUnit.SECONDS)
-        .maxInboundMessageSize(Wire.RESPONSE_BYTES_MAX)
-        .maxInboundMetadataSize(64 << 10);
+    NettyChannelBuilder builder =
+        NettyChannelBuilder.forAddress(target.getHost(), target.getPort())
+            .directExecutor()
+            .disableRetry()
+            .disableServiceConfigLookUp()
+            .proxyDetector(unused -> null)
+            .keepAliveTime(10, TimeUnit.SECONDS)
+            .keepAliveTimeout(20, TimeUnit.SECONDS)
+            .maxInboundMessageSize(Wire.RESPONSE_BYTES_MAX)
+            .maxInboundMetadataSize(64 << 10);
     if (credentials.tls == null) {
       builder.usePlaintext();
     } else {
       builder.sslContext(credentials.tls);
     }
     if (cluster.serverName != null) {
-      builder.overrideAuthority(HostAndPort.fromParts(cluster.serverName, target.getPort()).toString());
+      builder.overrideAuthority(
+          HostAndPort.fromParts(cluster.serverName, target.getPort()).toString());
     }
     channel = builder.build();
   }
@@ -65,11 +68,15 @@ final class Connection {
   }
 
   /** Refuses a response from before the latest restore that this client knows. */
-  void admit(int incarnation) throws Refusal { cluster.admit(address, incarnation); }
+  void admit(int incarnation) throws Refusal {
+    cluster.admit(address, incarnation);
+  }
 
   static int incarnation(Metadata headers) {
     String value = headers.get(INCARNATION);
-    return value != null && value.matches("[0-9]{1,10}") ? (int) Math.min(Long.parseLong(value), Integer.MAX_VALUE) : 1;
+    return value != null && value.matches("[0-9]{1,10}")
+        ? (int) Math.min(Long.parseLong(value), Integer.MAX_VALUE)
+        : 1;
   }
 
   Refusal refusal(Status status, Metadata trailers) {
@@ -81,7 +88,8 @@ final class Connection {
         return old;
       }
     }
-    refusal.hasNewCredentials = refusal.isAboutCredentials() && cluster.credentials.current() != credentials;
+    refusal.hasNewCredentials =
+        refusal.isAboutCredentials() && cluster.credentials.current() != credentials;
     return refusal;
   }
 }

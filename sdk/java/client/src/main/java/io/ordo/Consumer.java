@@ -10,7 +10,8 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.LongSupplier;
 
 /**
- * Receives the messages of any number of destinations: each destination's in order, and different destinations concurrently. It is thread-safe.
+ * Receives the messages of any number of destinations: each destination's in order, and different
+ * destinations concurrently. It is thread-safe.
  *
  * <pre>{@code
  * Consumer consumer = ordo.consumer().start();
@@ -18,7 +19,9 @@ import java.util.function.LongSupplier;
  * consumer.run();
  * }</pre>
  *
- * <p>One consumer at a time has a destination's grant, and others wait to take over. If the cluster does not confirm the grant in time, the handler is interrupted, its result is ignored, and the message comes again. Delivery is at least once; see {@link Delivery#position}.
+ * <p>One consumer at a time has a destination's grant, and others wait to take over. If the cluster
+ * does not confirm the grant in time, the handler is interrupted, its result is ignored, and the
+ * message comes again. Delivery is at least once; see {@link Delivery#position}.
  */
 public final class Consumer implements AutoCloseable {
   /** A waiting poll notices a close or a failure within this time. */
@@ -30,30 +33,46 @@ public final class Consumer implements AutoCloseable {
   private volatile boolean closed;
   private int subscriptions;
 
-  private Consumer(Builder settings) { loop = new ConsumerLoop(settings.client.cluster(), settings); }
+  private Consumer(Builder settings) {
+    loop = new ConsumerLoop(settings.client.cluster(), settings);
+  }
 
   /** Subscribes to the destination {@code default} of an interface. */
-  public Subscription subscribe(String interfaceName, MessageHandler handler) { return subscribe(SubscribeTo.of(interfaceName), handler); }
+  public Subscription subscribe(String interfaceName, MessageHandler handler) {
+    return subscribe(SubscribeTo.of(interfaceName), handler);
+  }
 
-  /** Subscribes with a handler that acknowledges by returning. After an exception, the message comes again in 1 s, 2 s, 4 s and so on, up to the destination's {@code max_attempts}. */
+  /**
+   * Subscribes with a handler that acknowledges by returning. After an exception, the message comes
+   * again in 1 s, 2 s, 4 s and so on, up to the destination's {@code max_attempts}.
+   */
   public Subscription subscribe(SubscribeTo to, MessageHandler handler) {
     requireNonNull(handler, "handler");
-    return add(to, delivery -> {
-      handler.handle(delivery);
-      return Answer.ack();
-    });
+    return add(
+        to,
+        delivery -> {
+          handler.handle(delivery);
+          return Answer.ack();
+        });
   }
 
   /** Subscribes without a handler, for {@link #poll} or only for the {@link Grant}. */
-  public Subscription subscribe(SubscribeTo to) { return add(to, null); }
+  public Subscription subscribe(SubscribeTo to) {
+    return add(to, null);
+  }
 
   /** Subscribes with a handler that chooses its answer. */
-  public Subscription subscribeAnswering(SubscribeTo to, DeliveryHandler handler) { return add(to, requireNonNull(handler, "handler")); }
+  public Subscription subscribeAnswering(SubscribeTo to, DeliveryHandler handler) {
+    return add(to, requireNonNull(handler, "handler"));
+  }
 
   /**
-   * Waits for deliveries of the subscriptions without a handler. The batch has at most {@code max} of them, and at most 16 MiB unless it has only one. It is empty after the timeout, or if the consumer closes meanwhile. Close it in any case.
+   * Waits for deliveries of the subscriptions without a handler. The batch has at most {@code max}
+   * of them, and at most 16 MiB unless it has only one. It is empty after the timeout, or if the
+   * consumer closes meanwhile. Close it in any case.
    *
-   * @throws OrdoException once, for the first subscription that fails without {@link SubscribeTo#onFailure}
+   * @throws OrdoException once, for the first subscription that fails without {@link
+   *     SubscribeTo#onFailure}
    */
   public Batch poll(int max, Duration timeout) throws InterruptedException {
     Settings.range("max", max, 1, Integer.MAX_VALUE);
@@ -70,26 +89,44 @@ public final class Consumer implements AutoCloseable {
     }
   }
 
-  /** Returns the state of the connection. It is {@code FAILED} once a subscription has failed without {@link SubscribeTo#onFailure}. */
+  /**
+   * Returns the state of the connection. It is {@code FAILED} once a subscription has failed
+   * without {@link SubscribeTo#onFailure}.
+   */
   public Health health() {
     OrdoException failure = loop.unhandledFailure;
-    return failure == null || closed ? loop.health() : new Health(Health.State.FAILED, Optional.of(failure));
+    return failure == null || closed
+        ? loop.health()
+        : new Health(Health.State.FAILED, Optional.of(failure));
   }
 
   /** Returns a future that ends as {@link #await} does. */
-  public CompletableFuture<Void> whenEnded() { return loop.outcome.copy(); }
+  public CompletableFuture<Void> whenEnded() {
+    return loop.outcome.copy();
+  }
 
   /**
    * Waits until the consumer has closed.
    *
-   * @throws OrdoException as soon as a subscription fails without {@link SubscribeTo#onFailure}; the others continue
+   * @throws OrdoException as soon as a subscription fails without {@link SubscribeTo#onFailure};
+   *     the others continue
    */
-  public void await() throws InterruptedException { Waiting.get(loop.outcome); }
+  public void await() throws InterruptedException {
+    Waiting.get(loop.outcome);
+  }
 
-  /** Like {@link #await}, but closes the consumer after a failure, when the JVM shuts down, or when the thread is interrupted. */
-  public void run() { Waiting.run(loop.outcome, this::close); }
+  /**
+   * Like {@link #await}, but closes the consumer after a failure, when the JVM shuts down, or when
+   * the thread is interrupted.
+   */
+  public void run() {
+    Waiting.run(loop.outcome, this::close);
+  }
 
-  /** Lets the deliveries in flight finish, acknowledges them, and returns the grants. Called by a handler, it does not wait. */
+  /**
+   * Lets the deliveries in flight finish, acknowledges them, and returns the grants. Called by a
+   * handler, it does not wait.
+   */
   @Override
   public void close() {
     synchronized (lock) {
@@ -132,7 +169,9 @@ public final class Consumer implements AutoCloseable {
     private LongSupplier nanos = System::nanoTime;
     private LongSupplier wallMillis = System::currentTimeMillis;
 
-    Builder(OrdoClient client) { this.client = client; }
+    Builder(OrdoClient client) {
+      this.client = client;
+    }
 
     /** Sets the name that operators see. */
     public Builder name(String name) {
@@ -140,19 +179,28 @@ public final class Consumer implements AutoCloseable {
       return this;
     }
 
-    /** Sets how many handlers run at once, each for another subscription. Threads are started as needed. Default: 64. */
+    /**
+     * Sets how many handlers run at once, each for another subscription. Threads are started as
+     * needed. Default: 64.
+     */
     public Builder concurrency(int concurrency) {
       this.concurrency = Settings.range("concurrency", concurrency, 1, 100_000);
       return this;
     }
 
-    /** Limits how long {@link Consumer#close} waits before it aborts the deliveries in flight. Default: 10 s. */
+    /**
+     * Limits how long {@link Consumer#close} waits before it aborts the deliveries in flight.
+     * Default: 10 s.
+     */
     public Builder closeTimeout(Duration time) {
       closeTimeout = Settings.nanos("closeTimeout", time);
       return this;
     }
 
-    /** Reports and logs the text of a handler's exception, which may hold patient data. Default: only its type. */
+    /**
+     * Reports and logs the text of a handler's exception, which may hold patient data. Default:
+     * only its type.
+     */
     public Builder sendExceptionText(boolean send) {
       sendExceptionText = send;
       return this;
@@ -165,9 +213,14 @@ public final class Consumer implements AutoCloseable {
       return this;
     }
 
-    Lease lease() { return new Lease(nanos, wallMillis); }
+    Lease lease() {
+      return new Lease(nanos, wallMillis);
+    }
 
-    /** Starts the consumer, which keeps the JVM alive until it is closed. It connects with its first subscription. */
+    /**
+     * Starts the consumer, which keeps the JVM alive until it is closed. It connects with its first
+     * subscription.
+     */
     public Consumer start() {
       Consumer consumer = new Consumer(this);
       client.start(consumer.loop, consumer::close);

@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import com.google.protobuf.ByteString;
 import io.grpc.Status;
 import java.lang.System.Logger.Level;
@@ -19,16 +18,19 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.TimeUnit;
+import ordo.v1.DeliveryOuterClass;
 import ordo.v1.DeliveryOuterClass.AnswerResult;
 import ordo.v1.DeliveryOuterClass.DeliverRequest;
 import ordo.v1.DeliveryOuterClass.DeliverResponse;
 import ordo.v1.DeliveryOuterClass.Deliveries;
 import ordo.v1.DeliveryOuterClass.Subscribe;
 import ordo.v1.DeliveryOuterClass.SubscriptionEnded;
-import ordo.v1.DeliveryOuterClass;
 import ordo.v1.DeliveryServiceGrpc;
 
-/** Keeps a consumer's subscriptions on its stream, sends heartbeats and answers, and enforces the grant deadlines. */
+/**
+ * Keeps a consumer's subscriptions on its stream, sends heartbeats and answers, and enforces the
+ * grant deadlines.
+ */
 final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   private static final long HEARTBEAT_EVERY = TimeUnit.SECONDS.toNanos(1);
 
@@ -46,7 +48,12 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   private static final Duration CAP_PAUSE = Duration.ofSeconds(60);
 
   /** How far a subscription is on the current stream. */
-  private enum Phase { ABSENT, ASKED, CONFIRMED, LEAVING }
+  private enum Phase {
+    ABSENT,
+    ASKED,
+    CONFIRMED,
+    LEAVING
+  }
 
   /** The loop's own state of a subscription. */
   private static final class Slot {
@@ -88,7 +95,10 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   private final long closeTimeout;
   private final Map<Integer, Slot> slots = new LinkedHashMap<>();
 
-  /** The subscriptions to each destination. Only the first is in {@link #slots}; the others wait until it has left. */
+  /**
+   * The subscriptions to each destination. Only the first is in {@link #slots}; the others wait
+   * until it has left.
+   */
   private final Map<List<String>, Queue<Subscription>> lines = new HashMap<>();
 
   private final Set<Slot> toSubscribe = new LinkedHashSet<>();
@@ -109,7 +119,12 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   private long returnBy;
 
   ConsumerLoop(Cluster cluster, Consumer.Builder settings) {
-    super(cluster, DeliveryServiceGrpc.getDeliverMethod(), "ordo-consumer", Duration.ofSeconds(4), Duration.ofMillis(1));
+    super(
+        cluster,
+        DeliveryServiceGrpc.getDeliverMethod(),
+        "ordo-consumer",
+        Duration.ofSeconds(4),
+        Duration.ofMillis(1));
     name = settings.name;
     closeTimeout = settings.closeTimeout;
     lease = settings.lease();
@@ -119,23 +134,26 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   // Any thread may call the next three methods.
 
   void subscribe(Subscription subscription) {
-    post(() -> {
-      Queue<Subscription> line = lines.computeIfAbsent(subscription.to.key(), key -> new ArrayDeque<>(1));
-      line.add(subscription);
-      if (line.size() == 1) {
-        admit(subscription);
-      }
-    });
+    post(
+        () -> {
+          Queue<Subscription> line =
+              lines.computeIfAbsent(subscription.to.key(), key -> new ArrayDeque<>(1));
+          line.add(subscription);
+          if (line.size() == 1) {
+            admit(subscription);
+          }
+        });
   }
 
   void closed(Subscription subscription) {
     open.remove(subscription.to.key(), subscription);
-    post(() -> {
-      Slot slot = slots.get(subscription.number);
-      if (slot != null) {
-        leaveIfClosed(slot);
-      }
-    });
+    post(
+        () -> {
+          Slot slot = slots.get(subscription.number);
+          if (slot != null) {
+            leaveIfClosed(slot);
+          }
+        });
   }
 
   void hasAnswers(Subscription subscription) {
@@ -159,7 +177,10 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   }
 
   private boolean isAskable(Slot slot) {
-    return isOpen() && slot.phase == Phase.ABSENT && slots.containsKey(slot.subscription.number) && (slot.interrupted || !slot.subscription.isClosed());
+    return isOpen()
+        && slot.phase == Phase.ABSENT
+        && slots.containsKey(slot.subscription.number)
+        && (slot.interrupted || !slot.subscription.isClosed());
   }
 
   /** Subscribes on the current stream, after reading the receiver's position. */
@@ -173,25 +194,38 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
       return;
     }
     slot.readingPosition = true;
-    dispatcher.callbacks.execute(() -> {
-      try {
-        Position stored = source.read().orElse(null);
-        post(() -> {
-          slot.readingPosition = false;
-          slot.stored = stored;
-          toSubscribe.add(slot);
+    dispatcher.callbacks.execute(
+        () -> {
+          try {
+            Position stored = source.read().orElse(null);
+            post(
+                () -> {
+                  slot.readingPosition = false;
+                  slot.stored = stored;
+                  toSubscribe.add(slot);
+                });
+          } catch (Throwable e) {
+            warnings.warn(
+                "the position for "
+                    + slot.subscription.to
+                    + " will be read again after "
+                    + Log.withoutText(e));
+            post(
+                () ->
+                    after(
+                        ASK_AGAIN_AFTER,
+                        () -> {
+                          slot.readingPosition = false;
+                          ask(slot);
+                        }));
+          }
         });
-      } catch (Throwable e) {
-        warnings.warn("the position for " + slot.subscription.to + " will be read again after " + Log.withoutText(e));
-        post(() -> after(ASK_AGAIN_AFTER, () -> {
-          slot.readingPosition = false;
-          ask(slot);
-        }));
-      }
-    });
   }
 
-  /** Takes the next step for a closed subscription. An interrupted one first subscribes again, to acknowledge and to return its grant. */
+  /**
+   * Takes the next step for a closed subscription. An interrupted one first subscribes again, to
+   * acknowledge and to return its grant.
+   */
   private void leaveIfClosed(Slot slot) {
     if (!slot.subscription.isClosed() || !slot.subscription.letGo()) {
       return;
@@ -240,7 +274,8 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
       return;
     }
     if (subscription.to.onFailure == null) {
-      warnings.warn("the subscription to " + subscription.to + " has ended: " + failure.getMessage());
+      warnings.warn(
+          "the subscription to " + subscription.to + " has ended: " + failure.getMessage());
       if (unhandledFailure == null) {
         unhandledFailure = failure;
         dispatcher.callbacks.execute(() -> outcome.completeExceptionally(failure));
@@ -258,14 +293,18 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
       return;
     }
     boolean allLeft = slots.isEmpty() && unanswered.isEmpty();
-    if (allLeft || (!isOpen() && now - returnBy >= 0 && slots.values().stream().allMatch(slot -> slot.letGo))) {
+    if (allLeft
+        || (!isOpen()
+            && now - returnBy >= 0
+            && slots.values().stream().allMatch(slot -> slot.letGo))) {
       stop(null);
     }
   }
 
   private void abortOverdue() {
     if (oldest != null && lease.mustAbort(oldest)) {
-      aborts.warn("aborting deliveries: the cluster has not confirmed the grants in time, and another consumer may get them");
+      aborts.warn(
+          "aborting deliveries: the cluster has not confirmed the grants in time, and another consumer may get them");
       checkLeases();
     }
   }
@@ -283,7 +322,9 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   }
 
   @Override
-  boolean wantsStream() { return !slots.isEmpty(); }
+  boolean wantsStream() {
+    return !slots.isEmpty();
+  }
 
   @Override
   void streamOpened(long now) {
@@ -294,12 +335,16 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
 
   @Override
   DeliverRequest nextFrame(long now) {
-    boolean heartbeatDue = now - heartbeatSentAt >= (lease.mayBegin(lease.confirmed()) ? HEARTBEAT_EVERY : HEARTBEAT_WITHOUT_LEASE);
+    boolean heartbeatDue =
+        now - heartbeatSentAt
+            >= (lease.mayBegin(lease.confirmed()) ? HEARTBEAT_EVERY : HEARTBEAT_WITHOUT_LEASE);
     if (!heartbeatDue && toSubscribe.isEmpty() && toAnswer.isEmpty() && toUnsubscribe.isEmpty()) {
       return null;
     }
     DeliverRequest.Builder frame = DeliverRequest.newBuilder();
-    for (Iterator<Slot> waiting = toSubscribe.iterator(); waiting.hasNext() && frame.getSubscribeCount() < Wire.FRAME_SUBSCRIPTIONS_MAX; waiting.remove()) {
+    for (Iterator<Slot> waiting = toSubscribe.iterator();
+        waiting.hasNext() && frame.getSubscribeCount() < Wire.FRAME_SUBSCRIPTIONS_MAX;
+        waiting.remove()) {
       Slot slot = waiting.next();
       if (isAskable(slot)) {
         slot.phase = Phase.ASKED;
@@ -308,7 +353,9 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     }
     // A subscription adds up to two answers.
     int answersMax = Wire.FRAME_SUBSCRIPTIONS_MAX - 2;
-    while (!toUnsubscribe.isEmpty() && frame.getAnswersCount() <= answersMax && frame.getUnsubscribeCount() < Wire.FRAME_SUBSCRIPTIONS_MAX) {
+    while (!toUnsubscribe.isEmpty()
+        && frame.getAnswersCount() <= answersMax
+        && frame.getUnsubscribeCount() < Wire.FRAME_SUBSCRIPTIONS_MAX) {
       Subscription leaving = toUnsubscribe.remove().subscription;
       leaving.takeAnswers(frame);
       leaving.revoked(Subscription.State.ENDED);
@@ -328,10 +375,21 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
 
   private Subscribe.Builder request(Slot slot) {
     Subscription subscription = slot.subscription;
-    Subscribe.Builder request = Subscribe.newBuilder().setSubscription(subscription.number).setInterface(subscription.interfaceName()).setDestination(subscription.destination()).setConsumerId(consumerId).setName(name).setCredits(subscription.to.credits);
+    Subscribe.Builder request =
+        Subscribe.newBuilder()
+            .setSubscription(subscription.number)
+            .setInterface(subscription.interfaceName())
+            .setDestination(subscription.destination())
+            .setConsumerId(consumerId)
+            .setName(name)
+            .setCredits(subscription.to.credits);
     Position position = subscription.position(slot.stored);
     if (position != null) {
-      request.setPosition(DeliveryOuterClass.Position.newBuilder().setInterfaceId(Wire.bytes(position.interfaceId())).setIncarnation(position.incarnation()).setSequence(position.sequence()));
+      request.setPosition(
+          DeliveryOuterClass.Position.newBuilder()
+              .setInterfaceId(Wire.bytes(position.interfaceId()))
+              .setIncarnation(position.incarnation())
+              .setSequence(position.sequence()));
     }
     return request;
   }
@@ -400,10 +458,14 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     if (subscription.isClosed()) {
       leaveIfClosed(slot);
     } else if (refusal.reason == Reason.POSITION && subscription.forgetPosition()) {
-      // The interface may have been created anew. If the receiver's own position is wrong too, the next try fails.
+      // The interface may have been created anew. If the receiver's own position is wrong too, the
+      // next try fails.
       ask(slot);
-    } else if (refusal.reason == Reason.EPOCH || refusal.reason == Reason.REPLACED || refusal.isTransient()) {
-      // Only a stream that this consumer gave up can have replaced it, because each consumer draws its own id.
+    } else if (refusal.reason == Reason.EPOCH
+        || refusal.reason == Reason.REPLACED
+        || refusal.isTransient()) {
+      // Only a stream that this consumer gave up can have replaced it, because each consumer draws
+      // its own id.
       after(ASK_AGAIN_AFTER, () -> ask(slot));
     } else {
       fail(slot, new RefusedException(refusal));
@@ -413,16 +475,27 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   private void onResult(AnswerResult result) throws Refusal {
     DeliveryOuterClass.Answer answer = unanswered.poll();
     if (answer == null) {
-      throw Refusal.local(Status.Code.INTERNAL, "the node sent more results than there were answers");
+      throw Refusal.local(
+          Status.Code.INTERNAL, "the node sent more results than there were answers");
     }
     Slot slot = slots.get(answer.getSubscription());
-    if (result.getReasonValue() == 0 || slot == null || !slot.subscription.isEpoch(answer.getEpoch())) {
+    if (result.getReasonValue() == 0
+        || slot == null
+        || !slot.subscription.isEpoch(answer.getEpoch())) {
       return;
     }
     Refusal refusal = Refusal.ofItem(result.getReasonValue(), result.getText());
-    warnings.warn("the answer for sequence " + answer.getSequence() + " of " + slot.subscription.to + " was refused: " + refusal.getMessage());
+    warnings.warn(
+        "the answer for sequence "
+            + answer.getSequence()
+            + " of "
+            + slot.subscription.to
+            + " was refused: "
+            + refusal.getMessage());
     switch (refusal.reason) {
-      case CAP_REACHED -> slot.subscription.answerAgain(answer.getSequence(), Answer.unavailable(CAP_PAUSE, result.getText()));
+      case CAP_REACHED ->
+          slot.subscription.answerAgain(
+              answer.getSequence(), Answer.unavailable(CAP_PAUSE, result.getText()));
       // Roles are per interface, so the other subscriptions continue.
       case PERMISSION_DENIED -> fail(slot, new RefusedException(refusal));
       // A new stream resumes after the last delivery handled.
@@ -431,7 +504,9 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   }
 
   @Override
-  long silentNanos(long now) { return now - heardAt; }
+  long silentNanos(long now) {
+    return now - heardAt;
+  }
 
   @Override
   void streamEnded(long now) {
@@ -441,7 +516,9 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     unanswered.clear();
     heartbeats.clear();
     for (Slot slot : List.copyOf(slots.values())) {
-      slot.interrupted |= slot.subscription.streamEnded() || (slot.phase == Phase.LEAVING && slot.subscription.failure().isEmpty());
+      slot.interrupted |=
+          slot.subscription.streamEnded()
+              || (slot.phase == Phase.LEAVING && slot.subscription.failure().isEmpty());
       slot.phase = Phase.ABSENT;
       leaveIfClosed(slot);
     }
@@ -456,7 +533,11 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   @Override
   void cleanUp(Refusal why) {
     if (closing && !slots.isEmpty()) {
-      Log.LOGGER.log(Level.WARNING, "closed without returning " + slots.size() + " grants; their last deliveries may be repeated");
+      Log.LOGGER.log(
+          Level.WARNING,
+          "closed without returning "
+              + slots.size()
+              + " grants; their last deliveries may be repeated");
     }
     for (Queue<Subscription> line : lines.values()) {
       for (Subscription subscription : line) {
@@ -469,13 +550,14 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
       }
     }
     OrdoException failure = closing ? unhandledFailure : new OutcomeUnknownException(why);
-    dispatcher.callbacks.execute(() -> {
-      if (failure == null) {
-        outcome.complete(null);
-      } else {
-        outcome.completeExceptionally(failure);
-      }
-    });
+    dispatcher.callbacks.execute(
+        () -> {
+          if (failure == null) {
+            outcome.complete(null);
+          } else {
+            outcome.completeExceptionally(failure);
+          }
+        });
     dispatcher.shutdown();
   }
 }

@@ -15,20 +15,30 @@ public sealed interface Contents permits Assignment, Delivery, DeadLetterContent
   int payloadSize();
 
   /** Returns the payload decoded as UTF-8, with malformed bytes replaced. */
-  default String text() { return new String(payload(), UTF_8); }
+  default String text() {
+    return new String(payload(), UTF_8);
+  }
 
-  /** Returns the items of a message that was built as an {@link Order}; see {@link OrderItem#parse}. */
-  default List<OrderItem> orderItems() { return OrderItem.parse(payload()); }
+  /**
+   * Returns the items of a message that was built as an {@link Order}; see {@link OrderItem#parse}.
+   */
+  default List<OrderItem> orderItems() {
+    return OrderItem.parse(payload());
+  }
 
   /** Returns the key, which is empty if the message has none. */
   byte[] key();
 
   /** Returns the key decoded as UTF-8. */
-  default String keyText() { return new String(key(), UTF_8); }
+  default String keyText() {
+    return new String(key(), UTF_8);
+  }
 
   /** Returns the headers in their order, unmodifiable. */
   Map<String, String> headers();
 
   /** Returns one header's value. */
-  default Optional<String> header(String name) { return Optional.ofNullable(headers().get(name)); }
+  default Optional<String> header(String name) {
+    return Optional.ofNullable(headers().get(name));
+  }
 }

@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import com.google.protobuf.ByteString;
 import io.grpc.netty.GrpcSslContexts;
 import io.netty.handler.ssl.SslContext;
@@ -53,9 +52,14 @@ final class Credentials {
     last = load();
   }
 
-  boolean hasPlaintextToken() { return ca == null && (token != null || tokenFile != null); }
+  boolean hasPlaintextToken() {
+    return ca == null && (token != null || tokenFile != null);
+  }
 
-  /** Reads the files. While they are unusable, as in the middle of a rotation, the previous contents stay in use. */
+  /**
+   * Reads the files. While they are unusable, as in the middle of a rotation, the previous contents
+   * stay in use.
+   */
   synchronized Snapshot current() {
     try {
       last = load();
@@ -66,17 +70,27 @@ final class Credentials {
   }
 
   private Snapshot load() {
-    List<ByteString> files = List.of(read("ca", ca), read("certificate", certificate), read("key", key), read("tokenFile", tokenFile));
+    List<ByteString> files =
+        List.of(
+            read("ca", ca),
+            read("certificate", certificate),
+            read("key", key),
+            read("tokenFile", tokenFile));
     if (last != null && last.files.equals(files)) {
       return last;
     }
     String secret = tokenFile == null ? token : files.get(3).toStringUtf8();
-    return new Snapshot(files, ca == null ? null : tls(files.get(0), files.get(1), files.get(2)), secret == null ? null : checked(secret.strip()));
+    return new Snapshot(
+        files,
+        ca == null ? null : tls(files.get(0), files.get(1), files.get(2)),
+        secret == null ? null : checked(secret.strip()));
   }
 
   private String checked(String secret) {
     if (secret.isEmpty() || !secret.chars().allMatch(c -> c > ' ' && c < 127)) {
-      throw new IllegalArgumentException((tokenFile == null ? "token" : "tokenFile " + tokenFile) + " must hold one token: printable ASCII without spaces");
+      throw new IllegalArgumentException(
+          (tokenFile == null ? "token" : "tokenFile " + tokenFile)
+              + " must hold one token: printable ASCII without spaces");
     }
     return secret;
   }
@@ -86,7 +100,12 @@ final class Credentials {
     try {
       SslContextBuilder builder = GrpcSslContexts.forClient().trustManager(caPem.newInput());
       if (certificate != null) {
-        problem = "certificate " + certificate + " and key " + key + " must hold a certificate and its unencrypted PKCS #8 key in PEM format";
+        problem =
+            "certificate "
+                + certificate
+                + " and key "
+                + key
+                + " must hold a certificate and its unencrypted PKCS #8 key in PEM format";
         builder.keyManager(certificatePem.newInput(), keyPem.newInput());
       }
       return builder.build();
@@ -102,7 +121,8 @@ final class Credentials {
     try (InputStream in = Files.newInputStream(path)) {
       byte[] bytes = in.readNBytes(FILE_BYTES_MAX + 1);
       if (bytes.length > FILE_BYTES_MAX) {
-        throw new IllegalArgumentException(setting + " " + path + " has more than " + FILE_BYTES_MAX + " bytes");
+        throw new IllegalArgumentException(
+            setting + " " + path + " has more than " + FILE_BYTES_MAX + " bytes");
       }
       return ByteString.copyFrom(bytes);
     } catch (IOException e) {

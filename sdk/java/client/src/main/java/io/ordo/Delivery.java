@@ -1,15 +1,16 @@
 package io.ordo;
 
-
 import java.time.Instant;
 import java.util.Map;
 import java.util.Optional;
 import java.util.UUID;
-import ordo.v1.DeliveryOuterClass.DeliveredMessage;
 import ordo.v1.DeliveryOuterClass;
+import ordo.v1.DeliveryOuterClass.DeliveredMessage;
 
 /**
- * A message, or on {@linkplain SubscribeTo#skipMarkers request} a skip marker, in sequence order. The methods about contents and history throw {@link IllegalStateException} for a skip marker, so that it cannot pass for an empty message.
+ * A message, or on {@linkplain SubscribeTo#skipMarkers request} a skip marker, in sequence order.
+ * The methods about contents and history throw {@link IllegalStateException} for a skip marker, so
+ * that it cannot pass for an empty message.
  */
 public final class Delivery implements Contents {
   final DeliveryOuterClass.Delivery wire;
@@ -18,7 +19,12 @@ public final class Delivery implements Contents {
   private final Subscription subscription;
   private final Grant grant;
 
-  Delivery(Subscription subscription, DeliveryOuterClass.Delivery wire, SubscriptionState.Epoch epoch, Grant grant, AbortSignal signal) {
+  Delivery(
+      Subscription subscription,
+      DeliveryOuterClass.Delivery wire,
+      SubscriptionState.Epoch epoch,
+      Grant grant,
+      AbortSignal signal) {
     this.subscription = subscription;
     this.wire = wire;
     this.epoch = epoch;
@@ -27,80 +33,137 @@ public final class Delivery implements Contents {
   }
 
   /** Returns the subscription that it belongs to. */
-  public Subscription subscription() { return subscription; }
+  public Subscription subscription() {
+    return subscription;
+  }
 
   /** Returns the interface's name. */
-  public String interfaceName() { return subscription.interfaceName(); }
+  public String interfaceName() {
+    return subscription.interfaceName();
+  }
 
   /** Returns the destination's name. */
-  public String destination() { return subscription.destination(); }
+  public String destination() {
+    return subscription.destination();
+  }
 
   /** Returns its number on the interface. Messages for other destinations leave gaps. */
-  public long sequence() { return wire.getSequence(); }
+  public long sequence() {
+    return wire.getSequence();
+  }
 
-  /** Returns the grant's epoch. A receiver that can fence rejects one below the highest that it has seen. */
-  public long epoch() { return epoch.number(); }
+  /**
+   * Returns the grant's epoch. A receiver that can fence rejects one below the highest that it has
+   * seen.
+   */
+  public long epoch() {
+    return epoch.number();
+  }
 
   /** Returns what a receiver stores with its own data to discard repeats. */
-  public Position position() { return epoch.checkpoint().at(sequence()); }
+  public Position position() {
+    return epoch.checkpoint().at(sequence());
+  }
 
   /** Returns the id that the producer chose, also for a skip marker. */
-  public UUID messageId() { return Wire.uuid(isSkip() ? wire.getSkip().getMessageId() : wire.getMessage().getMessageId()); }
+  public UUID messageId() {
+    return Wire.uuid(isSkip() ? wire.getSkip().getMessageId() : wire.getMessage().getMessageId());
+  }
 
   /** Returns the number of failed attempts. */
-  public int attempts() { return wire.getAttempts(); }
+  public int attempts() {
+    return wire.getAttempts();
+  }
 
   /** Returns how often it may have reached the receiver before. */
-  public int repeats() { return wire.getRepeats(); }
+  public int repeats() {
+    return wire.getRepeats();
+  }
 
   /** Returns true for a skip marker. */
-  public boolean isSkip() { return wire.hasSkip(); }
+  public boolean isSkip() {
+    return wire.hasSkip();
+  }
 
   /** Returns the skip marker, if this is one. */
   public Optional<Skip> skip() {
-    return isSkip() ? Optional.of(new Skip(SkipReason.of(wire.getSkip().getReasonValue()), wire.getSkip().getDeadLetter())) : Optional.empty();
+    return isSkip()
+        ? Optional.of(
+            new Skip(
+                SkipReason.of(wire.getSkip().getReasonValue()), wire.getSkip().getDeadLetter()))
+        : Optional.empty();
   }
 
   /** Returns when the message was accepted, by the leader's wall clock. */
-  public Instant acceptedAt() { return Instant.ofEpochMilli(message().getAcceptedAtMs()); }
+  public Instant acceptedAt() {
+    return Instant.ofEpochMilli(message().getAcceptedAtMs());
+  }
 
   /** Returns the message's first sequence, which its redrives and resends share. */
-  public long origin() { return message().getOrigin(); }
+  public long origin() {
+    return message().getOrigin();
+  }
 
   /** Returns how often an operator has edited the message. */
-  public int edits() { return message().getEdits(); }
+  public int edits() {
+    return message().getEdits();
+  }
 
   /** Returns the sequence of the dead letter that this message redrives, or 0. */
-  public long redriveOf() { return message().getRedriveOf(); }
+  public long redriveOf() {
+    return message().getRedriveOf();
+  }
 
   /** Returns the sequence of the delivered message that this one repeats, or 0. */
-  public long resendOf() { return message().getResendOf(); }
+  public long resendOf() {
+    return message().getResendOf();
+  }
 
   /** Returns the sequence of the discarded message that this one corrects, or 0. */
-  public long corrects() { return message().getCorrects(); }
-
-  /** Returns true if it may be sent to the receiver now. That held when the handler was called; check again after a wait. */
-  public boolean mayBegin() { return grant.mayBegin() && !signal.isAborted(); }
-
-  /** Returns true if the work must stop, because another consumer may soon have the grant. */
-  public boolean isAborted() { return signal.isAborted() || grant.isLost(); }
+  public long corrects() {
+    return message().getCorrects();
+  }
 
   /**
-   * Runs a callback on another thread if this delivery is aborted before its handler returns. Use it to close what an interrupt does not stop, such as a socket.
+   * Returns true if it may be sent to the receiver now. That held when the handler was called;
+   * check again after a wait.
    */
-  public void onAbort(Runnable callback) { signal.onAbort(callback); }
+  public boolean mayBegin() {
+    return grant.mayBegin() && !signal.isAborted();
+  }
+
+  /** Returns true if the work must stop, because another consumer may soon have the grant. */
+  public boolean isAborted() {
+    return signal.isAborted() || grant.isLost();
+  }
+
+  /**
+   * Runs a callback on another thread if this delivery is aborted before its handler returns. Use
+   * it to close what an interrupt does not stop, such as a socket.
+   */
+  public void onAbort(Runnable callback) {
+    signal.onAbort(callback);
+  }
 
   @Override
-  public byte[] payload() { return message().getPayload().toByteArray(); }
+  public byte[] payload() {
+    return message().getPayload().toByteArray();
+  }
 
   @Override
-  public int payloadSize() { return message().getPayload().size(); }
+  public int payloadSize() {
+    return message().getPayload().size();
+  }
 
   @Override
-  public byte[] key() { return message().getKey().toByteArray(); }
+  public byte[] key() {
+    return message().getKey().toByteArray();
+  }
 
   @Override
-  public Map<String, String> headers() { return Wire.headers(message().getHeadersList()); }
+  public Map<String, String> headers() {
+    return Wire.headers(message().getHeadersList());
+  }
 
   private DeliveredMessage message() {
     if (isSkip()) {
@@ -110,5 +173,13 @@ public final class Delivery implements Contents {
   }
 
   @Override
-  public String toString() { return (isSkip() ? "Skip marker[" : "Delivery[") + interfaceName() + ", destination " + destination() + ", sequence " + sequence() + "]"; }
+  public String toString() {
+    return (isSkip() ? "Skip marker[" : "Delivery[")
+        + interfaceName()
+        + ", destination "
+        + destination()
+        + ", sequence "
+        + sequence()
+        + "]";
+  }
 }

@@ -1,7 +1,5 @@
 package io.ordo;
 
-
-
 /** Like {@link MessageHandler}, but chooses its answer. */
 @FunctionalInterface
 public interface DeliveryHandler {

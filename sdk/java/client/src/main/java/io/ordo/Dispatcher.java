@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -8,7 +7,10 @@ import java.util.concurrent.BlockingDeque;
 import java.util.concurrent.LinkedBlockingDeque;
 import java.util.concurrent.TimeUnit;
 
-/** Runs the user's code for a consumer. Each kind has its own threads, so slow handlers delay neither aborts nor reconnects. */
+/**
+ * Runs the user's code for a consumer. Each kind has its own threads, so slow handlers delay
+ * neither aborts nor reconnects.
+ */
 final class Dispatcher {
   private static final long BATCH_BYTES_MAX = 16 << 20;
   private static final long BACK_OFF_SECONDS_MAX = 60;
@@ -37,7 +39,9 @@ final class Dispatcher {
   }
 
   /** Gives the first place in the next batch to a subscription whose message did not fit. */
-  void scheduleFirst(Subscription subscription) { pollable.addFirst(subscription); }
+  void scheduleFirst(Subscription subscription) {
+    pollable.addFirst(subscription);
+  }
 
   Batch poll(int count, long timeoutNanos) throws InterruptedException {
     List<Delivery> deliveries = new ArrayList<>();
@@ -56,7 +60,9 @@ final class Dispatcher {
     return new Batch(deliveries, lasts, signal);
   }
 
-  boolean ownsCurrentThread() { return handlers.ownsCurrentThread() || aborts.ownsCurrentThread(); }
+  boolean ownsCurrentThread() {
+    return handlers.ownsCurrentThread() || aborts.ownsCurrentThread();
+  }
 
   void shutdown() {
     handlers.shutdown();
@@ -99,6 +105,8 @@ final class Dispatcher {
       }
       reason = failures.handlerFailed(delivery.toString(), e, sendExceptionText);
     }
-    return Answer.retry(Duration.ofSeconds(Math.min(1L << Math.min(delivery.attempts(), 6), BACK_OFF_SECONDS_MAX)), reason);
+    return Answer.retry(
+        Duration.ofSeconds(Math.min(1L << Math.min(delivery.attempts(), 6), BACK_OFF_SECONDS_MAX)),
+        reason);
   }
 }

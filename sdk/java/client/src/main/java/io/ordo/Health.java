@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import java.util.Optional;
 
 /**
@@ -23,8 +22,12 @@ public record Health(State state, Optional<OrdoException> cause) {
     CLOSED
   }
 
-  static Health of(State state) { return new Health(state, Optional.empty()); }
+  static Health of(State state) {
+    return new Health(state, Optional.empty());
+  }
 
   /** Returns true if the state is {@code IDLE} or {@code CONNECTED}. */
-  public boolean isHealthy() { return state == State.IDLE || state == State.CONNECTED; }
+  public boolean isHealthy() {
+    return state == State.IDLE || state == State.CONNECTED;
+  }
 }

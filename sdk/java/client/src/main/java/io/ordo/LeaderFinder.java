@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import io.grpc.Status;
 import java.lang.System.Logger.Level;
 import java.util.HashMap;
@@ -11,7 +10,10 @@ import java.util.Set;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 
-/** One search for the leader: follows a hint at once, and otherwise tries the nodes in turn with a bounded back-off. */
+/**
+ * One search for the leader: follows a hint at once, and otherwise tries the nodes in turn with a
+ * bounded back-off.
+ */
 final class LeaderFinder {
   private static final long PAUSE_MIN = TimeUnit.MILLISECONDS.toNanos(10);
   private static final long PAUSE_SHORT_MAX = TimeUnit.MILLISECONDS.toNanos(100);
@@ -36,7 +38,9 @@ final class LeaderFinder {
   private Long failingSince;
   private Long succeededAt;
 
-  LeaderFinder(Cluster cluster) { this.cluster = cluster; }
+  LeaderFinder(Cluster cluster) {
+    this.cluster = cluster;
+  }
 
   /** Returns the time to wait before {@link #next}. */
   long pauseNanos() {
@@ -64,7 +68,9 @@ final class LeaderFinder {
     return addresses.get(cursor);
   }
 
-  long failingNanos() { return failingSince == null ? 0 : System.nanoTime() - failingSince; }
+  long failingNanos() {
+    return failingSince == null ? 0 : System.nanoTime() - failingSince;
+  }
 
   /** Starts the search anew, because what waited for it was given up. */
   void gaveUp() {
@@ -104,7 +110,10 @@ final class LeaderFinder {
       handshakes.remove(address);
     }
     // A leader that ended a stream and still leads is the right node for the next try.
-    if (succeededAt == null || refusal.reason == Reason.NOT_LEADER || refusal.code == Status.Code.DEADLINE_EXCEEDED || old) {
+    if (succeededAt == null
+        || refusal.reason == Reason.NOT_LEADER
+        || refusal.code == Status.Code.DEADLINE_EXCEEDED
+        || old) {
       cluster.forgetLeader(address);
     }
     if (succeededAt != null && System.nanoTime() - succeededAt >= LIVED) {
@@ -114,18 +123,30 @@ final class LeaderFinder {
     succeededAt = null;
     failures++;
     retryAfter = TimeUnit.MILLISECONDS.toNanos(refusal.retryAfterMillis);
-    if (!refusal.leader.isEmpty() && !refusal.leader.equals(address) && followed.add(refusal.leader)) {
+    if (!refusal.leader.isEmpty()
+        && !refusal.leader.equals(address)
+        && followed.add(refusal.leader)) {
       hint = refusal.leader;
       cluster.setLeader(hint);
     }
   }
 
-  /** Returns true if TLS has failed with every known node, for a reason that waiting does not remove. */
-  boolean isRefusedEverywhere() { return handshakes.size() == cluster.addresses().size(); }
+  /**
+   * Returns true if TLS has failed with every known node, for a reason that waiting does not
+   * remove.
+   */
+  boolean isRefusedEverywhere() {
+    return handshakes.size() == cluster.addresses().size();
+  }
 
-  /** Chooses the error to report. A failed handshake says more than a node that is down or does not lead. */
+  /**
+   * Chooses the error to report. A failed handshake says more than a node that is down or does not
+   * lead.
+   */
   Refusal cause(Refusal last) {
-    boolean vague = last.isTransient() && (last.reason == Reason.UNSPECIFIED || last.reason == Reason.NOT_LEADER);
+    boolean vague =
+        last.isTransient()
+            && (last.reason == Reason.UNSPECIFIED || last.reason == Reason.NOT_LEADER);
     return vague ? handshakes.values().stream().findFirst().orElse(last) : last;
   }
 }

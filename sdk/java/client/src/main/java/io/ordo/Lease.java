@@ -1,13 +1,15 @@
 package io.ordo;
 
-
 import java.util.concurrent.TimeUnit;
 import java.util.function.LongSupplier;
 
 /**
- * The time for which a consumer may act on its grants, counted from when it sent the last heartbeat that was echoed.
+ * The time for which a consumer may act on its grants, counted from when it sent the last heartbeat
+ * that was echoed.
  *
- * <p>Java has no clock that is monotonic and includes system suspend, so an age is the larger one of the monotonic and the wall clock. A wall clock that jumps forward aborts deliveries needlessly, which is safe.
+ * <p>Java has no clock that is monotonic and includes system suspend, so an age is the larger one
+ * of the monotonic and the wall clock. A wall clock that jumps forward aborts deliveries
+ * needlessly, which is safe.
  */
 final class Lease {
   private static final long BEGIN_WITHIN = TimeUnit.SECONDS.toNanos(3);
@@ -27,18 +29,30 @@ final class Lease {
     this.wallMillis = wallMillis;
   }
 
-  Stamp now() { return new Stamp(nanos.getAsLong(), wallMillis.getAsLong()); }
+  Stamp now() {
+    return new Stamp(nanos.getAsLong(), wallMillis.getAsLong());
+  }
 
   /** Returns null before the first echo. */
-  Stamp confirmed() { return confirmed; }
+  Stamp confirmed() {
+    return confirmed;
+  }
 
-  void confirm(Stamp sent) { confirmed = sent; }
+  void confirm(Stamp sent) {
+    confirmed = sent;
+  }
 
-  boolean mayBegin(Stamp since) { return since != null && age(since) < BEGIN_WITHIN; }
+  boolean mayBegin(Stamp since) {
+    return since != null && age(since) < BEGIN_WITHIN;
+  }
 
-  boolean mustAbort(Stamp since) { return age(since) >= ABORT_AFTER; }
+  boolean mustAbort(Stamp since) {
+    return age(since) >= ABORT_AFTER;
+  }
 
   private long age(Stamp since) {
-    return Math.max(nanos.getAsLong() - since.nanos, TimeUnit.MILLISECONDS.toNanos(wallMillis.getAsLong() - since.wallMillis));
+    return Math.max(
+        nanos.getAsLong() - since.nanos,
+        TimeUnit.MILLISECONDS.toNanos(wallMillis.getAsLong() - since.wallMillis));
   }
 }

@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import java.lang.System.Logger.Level;
 import java.util.Arrays;
 import java.util.concurrent.CompletionException;
@@ -14,12 +13,21 @@ final class Log {
 
   private final AtomicLong warnedAt = new AtomicLong(System.nanoTime() - WARN_EVERY);
 
-  void warn(String text) { LOGGER.log(level(), text); }
+  void warn(String text) {
+    LOGGER.log(level(), text);
+  }
 
-  /** Logs what a handler threw, and returns the reason to report. The exception's text may hold patient data. */
+  /**
+   * Logs what a handler threw, and returns the reason to report. The exception's text may hold
+   * patient data.
+   */
   String handlerFailed(String where, Throwable thrown, boolean withText) {
-    Throwable cause = thrown instanceof CompletionException && thrown.getCause() != null ? thrown.getCause() : thrown;
-    String reason = "the handler threw " + (withText ? cause.toString() : cause.getClass().getName());
+    Throwable cause =
+        thrown instanceof CompletionException && thrown.getCause() != null
+            ? thrown.getCause()
+            : thrown;
+    String reason =
+        "the handler threw " + (withText ? cause.toString() : cause.getClass().getName());
     Level level = level();
     if (withText) {
       LOGGER.log(level, where + ": " + reason, cause);
@@ -35,7 +43,9 @@ final class Log {
     Throwable cause = thrown;
     for (int depth = 0; cause != null && depth < 4; depth++, cause = cause.getCause()) {
       text.append(depth == 0 ? "" : "\nCaused by: ").append(cause.getClass().getName());
-      Arrays.stream(cause.getStackTrace()).limit(8).forEach(frame -> text.append("\n\tat ").append(frame));
+      Arrays.stream(cause.getStackTrace())
+          .limit(8)
+          .forEach(frame -> text.append("\n\tat ").append(frame));
     }
     return text.toString();
   }
@@ -43,6 +53,8 @@ final class Log {
   private Level level() {
     long now = System.nanoTime();
     long last = warnedAt.get();
-    return now - last >= WARN_EVERY && warnedAt.compareAndSet(last, now) ? Level.WARNING : Level.DEBUG;
+    return now - last >= WARN_EVERY && warnedAt.compareAndSet(last, now)
+        ? Level.WARNING
+        : Level.DEBUG;
   }
 }

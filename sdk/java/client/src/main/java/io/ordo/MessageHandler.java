@@ -1,8 +1,8 @@
 package io.ordo;
 
-
-
-/** Passes deliveries to a receiver. It may block, and is called for different subscriptions at once. */
+/**
+ * Passes deliveries to a receiver. It may block, and is called for different subscriptions at once.
+ */
 @FunctionalInterface
 public interface MessageHandler {
   /** Acknowledges the delivery by returning. An exception counts as a failed attempt. */

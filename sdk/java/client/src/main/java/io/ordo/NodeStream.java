@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import io.grpc.Attributes;
 import io.grpc.CallOptions;
 import io.grpc.ClientCall;
@@ -13,7 +12,10 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 
-/** One call to one node. Its owner sends and polls from one thread, and is woken when something changes. */
+/**
+ * One call to one node. Its owner sends and polls from one thread, and is woken when something
+ * changes.
+ */
 final class NodeStream<Q, A> implements AutoCloseable {
   /** Frames that are read before the owner takes them. */
   private static final int FRAMES_AHEAD = 4;
@@ -33,19 +35,28 @@ final class NodeStream<Q, A> implements AutoCloseable {
   NodeStream(Connection connection, MethodDescriptor<Q, A> method, Metadata extra, Runnable wake) {
     this.connection = connection;
     this.wake = wake;
-    call = connection.channel.newCall(method, CallOptions.DEFAULT.withStreamTracerFactory(new Tracing()));
+    call =
+        connection.channel.newCall(
+            method, CallOptions.DEFAULT.withStreamTracerFactory(new Tracing()));
     Metadata metadata = connection.metadata();
     metadata.merge(extra);
     call.start(new Listener(), metadata);
     call.request(FRAMES_AHEAD);
   }
 
-  /** Starts a call on a connection of its own, so that it shares its flow-control window with no other. */
-  static <Q, A> NodeStream<Q, A> open(Cluster cluster, String address, MethodDescriptor<Q, A> method, Runnable wake) throws Refusal {
+  /**
+   * Starts a call on a connection of its own, so that it shares its flow-control window with no
+   * other.
+   */
+  static <Q, A> NodeStream<Q, A> open(
+      Cluster cluster, String address, MethodDescriptor<Q, A> method, Runnable wake)
+      throws Refusal {
     return new NodeStream<>(Connection.open(cluster, address), method, new Metadata(), wake);
   }
 
-  String address() { return connection.address; }
+  String address() {
+    return connection.address;
+  }
 
   /** Returns true once the node has accepted the stream. */
   boolean isAccepted() throws Refusal {
@@ -58,14 +69,22 @@ final class NodeStream<Q, A> implements AutoCloseable {
   }
 
   /** Returns true if a frame can be sent without queuing behind others. */
-  boolean isReady() { return end == null && call.isReady(); }
+  boolean isReady() {
+    return end == null && call.isReady();
+  }
 
   /** Returns false if no byte of the call can have left this process. */
-  boolean mayHaveBeenSent() { return reachedTransport; }
+  boolean mayHaveBeenSent() {
+    return reachedTransport;
+  }
 
-  void send(Q frame) { call.sendMessage(frame); }
+  void send(Q frame) {
+    call.sendMessage(frame);
+  }
 
-  void halfClose() { call.halfClose(); }
+  void halfClose() {
+    call.halfClose();
+  }
 
   /** Returns the next frame, or null if none has arrived. Throws when the stream has ended. */
   A poll() throws Refusal {
@@ -79,7 +98,10 @@ final class NodeStream<Q, A> implements AutoCloseable {
     if (ended == null) {
       return null;
     }
-    Refusal refusal = ended.status.isOk() ? Refusal.local(Status.Code.UNAVAILABLE, address() + " ended the stream") : connection.refusal(ended.status, ended.trailers);
+    Refusal refusal =
+        ended.status.isOk()
+            ? Refusal.local(Status.Code.UNAVAILABLE, address() + " ended the stream")
+            : connection.refusal(ended.status, ended.trailers);
     refusal.unsent = !reachedTransport;
     throw refusal;
   }
@@ -106,11 +128,15 @@ final class NodeStream<Q, A> implements AutoCloseable {
   }
 
   /** Ends the call, but not its connection. */
-  void cancel() { call.cancel("the client gave up", null); }
+  void cancel() {
+    call.cancel("the client gave up", null);
+  }
 
   /** Closes the connection. Any thread may call this. */
   @Override
-  public void close() { connection.channel.shutdownNow(); }
+  public void close() {
+    connection.channel.shutdownNow();
+  }
 
   /** Waits until the connection that was closed writes nothing more. */
   void awaitClosed() throws InterruptedException {
@@ -137,7 +163,9 @@ final class NodeStream<Q, A> implements AutoCloseable {
     }
 
     @Override
-    public void onReady() { changed(); }
+    public void onReady() {
+      changed();
+    }
 
     @Override
     public void onClose(Status status, Metadata trailers) {
@@ -148,10 +176,13 @@ final class NodeStream<Q, A> implements AutoCloseable {
 
   private final class Tracing extends ClientStreamTracer.Factory {
     @Override
-    public ClientStreamTracer newClientStreamTracer(ClientStreamTracer.StreamInfo info, Metadata headers) {
+    public ClientStreamTracer newClientStreamTracer(
+        ClientStreamTracer.StreamInfo info, Metadata headers) {
       return new ClientStreamTracer() {
         @Override
-        public void streamCreated(Attributes transport, Metadata sent) { reachedTransport = true; }
+        public void streamCreated(Attributes transport, Metadata sent) {
+          reachedTransport = true;
+        }
       };
     }
   }

@@ -12,7 +12,8 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
 /**
- * The entry point: a client of one cluster. It is thread-safe, connects when first needed, and follows leader changes.
+ * The entry point: a client of one cluster. It is thread-safe, connects when first needed, and
+ * follows leader changes.
  *
  * <pre>{@code
  * try (OrdoClient ordo = OrdoClient.connect("127.0.0.1:7400")) {
@@ -30,37 +31,68 @@ public final class OrdoClient implements AutoCloseable {
   private final Set<Runnable> producers = ConcurrentHashMap.newKeySet();
   private boolean closed;
 
-  private OrdoClient(Cluster cluster) { this.cluster = cluster; }
+  private OrdoClient(Cluster cluster) {
+    this.cluster = cluster;
+  }
 
   /** Creates a client without TLS or a token. Each address is {@code host:port} of any node. */
-  public static OrdoClient connect(String... addresses) { return builder().addresses(addresses).build(); }
+  public static OrdoClient connect(String... addresses) {
+    return builder().addresses(addresses).build();
+  }
 
-  /** Creates a client from the variables that the command line uses; see {@link Builder#environment}. */
-  public static OrdoClient fromEnvironment() { return builder().environment().build(); }
+  /**
+   * Creates a client from the variables that the command line uses; see {@link
+   * Builder#environment}.
+   */
+  public static OrdoClient fromEnvironment() {
+    return builder().environment().build();
+  }
 
   /** Returns a builder whose default address is 127.0.0.1:7400. */
-  public static Builder builder() { return new Builder(); }
+  public static Builder builder() {
+    return new Builder();
+  }
 
   /** Returns the builder of a producer. */
-  public Producer.Builder producer() { return new Producer.Builder(this); }
+  public Producer.Builder producer() {
+    return new Producer.Builder(this);
+  }
 
   /** Returns the builder of a worker. */
-  public Worker.Builder worker() { return new Worker.Builder(this); }
+  public Worker.Builder worker() {
+    return new Worker.Builder(this);
+  }
 
   /** Returns the builder of a consumer. */
-  public Consumer.Builder consumer() { return new Consumer.Builder(this); }
+  public Consumer.Builder consumer() {
+    return new Consumer.Builder(this);
+  }
 
   /** Returns the administrative calls. */
-  public Admin admin() { return new Admin(new Caller(cluster)); }
+  public Admin admin() {
+    return new Admin(new Caller(cluster));
+  }
 
   /** Returns the calls that build a message from parts. */
-  public Orders orders() { return new Orders(new Caller(cluster)); }
+  public Orders orders() {
+    return new Orders(new Caller(cluster));
+  }
 
-  /** Watches the interfaces whose names begin with {@code prefix}, after a stored cursor, {@link Watch#FROM_START} or {@link Watch#FROM_NOW}. The caller must close it. */
-  public Watch watch(String prefix, String cursor) { return new Watch(cluster, prefix, cursor); }
+  /**
+   * Watches the interfaces whose names begin with {@code prefix}, after a stored cursor, {@link
+   * Watch#FROM_START} or {@link Watch#FROM_NOW}. The caller must close it.
+   */
+  public Watch watch(String prefix, String cursor) {
+    return new Watch(cluster, prefix, cursor);
+  }
 
-  /** Returns the highest incarnation seen. It is 1 until the cluster is restored; nodes with a lower one are not used. */
-  public int incarnation() { return cluster.incarnation(); }
+  /**
+   * Returns the highest incarnation seen. It is 1 until the cluster is restored; nodes with a lower
+   * one are not used.
+   */
+  public int incarnation() {
+    return cluster.incarnation();
+  }
 
   /**
    * Drains this client's workers, closes its consumers, then its producers.
@@ -88,7 +120,9 @@ public final class OrdoClient implements AutoCloseable {
     }
   }
 
-  Cluster cluster() { return cluster; }
+  Cluster cluster() {
+    return cluster;
+  }
 
   /** Starts a part's loop, and closes the part together with this client. */
   synchronized void start(StreamLoop<?, ?> loop, Runnable close) {
@@ -104,7 +138,9 @@ public final class OrdoClient implements AutoCloseable {
   }
 
   @Override
-  public String toString() { return "OrdoClient" + cluster.addresses(); }
+  public String toString() {
+    return "OrdoClient" + cluster.addresses();
+  }
 
   /** Settings of a client. Certificate and token files are read again for each new connection. */
   public static final class Builder {
@@ -122,9 +158,13 @@ public final class OrdoClient implements AutoCloseable {
     private Builder() {}
 
     /**
-     * Takes what is not set in code from ORDO_CLUSTER (addresses, separated by commas), ORDO_CA, ORDO_CERT, ORDO_KEY_FILE, ORDO_SERVER_NAME, ORDO_TOKEN_FILE or ORDO_TOKEN, and ORDO_MIN_INCARNATION. An empty variable counts as unset.
+     * Takes what is not set in code from ORDO_CLUSTER (addresses, separated by commas), ORDO_CA,
+     * ORDO_CERT, ORDO_KEY_FILE, ORDO_SERVER_NAME, ORDO_TOKEN_FILE or ORDO_TOKEN, and
+     * ORDO_MIN_INCARNATION. An empty variable counts as unset.
      */
-    public Builder environment() { return environment(System.getenv()); }
+    public Builder environment() {
+      return environment(System.getenv());
+    }
 
     Builder environment(Map<String, String> variables) {
       environment = variables;
@@ -132,7 +172,9 @@ public final class OrdoClient implements AutoCloseable {
     }
 
     /** Sets {@code host:port} of one or more nodes. The client learns the others. */
-    public Builder addresses(String... addresses) { return addresses(List.of(addresses)); }
+    public Builder addresses(String... addresses) {
+      return addresses(List.of(addresses));
+    }
 
     /** Sets {@code host:port} of one or more nodes. The client learns the others. */
     public Builder addresses(Collection<String> addresses) {
@@ -146,7 +188,10 @@ public final class OrdoClient implements AutoCloseable {
       return this;
     }
 
-    /** Presents a client certificate with its unencrypted PKCS #8 key, both PEM files as {@code ordo cert} writes them. */
+    /**
+     * Presents a client certificate with its unencrypted PKCS #8 key, both PEM files as {@code ordo
+     * cert} writes them.
+     */
     public Builder certificate(Path certificate, Path key) {
       this.certificate = requireNonNull(certificate, "certificate");
       this.key = requireNonNull(key, "key");
@@ -173,13 +218,19 @@ public final class OrdoClient implements AutoCloseable {
       return this;
     }
 
-    /** Allows a token without TLS beyond loopback, for networks that encrypt by themselves. Default: false. */
+    /**
+     * Allows a token without TLS beyond loopback, for networks that encrypt by themselves. Default:
+     * false.
+     */
     public Builder allowPlaintextToken(boolean allow) {
       allowPlaintextToken = allow;
       return this;
     }
 
-    /** Uses no node with a lower incarnation. A client that starts after a restore cannot otherwise tell old nodes from new ones. */
+    /**
+     * Uses no node with a lower incarnation. A client that starts after a restore cannot otherwise
+     * tell old nodes from new ones.
+     */
     public Builder minIncarnation(int incarnation) {
       minIncarnation = Settings.range("minIncarnation", incarnation, 1, Integer.MAX_VALUE);
       return this;
@@ -201,18 +252,25 @@ public final class OrdoClient implements AutoCloseable {
       Path secretFile = tokenInCode ? tokenFile : path(null, "ORDO_TOKEN_FILE");
       String secret = tokenInCode ? token : variable("ORDO_TOKEN").orElse(null);
       if (secretFile != null && secret != null) {
-        throw new IllegalArgumentException("ORDO_TOKEN and ORDO_TOKEN_FILE are both set; unset one");
+        throw new IllegalArgumentException(
+            "ORDO_TOKEN and ORDO_TOKEN_FILE are both set; unset one");
       }
       String name = serverName != null ? serverName : variable("ORDO_SERVER_NAME").orElse(null);
       if (name != null && (caFile == null || !name.matches("[\\w.:-]+"))) {
-        throw new IllegalArgumentException("serverName \"" + name + "\" must be a host name, and needs the CA to be set");
+        throw new IllegalArgumentException(
+            "serverName \"" + name + "\" must be a host name, and needs the CA to be set");
       }
-      return new OrdoClient(new Cluster(
-          addresses != null ? addresses : split(variable("ORDO_CLUSTER").orElse("127.0.0.1:7400")),
-          new Credentials(caFile, certificateFile, keyFile, secretFile, secret),
-          name,
-          allowPlaintextToken,
-          minIncarnation != null ? minIncarnation : variable("ORDO_MIN_INCARNATION").map(Builder::incarnation).orElse(1)));
+      return new OrdoClient(
+          new Cluster(
+              addresses != null
+                  ? addresses
+                  : split(variable("ORDO_CLUSTER").orElse("127.0.0.1:7400")),
+              new Credentials(caFile, certificateFile, keyFile, secretFile, secret),
+              name,
+              allowPlaintextToken,
+              minIncarnation != null
+                  ? minIncarnation
+                  : variable("ORDO_MIN_INCARNATION").map(Builder::incarnation).orElse(1)));
     }
 
     private Optional<String> variable(String name) {
@@ -229,7 +287,8 @@ public final class OrdoClient implements AutoCloseable {
 
     private static int incarnation(String text) {
       if (!text.matches("[1-9][0-9]{0,8}")) {
-        throw new IllegalArgumentException("ORDO_MIN_INCARNATION is \"" + text + "\"; allowed: 1 to 999999999");
+        throw new IllegalArgumentException(
+            "ORDO_MIN_INCARNATION is \"" + text + "\"; allowed: 1 to 999999999");
       }
       return Integer.parseInt(text);
     }

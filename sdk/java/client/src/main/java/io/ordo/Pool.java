@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import java.lang.System.Logger.Level;
 import java.util.ArrayDeque;
 import java.util.Collection;
@@ -13,7 +12,9 @@ import java.util.concurrent.locks.LockSupport;
 /**
  * Runs tasks in order of submission on at most {@code threadsMax} threads.
  *
- * <p>A {@code ThreadPoolExecutor} starts or wakes a thread for every task, which costs more than a short handler. Here at most one thread is being woken at a time, and it wakes the next one only if tasks still wait. So short tasks share a few threads, and tasks that block each get their own.
+ * <p>A {@code ThreadPoolExecutor} starts or wakes a thread for every task, which costs more than a
+ * short handler. Here at most one thread is being woken at a time, and it wakes the next one only
+ * if tasks still wait. So short tasks share a few threads, and tasks that block each get their own.
  */
 final class Pool implements Executor {
   private static final long IDLE_MAX = TimeUnit.SECONDS.toNanos(30);
@@ -88,7 +89,9 @@ final class Pool implements Executor {
       setContextClassLoader(loader);
     }
 
-    Pool pool() { return Pool.this; }
+    Pool pool() {
+      return Pool.this;
+    }
 
     @Override
     public void run() {

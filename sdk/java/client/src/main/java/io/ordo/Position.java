@@ -5,7 +5,8 @@ import static java.util.Objects.requireNonNull;
 import java.util.UUID;
 
 /**
- * Names one delivery permanently. A receiver that stores it with its own data can discard repeats. Compare sequences only if the interface id and the incarnation are equal.
+ * Names one delivery permanently. A receiver that stores it with its own data can discard repeats.
+ * Compare sequences only if the interface id and the incarnation are equal.
  */
 public record Position(UUID interfaceId, int incarnation, long sequence) {
   /** Checks the fields. */
@@ -17,10 +18,19 @@ public record Position(UUID interfaceId, int incarnation, long sequence) {
     }
   }
 
-  /** Returns true if {@code other} is this delivery or an earlier one of the same interface and incarnation. */
-  public boolean includes(Position other) { return sameHistory(other) && other.sequence <= sequence; }
+  /**
+   * Returns true if {@code other} is this delivery or an earlier one of the same interface and
+   * incarnation.
+   */
+  public boolean includes(Position other) {
+    return sameHistory(other) && other.sequence <= sequence;
+  }
 
-  boolean sameHistory(Position other) { return incarnation == other.incarnation && interfaceId.equals(other.interfaceId); }
+  boolean sameHistory(Position other) {
+    return incarnation == other.incarnation && interfaceId.equals(other.interfaceId);
+  }
 
-  Position at(long other) { return new Position(interfaceId, incarnation, other); }
+  Position at(long other) {
+    return new Position(interfaceId, incarnation, other);
+  }
 }

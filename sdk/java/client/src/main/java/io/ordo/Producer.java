@@ -17,10 +17,13 @@ import ordo.v1.Ingest.IngestMessage;
 /**
  * Sends messages in order, many at a time. It is thread-safe.
  *
- * <p>Messages to one interface get their sequences in the order of the calls. After a leader change the producer replays what has no result, so nothing is lost, doubled or reordered.
+ * <p>Messages to one interface get their sequences in the order of the calls. After a leader change
+ * the producer replays what has no result, so nothing is lost, doubled or reordered.
  */
 public final class Producer implements AutoCloseable {
-  /** What happens to a message that is refused temporarily, because its interface is full or paused. */
+  /**
+   * What happens to a message that is refused temporarily, because its interface is full or paused.
+   */
   public enum OnRefusal {
     /** It is sent again until it is accepted. Later messages to its interface wait. */
     RETRY,
@@ -41,41 +44,53 @@ public final class Producer implements AutoCloseable {
   /**
    * Sends a message and waits until it is durable. For throughput, use {@link #sendAsync}.
    *
-   * @throws OrdoException if it was not accepted, or the thread was interrupted, in which case the interrupt stays set
+   * @throws OrdoException if it was not accepted, or the thread was interrupted, in which case the
+   *     interrupt stays set
    */
   public Accepted send(String interfaceName, Message message) {
     try {
       return Waiting.get(enqueue(interfaceName, message, /* hasCallbacks= */ false));
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
-      throw new OutcomeUnknownException(Refusal.local(Status.Code.CANCELLED, "the thread was interrupted; the message stays queued"));
+      throw new OutcomeUnknownException(
+          Refusal.local(
+              Status.Code.CANCELLED, "the thread was interrupted; the message stays queued"));
     }
   }
 
   /**
-   * Queues a message, and blocks only while the {@linkplain Builder#queueBytesMax queue} is full. The future fails with an {@link OrdoException}; canceling it does not take the message back.
+   * Queues a message, and blocks only while the {@linkplain Builder#queueBytesMax queue} is full.
+   * The future fails with an {@link OrdoException}; canceling it does not take the message back.
    *
-   * <p>All futures of a producer complete on one thread, so a dependent action must not wait for another of them.
+   * <p>All futures of a producer complete on one thread, so a dependent action must not wait for
+   * another of them.
    */
   public CompletableFuture<Accepted> sendAsync(String interfaceName, Message message) {
     return enqueue(interfaceName, message, /* hasCallbacks= */ true);
   }
 
-  /** Waits until every message queued before this call has a result. Check the futures for failures. */
+  /**
+   * Waits until every message queued before this call has a result. Check the futures for failures.
+   */
   public void flush() {
     if (loop.completions.ownsCurrentThread()) {
-      throw new IllegalStateException("flush() in a callback of the same producer would wait for itself");
+      throw new IllegalStateException(
+          "flush() in a callback of the same producer would wait for itself");
     }
     try {
       loop.capacity.flush();
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
-      throw new OutcomeUnknownException(Refusal.local(Status.Code.CANCELLED, "the thread was interrupted; the messages stay queued"));
+      throw new OutcomeUnknownException(
+          Refusal.local(
+              Status.Code.CANCELLED, "the thread was interrupted; the messages stay queued"));
     }
   }
 
   /** Returns the state of the connection. */
-  public Health health() { return loop.health(); }
+  public Health health() {
+    return loop.health();
+  }
 
   /**
    * Takes no more messages, and waits for the results of the queued ones.
@@ -116,11 +131,13 @@ public final class Producer implements AutoCloseable {
     }
   }
 
-  private CompletableFuture<Accepted> enqueue(String interfaceName, Message message, boolean hasCallbacks) {
+  private CompletableFuture<Accepted> enqueue(
+      String interfaceName, Message message, boolean hasCallbacks) {
     requireNonNull(interfaceName, "interfaceName");
     IngestMessage wire = message.wire;
     if (named != (wire.getProducerSequence() > 0)) {
-      throw new IllegalArgumentException("a message must be numbered if the producer has a name, and only then");
+      throw new IllegalArgumentException(
+          "a message must be numbered if the producer has a name, and only then");
     }
     if (wire.getMessageId().isEmpty()) {
       wire = wire.toBuilder().setMessageId(Wire.bytes(UUID.randomUUID())).build();
@@ -134,7 +151,10 @@ public final class Producer implements AutoCloseable {
       loop.capacity.add(entry);
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
-      return CompletableFuture.failedFuture(new UnsentException(Refusal.local(Status.Code.CANCELLED, "the thread was interrupted while the queue was full")));
+      return CompletableFuture.failedFuture(
+          new UnsentException(
+              Refusal.local(
+                  Status.Code.CANCELLED, "the thread was interrupted while the queue was full")));
     }
     loop.wake();
     return entry.future;
@@ -144,13 +164,25 @@ public final class Producer implements AutoCloseable {
   private static Refusal check(String interfaceName, IngestMessage message) {
     int nameBytes = interfaceName.getBytes(UTF_8).length;
     if (nameBytes == 0 || nameBytes > Wire.NAME_BYTES_MAX) {
-      return Refusal.ofItem(Reason.INVALID_FIELD, "the interface's name has " + nameBytes + " bytes; allowed: 1 to " + Wire.NAME_BYTES_MAX);
+      return Refusal.ofItem(
+          Reason.INVALID_FIELD,
+          "the interface's name has " + nameBytes + " bytes; allowed: 1 to " + Wire.NAME_BYTES_MAX);
     }
     if (message.getHeadersCount() > Wire.FRAME_PARTS_MAX) {
-      return Refusal.ofItem(Reason.TOO_LARGE, "the message has " + message.getHeadersCount() + " headers; a request allows at most " + Wire.FRAME_PARTS_MAX);
+      return Refusal.ofItem(
+          Reason.TOO_LARGE,
+          "the message has "
+              + message.getHeadersCount()
+              + " headers; a request allows at most "
+              + Wire.FRAME_PARTS_MAX);
     }
     if (message.getSerializedSize() > Wire.BODY_BYTES_MAX) {
-      return Refusal.ofItem(Reason.TOO_LARGE, "the message has " + message.getSerializedSize() + " bytes; a request allows at most " + Wire.BODY_BYTES_MAX);
+      return Refusal.ofItem(
+          Reason.TOO_LARGE,
+          "the message has "
+              + message.getSerializedSize()
+              + " bytes; a request allows at most "
+              + Wire.BODY_BYTES_MAX);
     }
     return null;
   }
@@ -164,11 +196,16 @@ public final class Producer implements AutoCloseable {
     long giveUpAfter = Long.MAX_VALUE;
     int queueBytesMax = 64 << 20;
     int dedupMessages;
-    BooleanSupplier guard = () -> true;
+    BooleanSupplier guard;
 
-    Builder(OrdoClient client) { this.client = client; }
+    Builder(OrdoClient client) {
+      this.client = client;
+    }
 
-    /** Makes this a numbered producer, all of whose messages must be {@linkplain Message#numbered numbered}. */
+    /**
+     * Makes this a numbered producer, all of whose messages must be {@linkplain Message#numbered
+     * numbered}.
+     */
     public Builder name(String name) {
       this.name = Settings.name("name", name, 1);
       return this;
@@ -180,19 +217,27 @@ public final class Producer implements AutoCloseable {
       return this;
     }
 
-    /** Fails the queued messages when no leader was found for this long. Default: they keep waiting. */
+    /**
+     * Fails the queued messages when no leader was found for this long. Default: they keep waiting.
+     */
     public Builder giveUpAfter(Duration time) {
       giveUpAfter = Settings.nanos("giveUpAfter", time);
       return this;
     }
 
-    /** Limits the size of the messages without a result, counting 256 bytes more for each. Default: 64 MiB. */
+    /**
+     * Limits the size of the messages without a result, counting 256 bytes more for each. Default:
+     * 64 MiB.
+     */
     public Builder queueBytesMax(int bytes) {
       queueBytesMax = Settings.range("queueBytesMax", bytes, 1024, Integer.MAX_VALUE);
       return this;
     }
 
-    /** States the lowest {@code dedup_messages} of the interfaces, half of which may be in flight. Default: each interface is asked. */
+    /**
+     * States the lowest {@code dedup_messages} of the interfaces, half of which may be in flight.
+     * Default: each interface is asked.
+     */
     public Builder dedupMessages(int messages) {
       dedupMessages = Settings.range("dedupMessages", messages, 1, Integer.MAX_VALUE);
       return this;
@@ -204,7 +249,14 @@ public final class Producer implements AutoCloseable {
       return this;
     }
 
-    /** Sets a condition, such as {@link Grant#mayBegin}, that is checked before every write, including replays. Messages wait while it is false or throws. It must not block. */
+    /**
+     * Sets a condition, such as {@link Grant#mayBegin}, that is checked before every write,
+     * including replays. Messages wait while it is false or throws. It must not block.
+     *
+     * <p>When all queued messages fail together, as after a revoked token, nothing more is written
+     * until the callbacks of their futures have returned. Those can thus close the guard, but must
+     * not wait for this producer.
+     */
     public Builder guard(BooleanSupplier guard) {
       this.guard = requireNonNull(guard, "guard");
       return this;

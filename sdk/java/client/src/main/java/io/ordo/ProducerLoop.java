@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import io.grpc.Metadata;
 import io.grpc.Status;
 import java.lang.System.Logger.Level;
@@ -28,16 +27,28 @@ final class ProducerLoop extends StreamLoop<IngestRequest, IngestResponse> {
 
   private final Pool lookups = new Pool("ordo-producer-lookup", LOOKUPS_MAX);
   private final SendQueues queues;
+
+  /** Null if there is none. */
   private final BooleanSupplier guard;
+
   private final long giveUpAfter;
   private final Log guardFailures = new Log();
   private volatile boolean aborted;
   private boolean closing;
   private int lookupsRunning;
+
+  /** How often all messages have failed without their callbacks having run yet. */
+  private int failuresUnseen;
+
   private long heardAt;
 
   ProducerLoop(Cluster cluster, Producer.Builder settings) {
-    super(cluster, IngestServiceGrpc.getIngestMethod(), "ordo-producer", Duration.ofSeconds(10), Duration.ofNanos(300_000));
+    super(
+        cluster,
+        IngestServiceGrpc.getIngestMethod(),
+        "ordo-producer",
+        Duration.ofSeconds(10),
+        Duration.ofNanos(300_000));
     capacity = new SendCapacity(settings.queueBytesMax);
     queues = new SendQueues(settings.name, settings.onRefusal, settings.dedupMessages);
     guard = settings.guard;
@@ -46,14 +57,29 @@ final class ProducerLoop extends StreamLoop<IngestRequest, IngestResponse> {
 
   void close(long timeout) {
     closing = true;
-    after(timeout, () -> {
-      capacity.takeArrived().forEach(queues::add);
-      if (queues.unanswered() > 0) {
-        String last = health().cause().map(cause -> "; last error: " + cause.refusal.getMessage()).orElse("");
-        Refusal refusal = Refusal.local(Status.Code.DEADLINE_EXCEEDED, "the producer was closed while " + queues.unanswered() + " messages had no result" + last);
-        stop(queues.failAll(refusal) ? new OutcomeUnknownException(refusal) : new UnsentException(refusal));
-      }
-    });
+    after(
+        timeout,
+        () -> {
+          capacity.takeArrived().forEach(queues::add);
+          if (queues.unanswered() > 0) {
+            String last =
+                health()
+                    .cause()
+                    .map(cause -> "; last error: " + cause.refusal.getMessage())
+                    .orElse("");
+            Refusal refusal =
+                Refusal.local(
+                    Status.Code.DEADLINE_EXCEEDED,
+                    "the producer was closed while "
+                        + queues.unanswered()
+                        + " messages had no result"
+                        + last);
+            stop(
+                queues.failAll(refusal)
+                    ? new OutcomeUnknownException(refusal)
+                    : new UnsentException(refusal));
+          }
+        });
   }
 
   /** Any thread may call this. */
@@ -78,20 +104,33 @@ final class ProducerLoop extends StreamLoop<IngestRequest, IngestResponse> {
 
   private void lookUp(String name) {
     lookupsRunning++;
-    lookups.execute(() -> {
-      try {
-        int known = Calls.call(cluster, Calls.Kind.READ, AdminServiceGrpc.getGetInterfaceMethod(), GetInterfaceRequest.newBuilder().setName(name).build(), Duration.ofSeconds(10), new Metadata())
-            .getInterface().getConfig().getDedupMessages();
-        post(() -> queues.learned(name, known == 0 ? DEDUP_MESSAGES_DEFAULT : known));
-      } catch (OrdoException | IllegalStateException e) {
-        Log.LOGGER.log(Level.DEBUG, () -> "sending one message at a time to " + name + ": " + e.getMessage());
-        // Nodes count and audit every denial.
-        long seconds = e instanceof OrdoException failure && failure.isAboutCredentials() ? 10 : 1;
-        post(() -> after(TimeUnit.SECONDS.toNanos(seconds), () -> queues.learned(name, 0)));
-      } finally {
-        post(() -> lookupsRunning--);
-      }
-    });
+    lookups.execute(
+        () -> {
+          try {
+            int known =
+                Calls.call(
+                        cluster,
+                        Calls.Kind.READ,
+                        AdminServiceGrpc.getGetInterfaceMethod(),
+                        GetInterfaceRequest.newBuilder().setName(name).build(),
+                        Duration.ofSeconds(10),
+                        new Metadata())
+                    .getInterface()
+                    .getConfig()
+                    .getDedupMessages();
+            post(() -> queues.learned(name, known == 0 ? DEDUP_MESSAGES_DEFAULT : known));
+          } catch (OrdoException | IllegalStateException e) {
+            Log.LOGGER.log(
+                Level.DEBUG,
+                () -> "sending one message at a time to " + name + ": " + e.getMessage());
+            // Nodes count and audit every denial.
+            long seconds =
+                e instanceof OrdoException failure && failure.isAboutCredentials() ? 10 : 1;
+            post(() -> after(TimeUnit.SECONDS.toNanos(seconds), () -> queues.learned(name, 0)));
+          } finally {
+            post(() -> lookupsRunning--);
+          }
+        });
   }
 
   private void completeFinished() {
@@ -115,10 +154,14 @@ final class ProducerLoop extends StreamLoop<IngestRequest, IngestResponse> {
   }
 
   @Override
-  boolean wantsStream() { return queues.unanswered() > 0; }
+  boolean wantsStream() {
+    return queues.unanswered() > 0;
+  }
 
   @Override
-  void streamOpened(long now) { heardAt = now; }
+  void streamOpened(long now) {
+    heardAt = now;
+  }
 
   @Override
   IngestRequest nextFrame(long now) {
@@ -133,7 +176,9 @@ final class ProducerLoop extends StreamLoop<IngestRequest, IngestResponse> {
 
   private boolean guardAllows() {
     try {
-      return guard.getAsBoolean();
+      // A failure's callback may turn the guard false, so that later messages do not overtake the
+      // failed ones.
+      return guard == null || (failuresUnseen == 0 && guard.getAsBoolean());
     } catch (RuntimeException e) {
       guardFailures.warn("messages wait because the producer's guard threw " + Log.withoutText(e));
       return false;
@@ -149,22 +194,34 @@ final class ProducerLoop extends StreamLoop<IngestRequest, IngestResponse> {
   }
 
   @Override
-  long silentNanos(long now) { return queues.hasInFlight() ? now - heardAt : 0; }
+  long silentNanos(long now) {
+    return queues.hasInFlight() ? now - heardAt : 0;
+  }
 
   @Override
-  void streamEnded(long now) { queues.streamEnded(); }
+  void streamEnded(long now) {
+    queues.streamEnded();
+  }
 
   @Override
-  boolean givesUpAfter(long failingNanos) { return failingNanos > giveUpAfter; }
+  boolean givesUpAfter(long failingNanos) {
+    return failingNanos > giveUpAfter;
+  }
 
   @Override
-  void refusedForGood(Refusal refusal) { queues.failAll(refusal); }
+  void refusedForGood(Refusal refusal) {
+    queues.failAll(refusal);
+    completeFinished();
+    failuresUnseen++;
+    completions.execute(() -> post(() -> failuresUnseen--));
+  }
 
   @Override
   void cleanUp(Refusal why) {
     capacity.close();
     capacity.takeArrived().forEach(queues::add);
-    queues.failAll(aborted ? Refusal.local(Status.Code.CANCELLED, "the producer was aborted") : why);
+    queues.failAll(
+        aborted ? Refusal.local(Status.Code.CANCELLED, "the producer was aborted") : why);
     completeFinished();
     completions.shutdown();
     lookups.shutdown();

@@ -1,15 +1,19 @@
 package io.ordo;
 
-
 import ordo.v1.Common;
 
 /** Why the cluster refused something. Branch on this, never on the text of an error. */
 public enum Reason {
-  /** No reason was given: the error comes from the transport or a proxy, or has no specific reason. */
+  /**
+   * No reason was given: the error comes from the transport or a proxy, or has no specific reason.
+   */
   UNSPECIFIED,
   /** A field has an invalid value; the error names the field. */
   INVALID_FIELD,
-  /** A request, payload, header set or order exceeds a size limit; the error gives the value and the limit. */
+  /**
+   * A request, payload, header set or order exceeds a size limit; the error gives the value and the
+   * limit.
+   */
   TOO_LARGE,
   /** The interface does not exist or was deleted. */
   UNKNOWN_INTERFACE,
@@ -19,7 +23,10 @@ public enum Reason {
   UNKNOWN_DESTINATION,
   /** No message has this sequence or id, or its record is no longer kept. */
   UNKNOWN_MESSAGE,
-  /** The sequence has no dead letter for the given destination, or for a stage if no destination was given. */
+  /**
+   * The sequence has no dead letter for the given destination, or for a stage if no destination was
+   * given.
+   */
   UNKNOWN_DEAD_LETTER,
   /** An interface with this name already exists. */
   INTERFACE_EXISTS,
@@ -31,21 +38,36 @@ public enum Reason {
   PRODUCER_SEQUENCE_USED,
   /** Transient: the interface has reached its limit of unreleased messages ({@code window}). */
   WINDOW_FULL,
-  /** Transient: the slowest destination has reached the limit of unacknowledged messages ({@code backlog}). */
+  /**
+   * Transient: the slowest destination has reached the limit of unacknowledged messages ({@code
+   * backlog}).
+   */
   BACKLOG_FULL,
   /** Transient: the interface is paused, draining, or held after a restore. */
   PAUSED,
-  /** Transient: an earlier message for this interface was refused on this stream, so later ones are refused to preserve their order. */
+  /**
+   * Transient: an earlier message for this interface was refused on this stream, so later ones are
+   * refused to preserve their order.
+   */
   EARLIER_REFUSED,
-  /** Transient: a node or the cluster is at a capacity limit, such as memory, disk space or requests in flight; the error says which. */
+  /**
+   * Transient: a node or the cluster is at a capacity limit, such as memory, disk space or requests
+   * in flight; the error says which.
+   */
   NODE_FULL,
-  /** The node cannot take a snapshot for a backup now, or has given it up: it lags, serves too many backups, or needs the disk space. */
+  /**
+   * The node cannot take a snapshot for a backup now, or has given it up: it lags, serves too many
+   * backups, or needs the disk space.
+   */
   BACKUP,
   /** The interface's configuration has changed since the given version. */
   CONFIG_VERSION,
   /** The change requires a drained interface, but undelivered messages or dead letters remain. */
   NOT_DRAINED,
-  /** The turn, hold generation or producer sequence in the request is out of date because another action came first. */
+  /**
+   * The turn, hold generation or producer sequence in the request is out of date because another
+   * action came first.
+   */
   STALE,
   /** The request carries the epoch of a grant that is no longer current. */
   EPOCH,
@@ -53,17 +75,26 @@ public enum Reason {
   NOT_RELEASED,
   /** Only the first unacknowledged message (checkpoint + 1) can be retried, rejected or skipped. */
   NOT_HEAD,
-  /** The position given on subscribe belongs to another interface or a later incarnation, or is beyond the release watermark. */
+  /**
+   * The position given on subscribe belongs to another interface or a later incarnation, or is
+   * beyond the release watermark.
+   */
   POSITION,
   /** The sequence is a skip marker, which cannot be retried or rejected. */
   SKIP_MARKER,
   /** The dead letter is already being redriven; the error gives the new sequence. */
   BEING_REDRIVEN,
-  /** The sequence is already released, so it cannot be redriven in place or cancelled for all destinations. */
+  /**
+   * The sequence is already released, so it cannot be redriven in place or cancelled for all
+   * destinations.
+   */
   RELEASED,
   /** Transient: this node is not the leader. */
   NOT_LEADER,
-  /** Transient: the request was not executed or the stream was ended, because an earlier proposal was lost or the client did not read its responses in time. */
+  /**
+   * Transient: the request was not executed or the stream was ended, because an earlier proposal
+   * was lost or the client did not read its responses in time.
+   */
   SUPERSEDED,
   /** The change may or may not have been applied, for example because the leader changed. */
   OUTCOME_UNKNOWN,
@@ -71,15 +102,24 @@ public enum Reason {
   NOT_INITIALIZED,
   /** The cluster is already initialized. */
   ALREADY_INITIALIZED,
-  /** A membership or leadership change is not possible now, or the request requires all members to be upgraded first. */
+  /**
+   * A membership or leadership change is not possible now, or the request requires all members to
+   * be upgraded first.
+   */
   MEMBERSHIP,
-  /** A limit was reached, such as the number of dead letters, numbered producers, open orders, edits or notes; the error names it. */
+  /**
+   * A limit was reached, such as the number of dead letters, numbered producers, open orders, edits
+   * or notes; the error names it.
+   */
   CAP_REACHED,
   /** A newer stream from the same worker or consumer replaced this one. */
   REPLACED,
   /** The interface is quarantined because an invariant was violated; the error names it. */
   QUARANTINED,
-  /** The request, such as a delivery note or a resend, requires a message that the destination has acknowledged. */
+  /**
+   * The request, such as a delivery note or a resend, requires a message that the destination has
+   * acknowledged.
+   */
   NOT_ACKNOWLEDGED,
   /** The change would release, overtake or alter a message or key that is held for an operator. */
   HELD,
@@ -93,7 +133,10 @@ public enum Reason {
   UNKNOWN_ORDER,
   /** The order was not finished in time and is held for an operator. */
   ORDER_EXPIRED,
-  /** The order already has an item with this key and a different payload, its items do not match the request, or a message uses the id of an unfinished order. */
+  /**
+   * The order already has an item with this key and a different payload, its items do not match the
+   * request, or a message uses the id of an unfinished order.
+   */
   CONFLICTING_ITEM,
   /** The request needs a higher feature level than the cluster has. */
   FEATURE_LEVEL,
@@ -103,11 +146,20 @@ public enum Reason {
   CREDENTIALS_EXPIRED,
   /** An admin has revoked the token, or denied the certificate by its serial number. */
   CREDENTIALS_REVOKED,
-  /** The caller is known, but lacks the role for this call or this interface; the error names the role. */
+  /**
+   * The caller is known, but lacks the role for this call or this interface; the error names the
+   * role.
+   */
   PERMISSION_DENIED,
-  /** The caller's address has failed to authenticate too often, or its identity has reached its limit of connections or streams. */
+  /**
+   * The caller's address has failed to authenticate too often, or its identity has reached its
+   * limit of connections or streams.
+   */
   RATE_LIMITED,
-  /** Transient: the node does not know the key that signed an OpenID Connect token, and could not fetch the provider's keys in time. */
+  /**
+   * Transient: the node does not know the key that signed an OpenID Connect token, and could not
+   * fetch the provider's keys in time.
+   */
   IDENTITY_PROVIDER_UNAVAILABLE,
   /** No such token or grant exists. */
   UNKNOWN_IDENTITY,
@@ -115,7 +167,10 @@ public enum Reason {
   TOKEN_EXISTS,
   /** The change would leave the cluster without an admin. */
   LAST_ADMIN,
-  /** The cursor is from before a restore, and the restored cluster does not have everything up to it: some of what was read under it is no longer true. */
+  /**
+   * The cursor is from before a restore, and the restored cluster does not have everything up to
+   * it: some of what was read under it is no longer true.
+   */
   RESTORED,
   /** Transient: the node has a lower incarnation than the client has seen. */
   OLD_INCARNATION,
@@ -124,8 +179,12 @@ public enum Reason {
 
   private static final String PREFIX = "REASON_";
 
-  /** Returns the name in the protocol and in the documentation, which starts with {@code REASON_}. */
-  public String protocolName() { return PREFIX + name(); }
+  /**
+   * Returns the name in the protocol and in the documentation, which starts with {@code REASON_}.
+   */
+  public String protocolName() {
+    return PREFIX + name();
+  }
 
   static Reason of(int number) {
     Common.Reason known = Common.Reason.forNumber(number);
@@ -134,7 +193,9 @@ public enum Reason {
 
   static Reason of(String protocolName) {
     try {
-      return protocolName.startsWith(PREFIX) ? valueOf(protocolName.substring(PREFIX.length())) : UNRECOGNIZED;
+      return protocolName.startsWith(PREFIX)
+          ? valueOf(protocolName.substring(PREFIX.length()))
+          : UNRECOGNIZED;
     } catch (IllegalArgumentException e) {
       return UNRECOGNIZED;
     }

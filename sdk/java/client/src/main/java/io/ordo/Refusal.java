@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import com.google.common.base.Throwables;
 import com.google.protobuf.InvalidProtocolBufferException;
 import io.grpc.Metadata;
@@ -15,9 +14,13 @@ import ordo.rpc.ErrorInfo;
 import ordo.rpc.RetryInfo;
 import ordo.rpc.RpcStatus;
 
-/** Why one try failed. The caller decides whether to retry, and which {@link OrdoException} to throw. */
+/**
+ * Why one try failed. The caller decides whether to retry, and which {@link OrdoException} to
+ * throw.
+ */
 final class Refusal extends Exception {
-  private static final Metadata.Key<byte[]> DETAILS = Metadata.Key.of("grpc-status-details-bin", Metadata.BINARY_BYTE_MARSHALLER);
+  private static final Metadata.Key<byte[]> DETAILS =
+      Metadata.Key.of("grpc-status-details-bin", Metadata.BINARY_BYTE_MARSHALLER);
 
   /** Null for a refusal of one item. */
   final Status.Code code;
@@ -47,31 +50,50 @@ final class Refusal extends Exception {
     this.text = text;
   }
 
-  static Refusal ofItem(int reason, String text) { return ofItem(Reason.of(reason), text); }
+  static Refusal ofItem(int reason, String text) {
+    return ofItem(Reason.of(reason), text);
+  }
 
-  static Refusal ofItem(Reason reason, String text) { return new Refusal(reason, null, text); }
+  static Refusal ofItem(Reason reason, String text) {
+    return new Refusal(reason, null, text);
+  }
 
-  static Refusal local(Status.Code code, String text) { return new Refusal(Reason.UNSPECIFIED, code, text); }
+  static Refusal local(Status.Code code, String text) {
+    return new Refusal(Reason.UNSPECIFIED, code, text);
+  }
 
   static Refusal ofStatus(String address, Status status, Metadata trailers) {
-    Refusal refusal = local(status.getCode(), Objects.requireNonNullElse(status.getDescription(), "the call failed"));
+    Refusal refusal =
+        local(
+            status.getCode(),
+            Objects.requireNonNullElse(status.getDescription(), "the call failed"));
     refusal.readDetails(trailers.get(DETAILS));
     if (refusal.reason != Reason.UNSPECIFIED) {
       return refusal;
     }
-    List<Throwable> causes = status.getCause() == null ? List.of() : Throwables.getCausalChain(status.getCause());
+    List<Throwable> causes =
+        status.getCause() == null ? List.of() : Throwables.getCausalChain(status.getCause());
     for (Throwable cause : causes) {
-      if (cause instanceof SSLException && !(cause instanceof SslHandshakeTimeoutException) && !(cause instanceof SslClosedEngineException)) {
-        return ofHandshake("TLS with " + address + " failed: " + cause.getMessage() + "; check the CA, the certificate, and that the node uses TLS");
+      if (cause instanceof SSLException
+          && !(cause instanceof SslHandshakeTimeoutException)
+          && !(cause instanceof SslClosedEngineException)) {
+        return ofHandshake(
+            "TLS with "
+                + address
+                + " failed: "
+                + cause.getMessage()
+                + "; check the CA, the certificate, and that the node uses TLS");
       }
     }
     if (refusal.text.contains("INADEQUATE_SECURITY")) {
-      return ofHandshake(address + " requires TLS; set the CA of the nodes' certificates to turn it on");
+      return ofHandshake(
+          address + " requires TLS; set the CA of the nodes' certificates to turn it on");
     }
     if (!causes.isEmpty()) {
       refusal.text += ": " + causes.get(causes.size() - 1).getMessage();
     } else if (status.getCode() == Status.Code.UNIMPLEMENTED) {
-      refusal.text += "; check that this is not a node's peer address, and that the node does not run an older version";
+      refusal.text +=
+          "; check that this is not a node's peer address, and that the node does not run an older version";
     }
     refusal.text = address + ": " + refusal.text;
     return refusal;
@@ -113,27 +135,60 @@ final class Refusal extends Exception {
   }
 
   boolean isTransient() {
-    return hasNewCredentials || switch (reason) {
-      case WINDOW_FULL, BACKLOG_FULL, PAUSED, QUARANTINED, EARLIER_REFUSED, NODE_FULL, BACKUP, RATE_LIMITED, NOT_LEADER, SUPERSEDED, OLD_INCARNATION, OUTCOME_UNKNOWN, NOT_INITIALIZED, IDENTITY_PROVIDER_UNAVAILABLE -> true;
-      case UNSPECIFIED -> code != null && switch (code) {
-        case UNAVAILABLE, DEADLINE_EXCEEDED, CANCELLED, UNKNOWN, INTERNAL, ABORTED, RESOURCE_EXHAUSTED -> true;
-        default -> false;
-      };
-      default -> code == Status.Code.UNAVAILABLE;
-    };
+    return hasNewCredentials
+        || switch (reason) {
+          case WINDOW_FULL,
+              BACKLOG_FULL,
+              PAUSED,
+              QUARANTINED,
+              EARLIER_REFUSED,
+              NODE_FULL,
+              BACKUP,
+              RATE_LIMITED,
+              NOT_LEADER,
+              SUPERSEDED,
+              OLD_INCARNATION,
+              OUTCOME_UNKNOWN,
+              NOT_INITIALIZED,
+              IDENTITY_PROVIDER_UNAVAILABLE ->
+              true;
+          case UNSPECIFIED ->
+              code != null
+                  && switch (code) {
+                    case UNAVAILABLE,
+                        DEADLINE_EXCEEDED,
+                        CANCELLED,
+                        UNKNOWN,
+                        INTERNAL,
+                        ABORTED,
+                        RESOURCE_EXHAUSTED ->
+                        true;
+                    default -> false;
+                  };
+          default -> code == Status.Code.UNAVAILABLE;
+        };
   }
 
   /** Returns true if no node will accept the stream that this refusal ended. */
   boolean isFinal() {
-    return !hasNewCredentials && code != null && switch (code) {
-      case INVALID_ARGUMENT, OUT_OF_RANGE, PERMISSION_DENIED, UNAUTHENTICATED, UNIMPLEMENTED -> true;
-      default -> false;
-    };
+    return !hasNewCredentials
+        && code != null
+        && switch (code) {
+          case INVALID_ARGUMENT, OUT_OF_RANGE, PERMISSION_DENIED, UNAUTHENTICATED, UNIMPLEMENTED ->
+              true;
+          default -> false;
+        };
   }
 
   boolean isCertainlyUnexecuted() {
     return switch (reason) {
-      case NOT_LEADER, SUPERSEDED, NOT_INITIALIZED, OLD_INCARNATION, RATE_LIMITED, IDENTITY_PROVIDER_UNAVAILABLE -> true;
+      case NOT_LEADER,
+          SUPERSEDED,
+          NOT_INITIALIZED,
+          OLD_INCARNATION,
+          RATE_LIMITED,
+          IDENTITY_PROVIDER_UNAVAILABLE ->
+          true;
       default -> unsent || isAboutCredentials();
     };
   }

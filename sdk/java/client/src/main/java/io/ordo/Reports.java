@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import io.grpc.Status;
 import java.util.ArrayDeque;
 import java.util.ArrayList;
@@ -24,40 +23,72 @@ final class Reports {
   private final List<WorkReport> postponed = new ArrayList<>();
   private final Log refusals = new Log();
 
-  /** Builds the report. An outcome that fits into no frame would end every stream, so it becomes a retry. */
+  /**
+   * Builds the report. An outcome that fits into no frame would end every stream, so it becomes a
+   * retry.
+   */
   static WorkReport of(WorkAssignment assignment, Outcome outcome) {
-    WorkReport.Builder report = outcome.wire.toBuilder().setInterfaceId(assignment.getInterfaceId()).setSequence(assignment.getSequence()).setStage(assignment.getStage()).setTurn(assignment.getTurn());
+    WorkReport.Builder report =
+        outcome.wire.toBuilder()
+            .setInterfaceId(assignment.getInterfaceId())
+            .setSequence(assignment.getSequence())
+            .setStage(assignment.getStage())
+            .setTurn(assignment.getTurn());
     if (report.hasUnavailable()) {
-      report.setUnavailable(report.getUnavailable().toBuilder().setStageGeneration(assignment.getStageGeneration()));
+      report.setUnavailable(
+          report.getUnavailable().toBuilder().setStageGeneration(assignment.getStageGeneration()));
     }
     WorkReport built = report.build();
     if (built.getSerializedSize() > Wire.BODY_BYTES_MAX) {
-      return asRetry(built, "it has " + built.getSerializedSize() + " bytes, and a frame allows " + Wire.BODY_BYTES_MAX);
+      return asRetry(
+          built,
+          "it has "
+              + built.getSerializedSize()
+              + " bytes, and a frame allows "
+              + Wire.BODY_BYTES_MAX);
     }
     if (parts(built) > Wire.FRAME_PARTS_MAX) {
-      return asRetry(built, "it has " + parts(built) + " headers and destinations, and a frame allows " + Wire.FRAME_PARTS_MAX);
+      return asRetry(
+          built,
+          "it has "
+              + parts(built)
+              + " headers and destinations, and a frame allows "
+              + Wire.FRAME_PARTS_MAX);
     }
     return built;
   }
 
   private static WorkReport asRetry(WorkReport report, String why) {
     String reason = (report.hasDefer() ? "deferral" : "completion") + " refused: " + why;
-    return report.toBuilder().setRetry(WorkRetry.newBuilder().setReason(Wire.reason(reason))).build();
+    return report.toBuilder()
+        .setRetry(WorkRetry.newBuilder().setReason(Wire.reason(reason)))
+        .build();
   }
 
-  private static int parts(WorkReport report) { return report.getComplete().getHeadersCount() + report.getComplete().getDestinationsCount(); }
+  private static int parts(WorkReport report) {
+    return report.getComplete().getHeadersCount() + report.getComplete().getDestinationsCount();
+  }
 
-  int size() { return outbox.size() + unanswered.size() + postponed.size(); }
+  int size() {
+    return outbox.size() + unanswered.size() + postponed.size();
+  }
 
-  void add(WorkReport report) { outbox.add(report); }
+  void add(WorkReport report) {
+    outbox.add(report);
+  }
 
-  boolean hasUnsent() { return !outbox.isEmpty(); }
+  boolean hasUnsent() {
+    return !outbox.isEmpty();
+  }
 
-  boolean hasPostponed() { return !postponed.isEmpty(); }
+  boolean hasPostponed() {
+    return !postponed.isEmpty();
+  }
 
   void fill(WorkRequest.Builder frame) {
     FrameBudget budget = new FrameBudget();
-    while (!outbox.isEmpty() && budget.take(outbox.getFirst().getSerializedSize(), parts(outbox.getFirst()))) {
+    while (!outbox.isEmpty()
+        && budget.take(outbox.getFirst().getSerializedSize(), parts(outbox.getFirst()))) {
       frame.addReports(outbox.getFirst());
       unanswered.add(outbox.removeFirst());
     }
@@ -67,7 +98,8 @@ final class Reports {
   void onResult(WorkResult result) throws Refusal {
     WorkReport report = unanswered.poll();
     if (report == null) {
-      throw Refusal.local(Status.Code.INTERNAL, "the node sent more results than there were reports");
+      throw Refusal.local(
+          Status.Code.INTERNAL, "the node sent more results than there were reports");
     }
     if (result.getReasonValue() == 0) {
       return;
@@ -77,11 +109,20 @@ final class Reports {
       case STALE, UNKNOWN_MESSAGE, UNKNOWN_INTERFACE, QUARANTINED -> {
         // The message was settled otherwise, is gone, or will be assigned again.
       }
-      case NOT_LEADER, SUPERSEDED, OUTCOME_UNKNOWN, NODE_FULL, RATE_LIMITED -> postponed.add(report);
+      case NOT_LEADER, SUPERSEDED, OUTCOME_UNKNOWN, NODE_FULL, RATE_LIMITED ->
+          postponed.add(report);
       default -> {
-        refusals.warn("the report for sequence " + report.getSequence() + " in stage " + report.getStage() + " was refused: " + refusal.getMessage());
-        // The message would otherwise stay here until its lease expires. A denial must not cost it an attempt.
-        if (refusal.reason != Reason.PERMISSION_DENIED && (report.hasComplete() || report.hasDefer())) {
+        refusals.warn(
+            "the report for sequence "
+                + report.getSequence()
+                + " in stage "
+                + report.getStage()
+                + " was refused: "
+                + refusal.getMessage());
+        // The message would otherwise stay here until its lease expires. A denial must not cost it
+        // an attempt.
+        if (refusal.reason != Reason.PERMISSION_DENIED
+            && (report.hasComplete() || report.hasDefer())) {
           outbox.add(asRetry(report, refusal.getMessage()));
         }
       }
@@ -104,7 +145,12 @@ final class Reports {
   /** Names the assignments of all reports in the hello of a new stream. */
   void addHolds(WorkHello.Builder hello) {
     for (WorkReport report : outbox) {
-      hello.addHolds(WorkExtend.newBuilder().setInterfaceId(report.getInterfaceId()).setSequence(report.getSequence()).setStage(report.getStage()).setTurn(report.getTurn()));
+      hello.addHolds(
+          WorkExtend.newBuilder()
+              .setInterfaceId(report.getInterfaceId())
+              .setSequence(report.getSequence())
+              .setStage(report.getStage())
+              .setTurn(report.getTurn()));
     }
   }
 }

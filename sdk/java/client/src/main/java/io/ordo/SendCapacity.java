@@ -1,13 +1,15 @@
 package io.ordo;
 
-
 import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Deque;
 import java.util.List;
 import java.util.concurrent.locks.ReentrantLock;
 
-/** The handover between a producer's callers and its loop. It bounds the messages without a result, and knows when they all have one. */
+/**
+ * The handover between a producer's callers and its loop. It bounds the messages without a result,
+ * and knows when they all have one.
+ */
 final class SendCapacity {
   /** The messages queued between two flushes. */
   static final class Period {
@@ -24,7 +26,9 @@ final class SendCapacity {
   private long bytes;
   private boolean closed;
 
-  SendCapacity(int bytesMax) { this.bytesMax = bytesMax; }
+  SendCapacity(int bytesMax) {
+    this.bytesMax = bytesMax;
+  }
 
   /** Waits for capacity. A message above the limit is admitted alone. */
   void add(SendQueues.Entry entry) throws InterruptedException {
@@ -56,7 +60,9 @@ final class SendCapacity {
     return taken;
   }
 
-  /** Frees the space of messages that have a result. This precedes their callbacks, which may send. */
+  /**
+   * Frees the space of messages that have a result. This precedes their callbacks, which may send.
+   */
   synchronized void free(List<SendQueues.Entry> entries) {
     entries.forEach(entry -> bytes -= entry.cost);
     notifyAll();

@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import io.grpc.Status;
 import java.security.SecureRandom;
 import java.util.ArrayDeque;
@@ -23,13 +22,19 @@ import ordo.v1.Ingest.IngestResult;
 /**
  * The order of a producer's messages, without any I/O.
  *
- * <p>Each interface has a queue, whose messages are in this order: refused, in flight, waiting. A transient refusal closes the queue, because the node refuses everything behind it until a batch names the latest refusal. The queue reopens once all its messages in flight have a result and the pause is over.
+ * <p>Each interface has a queue, whose messages are in this order: refused, in flight, waiting. A
+ * transient refusal closes the queue, because the node refuses everything behind it until a batch
+ * names the latest refusal. The queue reopens once all its messages in flight have a result and the
+ * pause is over.
  */
 final class SendQueues {
   /** Counted for each message in addition to its encoded size. */
   private static final int ENTRY_BYTES = 256;
 
-  /** Messages in flight after a refusal. Each accepted one allows another, so a full window is not flooded. */
+  /**
+   * Messages in flight after a refusal. Each accepted one allows another, so a full window is not
+   * flooded.
+   */
   private static final int IN_FLIGHT_AFTER_REFUSAL = 16;
 
   /** A message until its future is complete. */
@@ -42,7 +47,9 @@ final class SendQueues {
     private final IngestMessage message;
     private SendQueue queue;
 
-    /** A stream ended while it was in flight, so it may be accepted whatever another stream says. */
+    /**
+     * A stream ended while it was in flight, so it may be accepted whatever another stream says.
+     */
     private boolean inDoubt;
 
     private Accepted accepted;
@@ -87,7 +94,9 @@ final class SendQueues {
       this.limit = limit;
     }
 
-    boolean maySend() { return !closed && !waiting.isEmpty() && inFlight < Math.min(Math.max(limit, 1), allowance); }
+    boolean maySend() {
+      return !closed && !waiting.isEmpty() && inFlight < Math.min(Math.max(limit, 1), allowance);
+    }
   }
 
   private final String producer;
@@ -96,7 +105,8 @@ final class SendQueues {
   private final int knownLimit;
   private final Map<String, SendQueue> queues = new HashMap<>();
   private final Deque<SendQueue> ready = new ArrayDeque<>();
-  private final Queue<SendQueue> pausing = new PriorityQueue<>((a, b) -> Long.signum(a.closedUntil - b.closedUntil));
+  private final Queue<SendQueue> pausing =
+      new PriorityQueue<>((a, b) -> Long.signum(a.closedUntil - b.closedUntil));
   private final Queue<SendQueue> unasked = new ArrayDeque<>();
 
   /** Results come in this order. */
@@ -106,23 +116,35 @@ final class SendQueues {
   private List<Entry> finished = new ArrayList<>();
   private int unanswered;
 
-  /** With 0 for {@code dedupMessages}, each interface's value has to be {@linkplain #learned learned}. */
+  /**
+   * With 0 for {@code dedupMessages}, each interface's value has to be {@linkplain #learned
+   * learned}.
+   */
   SendQueues(String producer, Producer.OnRefusal onRefusal, int dedupMessages) {
     this.producer = producer;
     this.onRefusal = onRefusal;
     knownLimit = dedupMessages == 0 ? 0 : limit(dedupMessages);
   }
 
-  private static int limit(int dedupMessages) { return Math.min(Math.max(dedupMessages / 2, 1), 10_000); }
+  private static int limit(int dedupMessages) {
+    return Math.min(Math.max(dedupMessages / 2, 1), 10_000);
+  }
 
-  int unanswered() { return unanswered; }
+  int unanswered() {
+    return unanswered;
+  }
 
-  boolean hasInFlight() { return !inFlight.isEmpty(); }
+  boolean hasInFlight() {
+    return !inFlight.isEmpty();
+  }
 
-  boolean hasReady() { return !ready.isEmpty(); }
+  boolean hasReady() {
+    return !ready.isEmpty();
+  }
 
   void add(Entry entry) {
-    SendQueue queue = queues.computeIfAbsent(entry.interfaceName, name -> new SendQueue(name, knownLimit));
+    SendQueue queue =
+        queues.computeIfAbsent(entry.interfaceName, name -> new SendQueue(name, knownLimit));
     entry.queue = queue;
     queue.waiting.add(entry);
     unanswered++;
@@ -167,7 +189,13 @@ final class SendQueues {
     while (!full && !ready.isEmpty()) {
       SendQueue queue = ready.remove();
       queue.listed = false;
-      IngestBatch.Builder batch = IngestBatch.newBuilder().setInterface(queue.name).setProducer(producer).setAfterRefusal(queue.latestRefusal).setSession(session).setHeardSequence(queue.heard);
+      IngestBatch.Builder batch =
+          IngestBatch.newBuilder()
+              .setInterface(queue.name)
+              .setProducer(producer)
+              .setAfterRefusal(queue.latestRefusal)
+              .setSession(session)
+              .setHeardSequence(queue.heard);
       while (queue.maySend()) {
         Entry entry = queue.waiting.getFirst();
         full = !budget.take(entry.cost, entry.message.getHeadersCount());
@@ -196,7 +224,8 @@ final class SendQueues {
   void onResult(IngestResult result, long now) throws Refusal {
     Entry entry = inFlight.poll();
     if (entry == null) {
-      throw Refusal.local(Status.Code.INTERNAL, "the node sent more results than there were messages");
+      throw Refusal.local(
+          Status.Code.INTERNAL, "the node sent more results than there were messages");
     }
     SendQueue queue = entry.queue;
     queue.inFlight--;
@@ -209,7 +238,12 @@ final class SendQueues {
     } else if (result.hasRefused()) {
       onRefused(entry, result.getRefused(), now);
     } else {
-      finish(entry, new OutcomeUnknownException(Refusal.local(Status.Code.INTERNAL, "the node sent a result that is neither accepted nor refused")));
+      finish(
+          entry,
+          new OutcomeUnknownException(
+              Refusal.local(
+                  Status.Code.INTERNAL,
+                  "the node sent a result that is neither accepted nor refused")));
     }
     pauseWhenDrained(queue);
     list(queue);
@@ -222,7 +256,11 @@ final class SendQueues {
     refusal.conflictingSequence = refused.getConflictingSequence();
     if (refused.getRefusal() == 0) {
       // A denial comes before deduplication, so it says nothing about an earlier try.
-      finish(entry, entry.inDoubt && refusal.isAboutCredentials() ? new OutcomeUnknownException(refusal) : new RefusedException(refusal));
+      finish(
+          entry,
+          entry.inDoubt && refusal.isAboutCredentials()
+              ? new OutcomeUnknownException(refusal)
+              : new RefusedException(refusal));
       return;
     }
     SendQueue queue = entry.queue;
@@ -235,15 +273,23 @@ final class SendQueues {
     if (refusal.reason == Reason.EARLIER_REFUSED) {
       queue.refused.add(entry);
     } else if (onRefusal == Producer.OnRefusal.GIVE_UP) {
-      finish(entry, entry.inDoubt ? new OutcomeUnknownException(refusal) : new RefusedException(refusal));
+      finish(
+          entry,
+          entry.inDoubt ? new OutcomeUnknownException(refusal) : new RefusedException(refusal));
     } else {
-      long pause = refusal.retryAfterMillis > 0 ? refusal.retryAfterMillis : Math.min(10L << queue.pauses, 1000);
+      long pause =
+          refusal.retryAfterMillis > 0
+              ? refusal.retryAfterMillis
+              : Math.min(10L << queue.pauses, 1000);
       queue.pauses = Math.min(queue.pauses + 1, 7);
       queue.closedUntil = now + TimeUnit.MILLISECONDS.toNanos(pause);
       queue.refused.add(entry);
       // A full window comes and goes, but the other reasons may need a person.
       if (refusal.reason != Reason.WINDOW_FULL) {
-        refusals.warn(queue.name + " refuses messages temporarily, and they will be sent again: " + refusal.getMessage());
+        refusals.warn(
+            queue.name
+                + " refuses messages temporarily, and they will be sent again: "
+                + refusal.getMessage());
       }
     }
   }
@@ -263,7 +309,10 @@ final class SendQueues {
     }
   }
 
-  /** Fails every message. There must be no stream. Returns true if any of them may have been accepted. */
+  /**
+   * Fails every message. There must be no stream. Returns true if any of them may have been
+   * accepted.
+   */
   boolean failAll(Refusal refusal) {
     streamEnded();
     ready.clear();
@@ -321,7 +370,11 @@ final class SendQueues {
       // One message at a time is always safe, so only a second one is worth a call.
       queue.asking = true;
       unasked.add(queue);
-    } else if (messages == 0 && queue.heard == 0 && queue.latestRefusal == 0 && !queue.closed && !queue.asking) {
+    } else if (messages == 0
+        && queue.heard == 0
+        && queue.latestRefusal == 0
+        && !queue.closed
+        && !queue.asking) {
       // Names of interfaces that do not exist must not accumulate.
       queues.remove(queue.name);
     }

@@ -14,7 +14,8 @@ final class Settings {
 
   static int range(String setting, int value, int min, int max) {
     if (value < min || value > max) {
-      throw new IllegalArgumentException(setting + " is " + value + "; allowed: " + min + " to " + max);
+      throw new IllegalArgumentException(
+          setting + " is " + value + "; allowed: " + min + " to " + max);
     }
     return value;
   }
@@ -22,7 +23,14 @@ final class Settings {
   static String name(String setting, String value, int bytesMin) {
     int bytes = requireNonNull(value, setting).getBytes(UTF_8).length;
     if (bytes < bytesMin || bytes > Wire.NAME_BYTES_MAX) {
-      throw new IllegalArgumentException(setting + " has " + bytes + " bytes; allowed: " + bytesMin + " to " + Wire.NAME_BYTES_MAX);
+      throw new IllegalArgumentException(
+          setting
+              + " has "
+              + bytes
+              + " bytes; allowed: "
+              + bytesMin
+              + " to "
+              + Wire.NAME_BYTES_MAX);
     }
     return value;
   }

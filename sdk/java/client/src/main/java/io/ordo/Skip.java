@@ -1,7 +1,5 @@
 package io.ordo;
 
-
-
 /**
  * A skip marker, which is delivered in place of a message.
  *

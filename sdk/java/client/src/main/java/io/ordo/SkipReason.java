@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import ordo.v1.DeliveryOuterClass;
 
 /** Why a skip marker took the place of a message. */
@@ -19,7 +18,10 @@ public enum SkipReason {
   DEADLINE,
   /** A person cancelled it. */
   CANCELLED,
-  /** An earlier message of its key failed: it comes again under another sequence once a person has decided. */
+  /**
+   * An earlier message of its key failed: it comes again under another sequence once a person has
+   * decided.
+   */
   HELD_KEY,
   /** The destination's receiver refused it. */
   REFUSED,
@@ -28,8 +30,13 @@ public enum SkipReason {
 
   private static final String PREFIX = "SKIP_REASON_";
 
-  /** Returns the name in the protocol and in the documentation, which starts with {@code SKIP_REASON_}. */
-  public String protocolName() { return PREFIX + name(); }
+  /**
+   * Returns the name in the protocol and in the documentation, which starts with {@code
+   * SKIP_REASON_}.
+   */
+  public String protocolName() {
+    return PREFIX + name();
+  }
 
   static SkipReason of(int number) {
     DeliveryOuterClass.SkipReason known = DeliveryOuterClass.SkipReason.forNumber(number);
@@ -38,7 +45,9 @@ public enum SkipReason {
 
   static SkipReason of(String protocolName) {
     try {
-      return protocolName.startsWith(PREFIX) ? valueOf(protocolName.substring(PREFIX.length())) : UNRECOGNIZED;
+      return protocolName.startsWith(PREFIX)
+          ? valueOf(protocolName.substring(PREFIX.length()))
+          : UNRECOGNIZED;
     } catch (IllegalArgumentException e) {
       return UNRECOGNIZED;
     }

@@ -1,7 +1,5 @@
 package io.ordo;
 
-
-
 /** Works on one stage. It may block, and is called from several threads at once. */
 @FunctionalInterface
 public interface StageHandler {

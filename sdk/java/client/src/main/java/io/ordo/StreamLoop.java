@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import com.google.common.util.concurrent.Uninterruptibles;
 import io.grpc.MethodDescriptor;
 import io.grpc.Status;
@@ -16,12 +15,16 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
 
 /**
- * The thread of a producer, worker or consumer. It keeps a stream to the leader, and never waits for the network or for a handler, so timers run also while it reconnects. Other threads reach its state through {@link #post}.
+ * The thread of a producer, worker or consumer. It keeps a stream to the leader, and never waits
+ * for the network or for a handler, so timers run also while it reconnects. Other threads reach its
+ * state through {@link #post}.
  */
 abstract class StreamLoop<Q, A> {
   private static final long OPEN_MAX = TimeUnit.SECONDS.toNanos(2);
 
-  /** Longest sleep. Timers stand still while the machine is suspended, but grant deadlines do not. */
+  /**
+   * Longest sleep. Timers stand still while the machine is suspended, but grant deadlines do not.
+   */
   private static final long TICK = TimeUnit.MILLISECONDS.toNanos(100);
 
   private static final long SILENCE_LONGEST = TimeUnit.SECONDS.toNanos(64);
@@ -67,7 +70,12 @@ abstract class StreamLoop<Q, A> {
    * @param silenceMax the silence after which a node is given up at first
    * @param linger the pause after a frame, during which items gather for the next one
    */
-  StreamLoop(Cluster cluster, MethodDescriptor<Q, A> method, String name, Duration silenceMax, Duration linger) {
+  StreamLoop(
+      Cluster cluster,
+      MethodDescriptor<Q, A> method,
+      String name,
+      Duration silenceMax,
+      Duration linger) {
     this.cluster = cluster;
     this.method = method;
     this.silenceShortest = silenceMax.toNanos();
@@ -101,8 +109,12 @@ abstract class StreamLoop<Q, A> {
   /** Releases everything, as the thread's last action. */
   abstract void cleanUp(Refusal why);
 
-  /** Returns true to treat a search for the leader that has taken this long as a permanent refusal. */
-  boolean givesUpAfter(long failingNanos) { return false; }
+  /**
+   * Returns true to treat a search for the leader that has taken this long as a permanent refusal.
+   */
+  boolean givesUpAfter(long failingNanos) {
+    return false;
+  }
 
   final void start(boolean daemon) {
     if (!wantsStream()) {
@@ -112,7 +124,9 @@ abstract class StreamLoop<Q, A> {
     thread.start();
   }
 
-  final Health health() { return health; }
+  final Health health() {
+    return health;
+  }
 
   /** Runs a task on the loop's thread. Any thread may call this. */
   final void post(Runnable task) {
@@ -126,7 +140,9 @@ abstract class StreamLoop<Q, A> {
     }
   }
 
-  final void after(long nanos, Runnable task) { timers.add(new Timer(System.nanoTime() + nanos, task)); }
+  final void after(long nanos, Runnable task) {
+    timers.add(new Timer(System.nanoTime() + nanos, task));
+  }
 
   /** Asks for another turn at the given time or earlier. It holds for one turn. */
   final void wakeAt(long at) {
@@ -135,9 +151,13 @@ abstract class StreamLoop<Q, A> {
     }
   }
 
-  final boolean isOpen() { return open; }
+  final boolean isOpen() {
+    return open;
+  }
 
-  final boolean isLoopThread() { return Thread.currentThread() == thread; }
+  final boolean isLoopThread() {
+    return Thread.currentThread() == thread;
+  }
 
   /** Ends the loop, with a failure or null. */
   final void stop(OrdoException failure) {
@@ -156,7 +176,9 @@ abstract class StreamLoop<Q, A> {
   }
 
   /** Waits for the loop's end, whether or not it failed. */
-  final void joinQuietly() { Uninterruptibles.joinUninterruptibly(thread); }
+  final void joinQuietly() {
+    Uninterruptibles.joinUninterruptibly(thread);
+  }
 
   private void run() {
     try {
@@ -173,7 +195,10 @@ abstract class StreamLoop<Q, A> {
       }
     } catch (RuntimeException | Error e) {
       Log.LOGGER.log(Level.ERROR, thread.getName() + " failed", e);
-      stop(new OutcomeUnknownException(Refusal.local(Status.Code.INTERNAL, "the client failed with " + e.getClass().getName())));
+      stop(
+          new OutcomeUnknownException(
+              Refusal.local(
+                  Status.Code.INTERNAL, "the client failed with " + e.getClass().getName())));
     } finally {
       finish();
     }
@@ -188,18 +213,25 @@ abstract class StreamLoop<Q, A> {
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
     } finally {
-      cleanUp(failure != null ? failure.refusal : Refusal.local(Status.Code.CANCELLED, "it was closed"));
-      health = new Health(failure == null ? Health.State.CLOSED : Health.State.FAILED, Optional.ofNullable(failure));
+      cleanUp(
+          failure != null
+              ? failure.refusal
+              : Refusal.local(Status.Code.CANCELLED, "it was closed"));
+      health =
+          new Health(
+              failure == null ? Health.State.CLOSED : Health.State.FAILED,
+              Optional.ofNullable(failure));
       // A dependent action may close the client, which waits for this thread.
       Pool last = new Pool(thread.getName() + "-ended", 1);
       last.shutdown();
-      last.execute(() -> {
-        if (failure == null) {
-          ended.complete(null);
-        } else {
-          ended.completeExceptionally(failure);
-        }
-      });
+      last.execute(
+          () -> {
+            if (failure == null) {
+              ended.complete(null);
+            } else {
+              ended.completeExceptionally(failure);
+            }
+          });
     }
   }
 
@@ -223,7 +255,11 @@ abstract class StreamLoop<Q, A> {
     }
     int sent = 0;
     Q frame;
-    while (open && !stopped && sent < FRAMES_PER_TURN && stream.isReady() && (frame = nextFrame(System.nanoTime())) != null) {
+    while (open
+        && !stopped
+        && sent < FRAMES_PER_TURN
+        && stream.isReady()
+        && (frame = nextFrame(System.nanoTime())) != null) {
       stream.send(frame);
       sent++;
     }
@@ -275,7 +311,8 @@ abstract class StreamLoop<Q, A> {
   }
 
   private void receive() throws Refusal {
-    // Read first: whatever arrives during a pause of this process is then taken before the silence is judged.
+    // Read first: whatever arrives during a pause of this process is then taken before the silence
+    // is judged.
     long now = System.nanoTime();
     for (int n = 0; n < FRAMES_PER_TURN; n++) {
       A frame = stream.poll();
@@ -306,9 +343,14 @@ abstract class StreamLoop<Q, A> {
     }
     if (open) {
       // A large message on a slow link would otherwise start again forever.
-      silenceMax = now - openedAt - limit < WORKED_MIN ? Math.min(2 * limit, SILENCE_LONGEST) : silenceShortest;
+      silenceMax =
+          now - openedAt - limit < WORKED_MIN
+              ? Math.min(2 * limit, SILENCE_LONGEST)
+              : silenceShortest;
     }
-    throw Refusal.local(Status.Code.DEADLINE_EXCEEDED, stream.address() + " did not respond for " + TimeUnit.NANOSECONDS.toMillis(limit) + " ms");
+    throw Refusal.local(
+        Status.Code.DEADLINE_EXCEEDED,
+        stream.address() + " did not respond for " + TimeUnit.NANOSECONDS.toMillis(limit) + " ms");
   }
 
   private void failed(String address, Refusal refusal) {
@@ -322,14 +364,22 @@ abstract class StreamLoop<Q, A> {
     }
     finder.failed(address, refusal);
     Refusal cause = finder.cause(refusal);
-    // Certificates that never worked are a mistake in the settings. Those that stop working may be replaced.
-    boolean forGood = refusal.isFinal() || (!everOpen && finder.isRefusedEverywhere()) || givesUpAfter(finder.failingNanos());
-    health = new Health(forGood ? Health.State.FAILED : Health.State.CONNECTING, Optional.of(cause.unexecuted()));
+    // Certificates that never worked are a mistake in the settings. Those that stop working may be
+    // replaced.
+    boolean forGood =
+        refusal.isFinal()
+            || (!everOpen && finder.isRefusedEverywhere())
+            || givesUpAfter(finder.failingNanos());
+    health =
+        new Health(
+            forGood ? Health.State.FAILED : Health.State.CONNECTING,
+            Optional.of(cause.unexecuted()));
     if (forGood) {
       finder.gaveUp();
       refusedForGood(cause);
     } else if (finder.failingNanos() > OPEN_MAX) {
-      unreachable.warn(thread.getName() + " has found no leader and keeps trying: " + cause.getMessage());
+      unreachable.warn(
+          thread.getName() + " has found no leader and keeps trying: " + cause.getMessage());
     }
   }
 }

@@ -15,16 +15,24 @@ public final class SubscribeTo {
   java.util.function.Consumer<Grant> onGranted;
   java.util.function.Consumer<OrdoException> onFailure;
 
-  private SubscribeTo(String interfaceName) { this.interfaceName = interfaceName; }
+  private SubscribeTo(String interfaceName) {
+    this.interfaceName = interfaceName;
+  }
 
   /** Selects the destination {@code default} of this interface. */
-  public static SubscribeTo of(String interfaceName) { return new SubscribeTo(Settings.name("interfaceName", interfaceName, 1)); }
+  public static SubscribeTo of(String interfaceName) {
+    return new SubscribeTo(Settings.name("interfaceName", interfaceName, 1));
+  }
 
   /** Returns the interface's name. */
-  public String interfaceName() { return interfaceName; }
+  public String interfaceName() {
+    return interfaceName;
+  }
 
   /** Returns the destination's name. */
-  public String destination() { return destination; }
+  public String destination() {
+    return destination;
+  }
 
   /** Selects another destination. */
   public SubscribeTo destination(String name) {
@@ -33,14 +41,20 @@ public final class SubscribeTo {
     return copy;
   }
 
-  /** Limits the unacknowledged deliveries, which the consumer keeps in memory. Default: the destination's {@code max_in_flight}. */
+  /**
+   * Limits the unacknowledged deliveries, which the consumer keeps in memory. Default: the
+   * destination's {@code max_in_flight}.
+   */
   public SubscribeTo credits(int credits) {
     SubscribeTo copy = copy();
     copy.credits = Settings.range("credits", credits, 1, Integer.MAX_VALUE);
     return copy;
   }
 
-  /** Passes {@linkplain Delivery#isSkip skip markers} to the handler. Default: the consumer acknowledges them itself. */
+  /**
+   * Passes {@linkplain Delivery#isSkip skip markers} to the handler. Default: the consumer
+   * acknowledges them itself.
+   */
   public SubscribeTo skipMarkers(boolean pass) {
     SubscribeTo copy = copy();
     copy.skipMarkers = pass;
@@ -56,7 +70,9 @@ public final class SubscribeTo {
   }
 
   /**
-   * Reads the receiver's position before each subscribe, including those after a reconnect. It is not read again when a waiting consumer gets the grant, so the handler must still discard what the stored position {@linkplain Position#includes includes}.
+   * Reads the receiver's position before each subscribe, including those after a reconnect. It is
+   * not read again when a waiting consumer gets the grant, so the handler must still discard what
+   * the stored position {@linkplain Position#includes includes}.
    */
   public SubscribeTo position(PositionSource source) {
     SubscribeTo copy = copy();
@@ -65,21 +81,29 @@ public final class SubscribeTo {
     return copy;
   }
 
-  /** Sets a callback for each new {@link Grant}. It runs on a pool thread, and deliveries do not wait for it. */
+  /**
+   * Sets a callback for each new {@link Grant}. It runs on a pool thread, and deliveries do not
+   * wait for it.
+   */
   public SubscribeTo onGranted(java.util.function.Consumer<Grant> callback) {
     SubscribeTo copy = copy();
     copy.onGranted = requireNonNull(callback, "callback");
     return copy;
   }
 
-  /** Handles a permanent failure of this subscription, on a pool thread. Without this, it is thrown by {@link Consumer#await}. */
+  /**
+   * Handles a permanent failure of this subscription, on a pool thread. Without this, it is thrown
+   * by {@link Consumer#await}.
+   */
   public SubscribeTo onFailure(java.util.function.Consumer<OrdoException> callback) {
     SubscribeTo copy = copy();
     copy.onFailure = requireNonNull(callback, "callback");
     return copy;
   }
 
-  List<String> key() { return List.of(interfaceName, destination); }
+  List<String> key() {
+    return List.of(interfaceName, destination);
+  }
 
   private SubscribeTo copy() {
     SubscribeTo copy = new SubscribeTo(interfaceName);
@@ -94,5 +118,7 @@ public final class SubscribeTo {
   }
 
   @Override
-  public String toString() { return interfaceName + " (destination " + destination + ")"; }
+  public String toString() {
+    return interfaceName + " (destination " + destination + ")";
+  }
 }

@@ -1,15 +1,14 @@
 package io.ordo;
 
-
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
+import ordo.v1.DeliveryOuterClass;
 import ordo.v1.DeliveryOuterClass.DeliverRequest;
 import ordo.v1.DeliveryOuterClass.Deliveries;
 import ordo.v1.DeliveryOuterClass.SubscriptionGranted;
-import ordo.v1.DeliveryOuterClass;
 
 /** A consumer's subscription to one destination of one interface. */
 public final class Subscription implements AutoCloseable {
@@ -36,7 +35,10 @@ public final class Subscription implements AutoCloseable {
   final CompletableFuture<Void> ended = new CompletableFuture<>();
   private final ConsumerLoop loop;
 
-  /** Guards the following fields. It is private, so that a user's lock on this object cannot stall the consumer. */
+  /**
+   * Guards the following fields. It is private, so that a user's lock on this object cannot stall
+   * the consumer.
+   */
   private final Object lock = new Object();
 
   private final SubscriptionState deliveries;
@@ -59,10 +61,14 @@ public final class Subscription implements AutoCloseable {
   }
 
   /** Returns the interface's name. */
-  public String interfaceName() { return to.interfaceName(); }
+  public String interfaceName() {
+    return to.interfaceName();
+  }
 
   /** Returns the destination's name. */
-  public String destination() { return to.destination(); }
+  public String destination() {
+    return to.destination();
+  }
 
   /** Returns the current state. */
   public State state() {
@@ -103,10 +109,18 @@ public final class Subscription implements AutoCloseable {
     }
   }
 
-  /** Returns a future that completes when the grant is returned after {@link #close}, or fails with the {@link #failure}. */
-  public CompletableFuture<Void> whenEnded() { return ended.copy(); }
+  /**
+   * Returns a future that completes when the grant is returned after {@link #close}, or fails with
+   * the {@link #failure}.
+   */
+  public CompletableFuture<Void> whenEnded() {
+    return ended.copy();
+  }
 
-  /** Starts no more deliveries, and does not wait. The grant is returned once the delivery in flight and the {@link Grant#onLost} callbacks have ended. */
+  /**
+   * Starts no more deliveries, and does not wait. The grant is returned once the delivery in flight
+   * and the {@link Grant#onLost} callbacks have ended.
+   */
   @Override
   public void close() {
     synchronized (lock) {
@@ -120,11 +134,16 @@ public final class Subscription implements AutoCloseable {
   }
 
   @Override
-  public String toString() { return "Subscription[" + to + "]"; }
+  public String toString() {
+    return "Subscription[" + to + "]";
+  }
 
   // Called by handlers and batches.
 
-  /** Adds the next deliveries to {@code into}, at least one if it may, and returns their bytes. If it adds any, {@link #release} must follow. */
+  /**
+   * Adds the next deliveries to {@code into}, at least one if it may, and returns their bytes. If
+   * it adds any, {@link #release} must follow.
+   */
   long claim(List<Delivery> into, int count, long bytesMax, AbortSignal signal) {
     synchronized (lock) {
       scheduled = false;
@@ -162,7 +181,8 @@ public final class Subscription implements AutoCloseable {
       } else if (delivery.isSkip()) {
         // The cluster cannot be asked to send a skip marker again.
         paused = true;
-        long pause = TimeUnit.MILLISECONDS.toNanos(Math.max(answer.pauseMillis(), SKIP_PAUSE_MIN_MILLIS));
+        long pause =
+            TimeUnit.MILLISECONDS.toNanos(Math.max(answer.pauseMillis(), SKIP_PAUSE_MIN_MILLIS));
         loop.post(() -> loop.after(pause, this::resume));
       } else {
         deliveries.fail(delivery.epoch, delivery.sequence(), answer);
@@ -183,14 +203,20 @@ public final class Subscription implements AutoCloseable {
 
   // Called by the consumer's loop.
 
-  /** Chooses the position to subscribe with: the later one of the receiver's and the last delivery handled. */
+  /**
+   * Chooses the position to subscribe with: the later one of the receiver's and the last delivery
+   * handled.
+   */
   Position position(Position stored) {
     synchronized (lock) {
       Position handled = deliveries.handled();
       if (stored == null || handled == null) {
         return stored == null ? handled : stored;
       }
-      boolean later = handled.includes(stored) || (handled.interfaceId().equals(stored.interfaceId()) && handled.incarnation() > stored.incarnation());
+      boolean later =
+          handled.includes(stored)
+              || (handled.interfaceId().equals(stored.interfaceId())
+                  && handled.incarnation() > stored.incarnation());
       return later ? handled : stored;
     }
   }
@@ -209,7 +235,11 @@ public final class Subscription implements AutoCloseable {
       if (deliveries.epoch() != null && deliveries.epoch().number() >= granted.getEpoch()) {
         return;
       }
-      Position checkpoint = new Position(Wire.uuid(granted.getInterfaceId()), granted.getIncarnation(), granted.getCheckpoint());
+      Position checkpoint =
+          new Position(
+              Wire.uuid(granted.getInterfaceId()),
+              granted.getIncarnation(),
+              granted.getCheckpoint());
       // After a restore, what is in flight comes again under another position, or is lost.
       if (!deliveries.granted(new SubscriptionState.Epoch(granted.getEpoch(), checkpoint))) {
         abort();
@@ -257,15 +287,22 @@ public final class Subscription implements AutoCloseable {
     }
   }
 
-  /** Applies the lease: ends a grant that is overdue, starts one that is confirmed. Returns the grant's last confirmation, or null. */
+  /**
+   * Applies the lease: ends a grant that is overdue, starts one that is confirmed. Returns the
+   * grant's last confirmation, or null.
+   */
   Lease.Stamp checkLease() {
     synchronized (lock) {
       if (grant != null && grant.isLost()) {
         abort();
       }
       SubscriptionState.Epoch epoch = deliveries.epoch();
-      if (grant == null && epoch != null && !closed && loop.lease.mayBegin(loop.lease.confirmed())) {
-        Grant started = new Grant(loop.lease, loop.dispatcher.aborts, epoch.number(), epoch.checkpoint());
+      if (grant == null
+          && epoch != null
+          && !closed
+          && loop.lease.mayBegin(loop.lease.confirmed())) {
+        Grant started =
+            new Grant(loop.lease, loop.dispatcher.aborts, epoch.number(), epoch.checkpoint());
         grant = started;
         lastGrant = started;
         lock.notifyAll();
@@ -313,7 +350,10 @@ public final class Subscription implements AutoCloseable {
     }
   }
 
-  /** Gives up the grant of a closed subscription. Returns false while the user's code still acts under it; the loop is told when that ends. */
+  /**
+   * Gives up the grant of a closed subscription. Returns false while the user's code still acts
+   * under it; the loop is told when that ends.
+   */
   boolean letGo() {
     synchronized (lock) {
       if (inFlight != null) {
@@ -345,7 +385,12 @@ public final class Subscription implements AutoCloseable {
   }
 
   private boolean mayDeliver() {
-    return inFlight == null && !closed && !paused && grant != null && !deliveries.queue().isEmpty() && grant.mayBegin();
+    return inFlight == null
+        && !closed
+        && !paused
+        && grant != null
+        && !deliveries.queue().isEmpty()
+        && grant.mayBegin();
   }
 
   private void schedule() {

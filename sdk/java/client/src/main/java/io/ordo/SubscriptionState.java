@@ -1,15 +1,15 @@
 package io.ordo;
 
-
 import java.util.ArrayDeque;
 import java.util.Collection;
 import java.util.Deque;
+import ordo.v1.DeliveryOuterClass;
 import ordo.v1.DeliveryOuterClass.DeliverRequest;
 import ordo.v1.DeliveryOuterClass.Deliveries;
-import ordo.v1.DeliveryOuterClass;
 
 /**
- * One subscription's deliveries and answers, without I/O, clocks or locks. A delivery stays in the queue until it is answered, so one that is aborted is simply the next one again.
+ * One subscription's deliveries and answers, without I/O, clocks or locks. A delivery stays in the
+ * queue until it is answered, so one that is aborted is simply the next one again.
  */
 final class SubscriptionState {
   /** An epoch that the cluster granted, and the checkpoint after which its deliveries start. */
@@ -35,20 +35,35 @@ final class SubscriptionState {
 
   private DeliveryOuterClass.Answer unsentAnswer;
 
-  SubscriptionState(boolean passesSkipMarkers) { this.passesSkipMarkers = passesSkipMarkers; }
+  SubscriptionState(boolean passesSkipMarkers) {
+    this.passesSkipMarkers = passesSkipMarkers;
+  }
 
-  Epoch epoch() { return epoch; }
+  Epoch epoch() {
+    return epoch;
+  }
 
-  Collection<DeliveryOuterClass.Delivery> queue() { return queue; }
+  Collection<DeliveryOuterClass.Delivery> queue() {
+    return queue;
+  }
 
-  boolean isHidden(DeliveryOuterClass.Delivery delivery) { return delivery.hasSkip() && !passesSkipMarkers; }
+  boolean isHidden(DeliveryOuterClass.Delivery delivery) {
+    return delivery.hasSkip() && !passesSkipMarkers;
+  }
 
   /** Returns the last delivery handled, or null. */
-  Position handled() { return history == null ? null : history.at(handled); }
+  Position handled() {
+    return history == null ? null : history.at(handled);
+  }
 
-  void forgetHandled() { history = null; }
+  void forgetHandled() {
+    history = null;
+  }
 
-  /** Starts an epoch, and returns true if it continues the interface and incarnation of the previous one. */
+  /**
+   * Starts an epoch, and returns true if it continues the interface and incarnation of the previous
+   * one.
+   */
   boolean granted(Epoch next) {
     boolean continues = history != null && history.sameHistory(next.checkpoint);
     dropEpoch();
@@ -79,7 +94,10 @@ final class SubscriptionState {
     dropHandled();
   }
 
-  /** Records that the receiver has a delivery. One of an earlier epoch is acknowledged when it comes again. */
+  /**
+   * Records that the receiver has a delivery. One of an earlier epoch is acknowledged when it comes
+   * again.
+   */
   void ack(Epoch of, long sequence) {
     // What follows a failed message comes again, and acknowledging it would pass over that message.
     if (history != null && history.sameHistory(of.checkpoint) && !of.equals(voided)) {
@@ -88,11 +106,17 @@ final class SubscriptionState {
     }
   }
 
-  /** Records another answer. Under an epoch that is over it is dropped, and the delivery comes again. */
+  /**
+   * Records another answer. Under an epoch that is over it is dropped, and the delivery comes
+   * again.
+   */
   void fail(Epoch of, long sequence, Answer answer) {
     if (of.equals(epoch) && !of.equals(voided)) {
       if (queue.isEmpty() || queue.getFirst().getSequence() != sequence) {
-        throw new IllegalStateException("sequence " + sequence + " can only be acknowledged, because it is not the first unacknowledged delivery");
+        throw new IllegalStateException(
+            "sequence "
+                + sequence
+                + " can only be acknowledged, because it is not the first unacknowledged delivery");
       }
       queue.clear();
       replaceAnswer(sequence, answer);
@@ -100,9 +124,13 @@ final class SubscriptionState {
     voided = of;
   }
 
-  void replaceAnswer(long sequence, Answer answer) { unsentAnswer = answer.wire.toBuilder().setSequence(sequence).build(); }
+  void replaceAnswer(long sequence, Answer answer) {
+    unsentAnswer = answer.wire.toBuilder().setSequence(sequence).build();
+  }
 
-  boolean hasAnswers() { return epoch != null && (unsentAnswer != null || ackable() > acked); }
+  boolean hasAnswers() {
+    return epoch != null && (unsentAnswer != null || ackable() > acked);
+  }
 
   /** Adds the answers to a frame: the acknowledgment first, then the other one. */
   void takeAnswers(int subscription, DeliverRequest.Builder frame) {
@@ -111,18 +139,26 @@ final class SubscriptionState {
     }
     if (ackable() > acked) {
       acked = ackable();
-      frame.addAnswers(Answer.ack().wire.toBuilder().setSubscription(subscription).setEpoch(epoch.number).setSequence(acked));
+      frame.addAnswers(
+          Answer.ack().wire.toBuilder()
+              .setSubscription(subscription)
+              .setEpoch(epoch.number)
+              .setSequence(acked));
     }
     if (unsentAnswer != null) {
-      frame.addAnswers(unsentAnswer.toBuilder().setSubscription(subscription).setEpoch(epoch.number));
+      frame.addAnswers(
+          unsentAnswer.toBuilder().setSubscription(subscription).setEpoch(epoch.number));
       unsentAnswer = null;
     }
   }
 
-  private long ackable() { return Math.min(handled, received); }
+  private long ackable() {
+    return Math.min(handled, received);
+  }
 
   private void dropHandled() {
-    while (!queue.isEmpty() && (queue.getFirst().getSequence() <= handled || isHidden(queue.getFirst()))) {
+    while (!queue.isEmpty()
+        && (queue.getFirst().getSequence() <= handled || isHidden(queue.getFirst()))) {
       handled = Math.max(handled, queue.removeFirst().getSequence());
     }
   }

@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import java.lang.System.Logger.Level;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
@@ -18,7 +17,10 @@ final class Waiting {
     }
   }
 
-  /** Waits for {@code ended}, and calls {@code close} after that, on an interrupt, or when the JVM shuts down. */
+  /**
+   * Waits for {@code ended}, and calls {@code close} after that, on an interrupt, or when the JVM
+   * shuts down.
+   */
   static void run(CompletableFuture<Void> ended, Runnable close) {
     Thread hook = new Thread(close, "ordo-shutdown");
     Runtime.getRuntime().addShutdownHook(hook);

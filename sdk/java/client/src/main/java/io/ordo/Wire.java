@@ -43,7 +43,11 @@ final class Wire {
   }
 
   static ByteString bytes(UUID id) {
-    return ByteString.copyFrom(ByteBuffer.allocate(16).putLong(id.getMostSignificantBits()).putLong(id.getLeastSignificantBits()).array());
+    return ByteString.copyFrom(
+        ByteBuffer.allocate(16)
+            .putLong(id.getMostSignificantBits())
+            .putLong(id.getLeastSignificantBits())
+            .array());
   }
 
   static Map<String, String> headers(List<Common.Header> headers) {
@@ -56,7 +60,13 @@ final class Wire {
 
   static List<Common.Header> headerList(Map<String, String> headers) {
     List<Common.Header> list = new ArrayList<>(headers.size());
-    headers.forEach((name, value) -> list.add(Common.Header.newBuilder().setName(requireNonNull(name, "header name")).setValue(requireNonNull(value, "header value")).build()));
+    headers.forEach(
+        (name, value) ->
+            list.add(
+                Common.Header.newBuilder()
+                    .setName(requireNonNull(name, "header name"))
+                    .setValue(requireNonNull(value, "header value"))
+                    .build()));
     return list;
   }
 

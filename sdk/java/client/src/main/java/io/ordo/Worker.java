@@ -9,7 +9,8 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 
 /**
- * Processes stages, for all interfaces that have them. It extends leases while handlers run, and follows leader changes.
+ * Processes stages, for all interfaces that have them. It extends leases while handlers run, and
+ * follows leader changes.
  *
  * <pre>{@code
  * ordo.worker()
@@ -23,26 +24,43 @@ import java.util.concurrent.TimeUnit;
 public final class Worker implements AutoCloseable {
   private final WorkerLoop loop;
 
-  private Worker(Builder settings) { loop = new WorkerLoop(settings.client.cluster(), settings); }
+  private Worker(Builder settings) {
+    loop = new WorkerLoop(settings.client.cluster(), settings);
+  }
 
   /** Returns the state of the connection. */
-  public Health health() { return loop.health(); }
+  public Health health() {
+    return loop.health();
+  }
 
-  /** Returns a future that completes when the worker has closed, or fails with the {@link OrdoException} that ended it. */
-  public CompletableFuture<Void> whenEnded() { return loop.ended.copy(); }
+  /**
+   * Returns a future that completes when the worker has closed, or fails with the {@link
+   * OrdoException} that ended it.
+   */
+  public CompletableFuture<Void> whenEnded() {
+    return loop.ended.copy();
+  }
 
   /**
    * Waits until the worker has closed.
    *
    * @throws OrdoException if it failed, for example because its token was revoked
    */
-  public void await() throws InterruptedException { Waiting.get(loop.ended); }
-
-  /** Like {@link #await}, but drains the worker when the JVM shuts down or the thread is interrupted. */
-  public void run() { Waiting.run(loop.ended, this::close); }
+  public void await() throws InterruptedException {
+    Waiting.get(loop.ended);
+  }
 
   /**
-   * Drains the worker: it takes no more work, and finishes and reports what it has. Called by a handler, it does not wait.
+   * Like {@link #await}, but drains the worker when the JVM shuts down or the thread is
+   * interrupted.
+   */
+  public void run() {
+    Waiting.run(loop.ended, this::close);
+  }
+
+  /**
+   * Drains the worker: it takes no more work, and finishes and reports what it has. Called by a
+   * handler, it does not wait.
    *
    * @throws OrdoException if reports were left without a result; their stages will run again
    */
@@ -76,17 +94,21 @@ public final class Worker implements AutoCloseable {
     long drainTimeout = TimeUnit.SECONDS.toNanos(30);
     boolean sendExceptionText;
 
-    Builder(OrdoClient client) { this.client = client; }
+    Builder(OrdoClient client) {
+      this.client = client;
+    }
 
     /** Adds a stage with a handler that may block. */
     public Builder stage(String name, StageHandler handler) {
       requireNonNull(handler, "handler");
-      return stageAsync(name, assignment -> CompletableFuture.completedFuture(handler.handle(assignment)));
+      return stageAsync(
+          name, assignment -> CompletableFuture.completedFuture(handler.handle(assignment)));
     }
 
     /** Adds a stage with an asynchronous handler. */
     public Builder stageAsync(String name, AsyncStageHandler handler) {
-      if (stages.putIfAbsent(Settings.name("stage", name, 1), requireNonNull(handler, "handler")) != null) {
+      if (stages.putIfAbsent(Settings.name("stage", name, 1), requireNonNull(handler, "handler"))
+          != null) {
         throw new IllegalArgumentException("stage \"" + name + "\" has a handler already");
       }
       return this;
@@ -104,27 +126,38 @@ public final class Worker implements AutoCloseable {
       return this;
     }
 
-    /** Sets how many assignments it has at once, over all stages. Threads are started as needed, up to this number. Default: 64. */
+    /**
+     * Sets how many assignments it has at once, over all stages. Threads are started as needed, up
+     * to this number. Default: 64.
+     */
     public Builder concurrency(int concurrency) {
       this.concurrency = Settings.range("concurrency", concurrency, 1, 100_000);
       return this;
     }
 
     /**
-     * Limits how long a lease is extended. The handler is then interrupted, and that counts as a failed attempt. With zero, only {@link Assignment#extend} extends a lease, and no handler is interrupted. Default: 10 minutes.
+     * Limits how long a lease is extended. The handler is then interrupted, and that counts as a
+     * failed attempt. With zero, only {@link Assignment#extend} extends a lease, and no handler is
+     * interrupted. Default: 10 minutes.
      */
     public Builder extendMax(Duration time) {
       extendMax = Settings.nanos("extendMax", time);
       return this;
     }
 
-    /** Limits how long {@link Worker#close} waits. Handlers are then interrupted, and other workers get their messages. Default: 30 s. */
+    /**
+     * Limits how long {@link Worker#close} waits. Handlers are then interrupted, and other workers
+     * get their messages. Default: 30 s.
+     */
     public Builder drainTimeout(Duration time) {
       drainTimeout = Settings.nanos("drainTimeout", time);
       return this;
     }
 
-    /** Reports and logs the text of a handler's exception, which may hold patient data. Default: only its type. */
+    /**
+     * Reports and logs the text of a handler's exception, which may hold patient data. Default:
+     * only its type.
+     */
     public Builder sendExceptionText(boolean send) {
       sendExceptionText = send;
       return this;

@@ -1,6 +1,5 @@
 package io.ordo;
 
-
 import io.grpc.Status;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
@@ -25,7 +24,9 @@ import ordo.v1.Work.WorkResponse;
 import ordo.v1.Work.WorkResult;
 import ordo.v1.WorkServiceGrpc;
 
-/** Moves assignments and reports between a worker's handlers and its stream, and extends the leases. */
+/**
+ * Moves assignments and reports between a worker's handlers and its stream, and extends the leases.
+ */
 final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
   private static final long HEARTBEAT_EVERY = TimeUnit.SECONDS.toNanos(2);
   private static final long POSTPONE = TimeUnit.MILLISECONDS.toNanos(50);
@@ -61,34 +62,61 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
   private boolean drainConfirmed;
 
   WorkerLoop(Cluster cluster, Worker.Builder settings) {
-    super(cluster, WorkServiceGrpc.getWorkMethod(), "ordo-worker", Duration.ofSeconds(6), Duration.ofNanos(300_000));
+    super(
+        cluster,
+        WorkServiceGrpc.getWorkMethod(),
+        "ordo-worker",
+        Duration.ofSeconds(6),
+        Duration.ofNanos(300_000));
     handlers = new Pool("ordo-worker", settings.concurrency);
     stages = Map.copyOf(settings.stages);
     extendMax = settings.extendMax;
     drainTimeout = settings.drainTimeout;
     sendExceptionText = settings.sendExceptionText;
-    hello = WorkHello.newBuilder().setWorkerId(Wire.bytes(UUID.randomUUID())).setName(settings.name).addAllStages(settings.stages.keySet()).setInterfacePrefix(settings.interfacePrefix).setCredits(settings.concurrency)
-        // Work is spread evenly among workers, unless the concurrency suggests that it takes microseconds.
-        .setBatch(settings.concurrency >= 1024 ? 32 : 1).build();
+    hello =
+        WorkHello.newBuilder()
+            .setWorkerId(Wire.bytes(UUID.randomUUID()))
+            .setName(settings.name)
+            .addAllStages(settings.stages.keySet())
+            .setInterfacePrefix(settings.interfacePrefix)
+            .setCredits(settings.concurrency)
+            // Work is spread evenly among workers, unless the concurrency suggests that it takes
+            // microseconds.
+            .setBatch(settings.concurrency >= 1024 ? 32 : 1)
+            .build();
   }
 
-  /** Starts the drain, and returns false if the worker has ended or was draining. Any thread may call this. */
+  /**
+   * Starts the drain, and returns false if the worker has ended or was draining. Any thread may
+   * call this.
+   */
   boolean drain() {
     if (!closeCalled.compareAndSet(false, true)) {
       return false;
     }
-    post(() -> {
-      draining = true;
-      after(drainTimeout, this::endDrain);
-    });
+    post(
+        () -> {
+          draining = true;
+          after(drainTimeout, this::endDrain);
+        });
     return true;
   }
 
   private void endDrain() {
     if (!running.isEmpty()) {
-      Log.LOGGER.log(Level.WARNING, "interrupting " + running.size() + " handlers that did not finish within the drain timeout");
+      Log.LOGGER.log(
+          Level.WARNING,
+          "interrupting "
+              + running.size()
+              + " handlers that did not finish within the drain timeout");
     }
-    stop(reports.size() == 0 ? null : new OutcomeUnknownException(Refusal.local(Status.Code.DEADLINE_EXCEEDED, "the worker closed while " + reports.size() + " reports had no result")));
+    stop(
+        reports.size() == 0
+            ? null
+            : new OutcomeUnknownException(
+                Refusal.local(
+                    Status.Code.DEADLINE_EXCEEDED,
+                    "the worker closed while " + reports.size() + " reports had no result")));
   }
 
   @Override
@@ -113,7 +141,10 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
       }
       if (now - job.since >= extendMax) {
         if (job.signal.abort()) {
-          String reason = "the handler was interrupted after " + TimeUnit.NANOSECONDS.toMillis(extendMax) + " ms";
+          String reason =
+              "the handler was interrupted after "
+                  + TimeUnit.NANOSECONDS.toMillis(extendMax)
+                  + " ms";
           failures.warn(job.assignment + ": " + reason);
           job.report(Outcome.retry(reason));
         }
@@ -134,7 +165,9 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
   }
 
   @Override
-  boolean wantsStream() { return true; }
+  boolean wantsStream() {
+    return true;
+  }
 
   @Override
   void streamOpened(long now) {
@@ -168,7 +201,9 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
       drainHeartbeat = heartbeat;
     }
     reports.fill(frame);
-    for (Iterator<Job> jobs = toExtend.iterator(); jobs.hasNext() && frame.getExtendsCount() < Wire.FRAME_PARTS_MAX; jobs.remove()) {
+    for (Iterator<Job> jobs = toExtend.iterator();
+        jobs.hasNext() && frame.getExtendsCount() < Wire.FRAME_PARTS_MAX;
+        jobs.remove()) {
       frame.addExtends(jobs.next().name());
     }
     return frame.build();
@@ -179,22 +214,28 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
     heardAt = now;
     drainConfirmed |= drainHeartbeat != 0 && frame.getHeartbeat() >= drainHeartbeat;
     if (frame.getWelcome().getUnknownStagesCount() > 0) {
-      unknownStages.warn("no interface has these stages yet: " + frame.getWelcome().getUnknownStagesList());
+      unknownStages.warn(
+          "no interface has these stages yet: " + frame.getWelcome().getUnknownStagesList());
     }
     for (WorkResult result : frame.getResultsList()) {
       reports.onResult(result);
     }
     if (reports.hasPostponed() && !resumeScheduled) {
       resumeScheduled = true;
-      after(POSTPONE, () -> {
-        resumeScheduled = false;
-        reports.resumePostponed();
-      });
+      after(
+          POSTPONE,
+          () -> {
+            resumeScheduled = false;
+            reports.resumePostponed();
+          });
     }
     List<Job> jobs = new ArrayList<>(frame.getAssignmentsCount());
     for (WorkAssignment assignment : frame.getAssignmentsList()) {
       if (!stages.containsKey(assignment.getStage())) {
-        unknownStages.warn("ignoring an assignment for the stage " + assignment.getStage() + ", which this worker does not have");
+        unknownStages.warn(
+            "ignoring an assignment for the stage "
+                + assignment.getStage()
+                + ", which this worker does not have");
         continue;
       }
       Job job = new Job(assignment, now);
@@ -206,7 +247,9 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
   }
 
   @Override
-  long silentNanos(long now) { return now - heardAt; }
+  long silentNanos(long now) {
+    return now - heardAt;
+  }
 
   @Override
   void streamEnded(long now) {
@@ -216,7 +259,9 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
 
   @Override
   void refusedForGood(Refusal refusal) {
-    Log.LOGGER.log(Level.ERROR, "the worker for " + hello.getStagesList() + " has stopped: " + refusal.getMessage());
+    Log.LOGGER.log(
+        Level.ERROR,
+        "the worker for " + hello.getStagesList() + " has stopped: " + refusal.getMessage());
     stop(refusal.unexecuted());
   }
 
@@ -240,13 +285,19 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
     Job(WorkAssignment wire, long now) {
       this.wire = wire;
       assignment = new Assignment(wire, () -> post(this::extend));
-      extendEvery = Math.max(Math.min(assignment.lease().toNanos() / 3, extendMax), EXTEND_EVERY_MIN);
+      extendEvery =
+          Math.max(Math.min(assignment.lease().toNanos() / 3, extendMax), EXTEND_EVERY_MIN);
       since = now;
       extendAt = now + extendEvery;
     }
 
     WorkExtend name() {
-      return WorkExtend.newBuilder().setInterfaceId(wire.getInterfaceId()).setSequence(wire.getSequence()).setStage(wire.getStage()).setTurn(wire.getTurn()).build();
+      return WorkExtend.newBuilder()
+          .setInterfaceId(wire.getInterfaceId())
+          .setSequence(wire.getSequence())
+          .setStage(wire.getStage())
+          .setTurn(wire.getTurn())
+          .build();
     }
 
     private void extend() {
@@ -283,7 +334,9 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
         return;
       }
       if (thrown != null) {
-        report(Outcome.retry(failures.handlerFailed(assignment.toString(), thrown, sendExceptionText)));
+        report(
+            Outcome.retry(
+                failures.handlerFailed(assignment.toString(), thrown, sendExceptionText)));
       } else if (outcome == null) {
         failures.warn(assignment + ": the handler returned null instead of an Outcome");
         report(Outcome.retry("the handler returned null instead of an Outcome"));
@@ -294,11 +347,12 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
 
     void report(Outcome outcome) {
       WorkReport report = Reports.of(wire, outcome);
-      post(() -> {
-        running.remove(this);
-        toExtend.remove(this);
-        reports.add(report);
-      });
+      post(
+          () -> {
+            running.remove(this);
+            toExtend.remove(this);
+            reports.add(report);
+          });
     }
   }
 }
