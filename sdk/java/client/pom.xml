@@ -89,6 +89,9 @@
                   <excludes>
                     <exclude>**/module-info.class</exclude>
                     <exclude>META-INF/versions/**</exclude>
+                    <!-- Large packages that a gRPC client never loads. -->
+                    <exclude>%regex[io/netty/handler/codec/(compression|rtsp|socksx?|spdy|http/(multipart|websocketx))/.*]</exclude>
+                    <exclude>%regex[com/google/common/(cache|eventbus|graph)/.*]</exclude>
                   </excludes>
                 </filter>
               </filters>
@@ -134,7 +137,7 @@
                   <shadedPattern>io.ordo.shaded.v1.</shadedPattern>
                   <!-- Shading also rewrites string constants, and these are the names of the gRPC services. -->
                   <excludes>
-                    <exclude>ordo.v1.*Service</exclude>
+                    <exclude>%regex[ordo/v1/[A-Za-z]+Service]</exclude>
                   </excludes>
                 </relocation>
               </relocations>

@@ -52,6 +52,7 @@
           </sourceDirectories>
           <excludes>
             <exclude>ordo/internal/**</exclude>
+            <exclude>ordo/v1/{access,search}.proto</exclude>
           </excludes>
           <embedSourcesInClassOutputs>false</embedSourcesInClassOutputs>
           <binaryMavenPlugins>
