@@ -20,7 +20,12 @@ import java.util.concurrent.locks.LockSupport;
  * state through {@link #post}.
  */
 abstract class StreamLoop<Q, A> {
-  private static final long OPEN_MAX = TimeUnit.SECONDS.toNanos(2);
+  private static final long OPEN_SHORTEST = TimeUnit.SECONDS.toNanos(2);
+
+  /** The first connection of a JVM also loads the classes of Netty and TLS. */
+  private static final long OPEN_FIRST = TimeUnit.SECONDS.toNanos(5);
+
+  private static final long OPEN_LONGEST = TimeUnit.SECONDS.toNanos(16);
 
   /**
    * Longest sleep. Timers stand still while the machine is suspended, but grant deadlines do not.
@@ -61,6 +66,7 @@ abstract class StreamLoop<Q, A> {
   private boolean stopped;
   private Long connectAt;
   private long openedAt;
+  private long openMax = OPEN_FIRST;
   private long silenceMax;
   private long wakeAt;
 
@@ -331,13 +337,14 @@ abstract class StreamLoop<Q, A> {
   private void opened() {
     open = true;
     everOpen = true;
+    openMax = OPEN_SHORTEST;
     finder.succeeded(stream.address());
     health = Health.of(Health.State.CONNECTED);
     streamOpened(System.nanoTime());
   }
 
   private void checkSilence(long now) throws Refusal {
-    long limit = open ? silenceMax : OPEN_MAX;
+    long limit = open ? silenceMax : openMax;
     if ((open ? silentNanos(now) : now - openedAt) < limit) {
       return;
     }
@@ -347,6 +354,10 @@ abstract class StreamLoop<Q, A> {
           now - openedAt - limit < WORKED_MIN
               ? Math.min(2 * limit, SILENCE_LONGEST)
               : silenceShortest;
+    } else {
+      // An overloaded process would otherwise abandon every TLS handshake, and add to its load with
+      // the next one.
+      openMax = Math.min(2 * limit, OPEN_LONGEST);
     }
     throw Refusal.local(
         Status.Code.DEADLINE_EXCEEDED,
@@ -377,7 +388,7 @@ abstract class StreamLoop<Q, A> {
     if (forGood) {
       finder.gaveUp();
       refusedForGood(cause);
-    } else if (finder.failingNanos() > OPEN_MAX) {
+    } else if (finder.failingNanos() > OPEN_SHORTEST) {
       unreachable.warn(
           thread.getName() + " has found no leader and keeps trying: " + cause.getMessage());
     }
