@@ -1,0 +1,57 @@
+package io.ordo;
+
+import static org.assertj.core.api.Assertions.assertThat;
+
+import java.util.EnumSet;
+import java.util.UUID;
+import ordo.v1.Common;
+import ordo.v1.DeliveryOuterClass;
+import ordo.v1.Work.WorkAssignment;
+import org.junit.jupiter.api.Test;
+
+class WireTest {
+  @Test
+  void everyReasonOfTheProtocolHasAConstant() {
+    for (Common.Reason reason : EnumSet.complementOf(EnumSet.of(Common.Reason.UNRECOGNIZED))) {
+      assertThat(Reason.of(reason.getNumber()).protocolName()).isEqualTo(reason.name());
+    }
+    for (DeliveryOuterClass.SkipReason reason :
+        EnumSet.complementOf(EnumSet.of(DeliveryOuterClass.SkipReason.UNRECOGNIZED))) {
+      assertThat(SkipReason.of(reason.getNumber()).protocolName()).isEqualTo(reason.name());
+    }
+    assertThat(Reason.of("REASON_OF_A_NEWER_SERVER")).isEqualTo(Reason.UNRECOGNIZED);
+    assertThat(SkipReason.of(9999)).isEqualTo(SkipReason.UNRECOGNIZED);
+  }
+
+  @Test
+  void aReasonIsTruncatedBetweenCharacters() {
+    assertThat(Wire.reason("x" + "é".repeat(600))).isEqualTo("x" + "é".repeat(511));
+    assertThat(Wire.reason(null)).isEmpty();
+  }
+
+  /** The expected key is the result of the formula in docs/reference/protocol.md. */
+  @Test
+  void theIdempotencyKeyIsComputedForOlderNodes() {
+    WorkAssignment wire =
+        WorkAssignment.newBuilder()
+            .setInterfaceId(Wire.bytes(UUID.fromString("00112233-4455-6677-8899-aabbccddeeff")))
+            .setIncarnation(1)
+            .setOrigin(7)
+            .setStage("validate")
+            .setEdits(2)
+            .build();
+    assertThat(new Assignment(wire, () -> {}).idempotencyKey())
+        .hasToString("9ed0f91d-de1e-5423-9e1f-2ff421cb3552");
+  }
+
+  @Test
+  void contentsAndTextsOfExceptionsAreNotShown() {
+    assertThat(Message.of("secret").withKey("secret").withHeader("h", "secret").toString())
+        .doesNotContain("secret");
+    assertThat(Outcome.complete("secret").toString()).doesNotContain("secret");
+    assertThat(
+            Log.withoutText(new IllegalStateException("secret", new ArithmeticException("secret"))))
+        .contains("IllegalStateException", "ArithmeticException", "WireTest")
+        .doesNotContain("secret");
+  }
+}

@@ -1,0 +1,175 @@
+package io.ordo;
+
+import static io.ordo.FakeNode.take;
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static org.assertj.core.api.Assertions.assertThat;
+
+import io.ordo.admin.DeadLetter;
+import io.ordo.admin.InterfaceConfig;
+import io.ordo.admin.StageConfig;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.LinkedBlockingQueue;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+
+class WorkerTest extends SharedServerTest {
+  private final Worker.Builder builder = client.worker().interfacePrefix(name);
+
+  @BeforeEach
+  void sendOneMessage() {
+    admin.createInterface(
+        name,
+        InterfaceConfig.builder().stage(StageConfig.named("s").maxAttempts(1).build()).build());
+    send(Message.of("x"));
+  }
+
+  @Test
+  void anExceptionIsReportedByItsTypeAlone() {
+    builder
+        .stage(
+            "s",
+            assignment -> {
+              throw new AssertionError("patient data");
+            })
+        .start();
+    assertThat(failure()).contains("java.lang.AssertionError").doesNotContain("patient data");
+  }
+
+  @Test
+  void theTextOfAnExceptionIsSentOnRequestAndTruncated() {
+    builder
+        .sendExceptionText(true)
+        .stageAsync(
+            "s",
+            assignment ->
+                CompletableFuture.supplyAsync(
+                    () -> {
+                      throw new IllegalStateException("é".repeat(2000));
+                    }))
+        .start();
+    String reason = failure();
+    assertThat(reason).contains("IllegalStateException: éé").doesNotContain("CompletionException");
+    assertThat(reason.getBytes(UTF_8).length).isLessThanOrEqualTo(1024);
+  }
+
+  @Test
+  void nullIsAFailedAttempt() {
+    builder.stage("s", assignment -> null).start();
+    assertThat(failure()).contains("returned null");
+  }
+
+  @Test
+  void aCompletionThatFitsNoFrameIsAFailedAttempt() {
+    builder.stage("s", assignment -> Outcome.complete(new byte[31 << 20])).start();
+    assertThat(failure()).contains("completion refused");
+  }
+
+  @Test
+  void anAsynchronousHandlerIsCanceledAtTheTimeLimit() {
+    CompletableFuture<Outcome> never = new CompletableFuture<>();
+    CountDownLatch called = new CountDownLatch(1);
+    builder
+        .extendMax(Duration.ofMillis(300))
+        .stageAsync(
+            "s",
+            assignment -> {
+              called.countDown();
+              return never;
+            })
+        .start();
+    assertThat(failure()).contains("interrupted after 300 ms");
+    // On a slow machine, the limit can pass before the handler starts.
+    await().until(() -> never.isCancelled() || called.getCount() == 1);
+  }
+
+  @Test
+  void asynchronousHandlersFinishInAnyOrder() {
+    BlockingQueue<CompletableFuture<Outcome>> calls = new LinkedBlockingQueue<>();
+    send(Message.of("y"));
+    send(Message.of("z"));
+    builder
+        .stageAsync(
+            "s",
+            assignment -> {
+              CompletableFuture<Outcome> result = new CompletableFuture<>();
+              calls.add(result);
+              return result.thenApply(unused -> Outcome.complete(assignment.text() + "!"));
+            })
+        .start();
+    List<CompletableFuture<Outcome>> waiting = new ArrayList<>();
+    for (int n = 0; n < 3; n++) {
+      waiting.add(0, take(calls));
+    }
+    waiting.forEach(result -> result.complete(Outcome.complete()));
+
+    BlockingQueue<String> texts = new LinkedBlockingQueue<>();
+    client.consumer().start().subscribe(name, delivery -> texts.add(delivery.text()));
+    assertThat(List.of(take(texts), take(texts), take(texts))).containsExactly("x!", "y!", "z!");
+  }
+
+  @Test
+  void aHandlerCanCloseItsOwnWorker() throws InterruptedException {
+    CompletableFuture<Worker> worker = new CompletableFuture<>();
+    worker.complete(
+        builder
+            .stage(
+                "s",
+                assignment -> {
+                  worker.join().close();
+                  return Outcome.complete();
+                })
+            .start());
+    worker.join().await();
+
+    assertThat(worker.join().health().state()).isEqualTo(Health.State.CLOSED);
+    assertThat(admin.getInterface(name).watermark()).isEqualTo(1);
+  }
+
+  @Test
+  void theDrainTimeoutInterruptsAHandlerWithoutCountingAnAttempt() {
+    BlockingQueue<String> events = new LinkedBlockingQueue<>();
+    Worker worker =
+        builder
+            .drainTimeout(Duration.ofMillis(200))
+            .stage(
+                "s",
+                assignment -> {
+                  events.add("started");
+                  try {
+                    new CountDownLatch(1).await();
+                  } finally {
+                    events.add("interrupted");
+                  }
+                  return Outcome.complete();
+                })
+            .start();
+    assertThat(take(events)).isEqualTo("started");
+    worker.close();
+    assertThat(take(events)).isEqualTo("interrupted");
+
+    BlockingQueue<Integer> attempts = new LinkedBlockingQueue<>();
+    client
+        .worker()
+        .interfacePrefix(name)
+        .stage(
+            "s",
+            assignment -> {
+              attempts.add(assignment.attempts());
+              return Outcome.complete();
+            })
+        .start();
+    assertThat(take(attempts)).isZero();
+  }
+
+  private String failure() {
+    List<DeadLetter> letters =
+        await().until(() -> admin.listDeadLetters(name).toList(), found -> !found.isEmpty());
+    assertThat(letters.get(0).cause()).isEqualTo(DeadLetter.Cause.ATTEMPTS);
+    return letters.get(0).reason();
+  }
+}
