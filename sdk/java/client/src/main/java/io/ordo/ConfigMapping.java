@@ -67,12 +67,20 @@ final class ConfigMapping {
   }
 
   private static ordo.v1.Admin.FailurePolicy toWire(FailurePolicy policy) {
-    if (policy.action() == FailurePolicy.Action.UNKNOWN) {
-      throw new IllegalArgumentException(
-          "onFailure is a policy that this client does not know; replace it, or upgrade the client");
-    }
+    FailureAction action =
+        switch (policy.action()) {
+          case SKIP -> FailureAction.FAILURE_ACTION_SKIP;
+          case HOLD -> FailureAction.FAILURE_ACTION_HOLD;
+          case HOLD_THEN_HALT -> FailureAction.FAILURE_ACTION_HOLD_THEN_HALT;
+          case HALT -> FailureAction.FAILURE_ACTION_HALT;
+          case HOLD_KEY -> FailureAction.FAILURE_ACTION_HOLD_KEY;
+          case UNKNOWN ->
+              throw new IllegalArgumentException(
+                  "onFailure is a policy that this client does not know; replace it, or upgrade"
+                      + " the client");
+        };
     return ordo.v1.Admin.FailurePolicy.newBuilder()
-        .setAction(FailureAction.valueOf("FAILURE_ACTION_" + policy.action().name()))
+        .setAction(action)
         .setHoldMs(millis("onFailure.holdTime", policy.holdTime()))
         .build();
   }

@@ -44,6 +44,7 @@ public final class Watch implements AutoCloseable {
   private final Deque<WatchEvent> events = new ArrayDeque<>();
   private LeaderFinder finder;
   private String address;
+  private boolean everReached;
   private volatile NodeStream<WatchRequest, WatchResponse> stream;
 
   /** Time spent waiting for the current response; the caller's own pauses do not count. */
@@ -79,6 +80,7 @@ public final class Watch implements AutoCloseable {
    * @throws RefusedException if no node will serve this watch: with {@link Reason#TRIMMED} if
    *     events after the cursor have expired, with {@link Reason#RESTORED} if a restore has lost
    *     events before it, or because of the credentials or an invalid argument
+   * @throws UnsentException if the TLS settings have not worked with any node
    * @throws IllegalStateException if the watch or its client is closed, also while waiting
    */
   public WatchEvent next() throws InterruptedException {
@@ -166,6 +168,7 @@ public final class Watch implements AutoCloseable {
       finder = new LeaderFinder(cluster);
     }
     finder.reached(address);
+    everReached = true;
     response.getEventsList().forEach(event -> events.add(eventOf(event)));
     received = response.getCursor();
     if (events.isEmpty()) {
@@ -180,6 +183,12 @@ public final class Watch implements AutoCloseable {
       throw new RefusedException(refusal);
     }
     finder.failed(address, refusal);
+    // Certificates that have worked before may be in the middle of being replaced.
+    if (!everReached && finder.isRefusedEverywhere()) {
+      Refusal cause = finder.cause(refusal);
+      finder.gaveUp();
+      throw new UnsentException(cause);
+    }
   }
 
   private void disconnect() {

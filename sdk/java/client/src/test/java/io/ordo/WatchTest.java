@@ -5,10 +5,12 @@ import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import io.ordo.admin.InterfaceConfig;
 import io.ordo.junit.OrdoServer;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.UUID;
 import java.util.concurrent.FutureTask;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
 
 class WatchTest extends SharedServerTest {
   @Test
@@ -67,6 +69,19 @@ class WatchTest extends SharedServerTest {
   void anInvalidCursorIsAnError() {
     try (Watch watch = client.watch(name, "yesterday")) {
       assertRefused(Reason.INVALID_FIELD, watch::next);
+    }
+  }
+
+  @Test
+  void tlsToAPlaintextClusterIsAnError(@TempDir Path directory) {
+    Path certificates = directory.resolve("certificates");
+    ordo.server().run("cert", "init", "--dir", certificates.toString(), "--node", "1=127.0.0.1");
+    OrdoClient.Builder builder = OrdoClient.builder().addresses(ordo.address());
+    try (OrdoClient secured = builder.ca(certificates.resolve("ca.crt")).build();
+        Watch watch = secured.watch(name, Watch.FROM_NOW)) {
+      assertThatThrownBy(watch::next)
+          .isInstanceOf(UnsentException.class)
+          .hasMessageContaining("TLS");
     }
   }
 
