@@ -78,7 +78,7 @@ class JdbcReceiverTest {
   }
 
   @AfterAll
-  static void stopPostgres() throws IOException {
+  static void stopPostgres() {
     if (postgres != null) {
       postgres.close();
     }
@@ -329,7 +329,7 @@ class JdbcReceiverTest {
 
       // A consumer of the old cluster commits once more after the position was presented.
       postgres.execute(updatePosition("last_sequence = 4"));
-      server.run("interface", "release", name);
+      server.run("interface", "release", name, "--ingest", "--delivery");
       send("new 2");
       await().until(() -> destination().reason().contains("restart this one"));
       assertThat(results()).containsExactly("kept", "lost 2", "lost 3");

@@ -3,6 +3,7 @@ package io.ordo.jdbc;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import java.io.IOException;
+import java.io.UncheckedIOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
 import java.nio.file.Files;
@@ -27,9 +28,13 @@ final class Postgres implements AutoCloseable {
   private final Path directory = Files.createTempDirectory("ordo-postgres-");
   private final PGSimpleDataSource dataSource = new PGSimpleDataSource();
 
+  /** The server is no child of this JVM, and would outlive an interrupted run. */
+  private final Thread exitHook = new Thread(this::delete);
+
   Postgres() throws IOException {}
 
   void start() throws Exception {
+    Runtime.getRuntime().addShutdownHook(exitHook);
     if (ROOT) {
       var users = directory.getFileSystem().getUserPrincipalLookupService();
       Files.setOwner(directory, users.lookupPrincipalByName("postgres"));
@@ -81,12 +86,21 @@ final class Postgres implements AutoCloseable {
   }
 
   @Override
-  public void close() throws IOException {
-    run("pg_ctl", "stop", "-D", "data", "-w", "-t", "180", "-m", "immediate");
-    try (Stream<Path> paths = Files.walk(directory)) {
-      for (Path path : paths.sorted(Comparator.reverseOrder()).toList()) {
-        Files.delete(path);
+  public void close() {
+    Runtime.getRuntime().removeShutdownHook(exitHook);
+    delete();
+  }
+
+  private void delete() {
+    try {
+      run("pg_ctl", "stop", "-D", "data", "-w", "-t", "180", "-m", "immediate");
+      try (Stream<Path> paths = Files.walk(directory)) {
+        for (Path path : paths.sorted(Comparator.reverseOrder()).toList()) {
+          Files.delete(path);
+        }
       }
+    } catch (IOException e) {
+      throw new UncheckedIOException(e);
     }
   }
 
