@@ -131,7 +131,8 @@ class GatewayTest {
     running.push(laboratory);
     ordo.server().run("interface", "create", name);
     int laboratoryPort = laboratory.serve(application);
-    gateway = new Gateway(ordo.server(), directory, name, laboratoryPort, tls ? certificates : null);
+    gateway =
+        new Gateway(ordo.server(), directory, name, laboratoryPort, tls ? certificates : null);
     running.push(gateway);
     port = gateway.port();
     sender = new Peer(tls ? certificates.context("sender", certificates) : null);

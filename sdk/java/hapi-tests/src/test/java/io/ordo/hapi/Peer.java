@@ -121,7 +121,7 @@ final class Peer implements AutoCloseable {
   /** Bound to a free loopback port beforehand, because HAPI would bind to all addresses. */
   private final class Listener extends ServerSocket {
     Listener() throws IOException {
-      super(0, 0, InetAddress.getByName("127.0.0.1"));
+      super(0, 0, InetAddress.getLoopbackAddress());
     }
 
     @Override
