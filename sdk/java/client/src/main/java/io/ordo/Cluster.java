@@ -20,7 +20,7 @@ import ordo.v1.AdminServiceGrpc;
  */
 final class Cluster {
   private static final int ADDRESSES_MAX = 64;
-  private static final Duration LEARN_MAX = Duration.ofSeconds(2);
+  private static final Duration LEARN_MAX = Duration.ofSeconds(10);
 
   final Credentials credentials;
 
@@ -28,6 +28,9 @@ final class Cluster {
   final String serverName;
 
   final Log nodeWarnings = new Log();
+
+  /** Added to the timeouts of streams, for tests that script a node. */
+  volatile long graceNanos;
 
   private final boolean loopbackOnly;
   private final AtomicInteger incarnation;

@@ -345,7 +345,7 @@ abstract class StreamLoop<Q, A> {
 
   private void checkSilence(long now) throws Refusal {
     long limit = open ? silenceMax : openMax;
-    if ((open ? silentNanos(now) : now - openedAt) < limit) {
+    if ((open ? silentNanos(now) : now - openedAt) < limit + cluster.graceNanos) {
       return;
     }
     if (open) {

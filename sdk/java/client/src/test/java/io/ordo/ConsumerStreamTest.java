@@ -37,7 +37,7 @@ class ConsumerStreamTest {
   private final AtomicLong wallMillis = new AtomicLong();
   private final FakeNode<DeliverRequest, DeliverResponse> node =
       new FakeNode<>(DeliveryServiceGrpc.getDeliverMethod());
-  private final OrdoClient client = OrdoClient.connect(node.address());
+  private final OrdoClient client = node.client(OrdoClient.builder());
   private final Consumer consumer = client.consumer().clocks(nanos::get, wallMillis::get).start();
   private final BlockingQueue<String> events = new LinkedBlockingQueue<>();
   private final BlockingQueue<Answer> answers = new LinkedBlockingQueue<>();

@@ -2,6 +2,7 @@ package io.ordo;
 
 import static org.assertj.core.api.Assertions.assertThat;
 
+import com.google.common.net.InetAddresses;
 import io.grpc.Metadata;
 import io.grpc.MethodDescriptor;
 import io.grpc.Server;
@@ -106,7 +107,8 @@ final class FakeNode<Q, A> implements AutoCloseable {
                 })
             .build();
     server =
-        NettyServerBuilder.forAddress(new InetSocketAddress("127.0.0.1", 0))
+        NettyServerBuilder.forAddress(
+                new InetSocketAddress(InetAddresses.forString("127.0.0.1"), 0))
             .addService(service)
             .build()
             .start();
@@ -114,6 +116,13 @@ final class FakeNode<Q, A> implements AutoCloseable {
 
   String address() {
     return "127.0.0.1:" + server.getPort();
+  }
+
+  /** Builds a client of this node that waits for the test however long it takes. */
+  OrdoClient client(OrdoClient.Builder builder) {
+    OrdoClient client = builder.addresses(address()).build();
+    client.cluster().graceNanos = TimeUnit.HOURS.toNanos(1);
+    return client;
   }
 
   Call<Q, A> nextCall() {

@@ -32,7 +32,7 @@ import org.junit.jupiter.api.io.TempDir;
 class ProducerStreamTest {
   private final FakeNode<IngestRequest, IngestResponse> node =
       new FakeNode<>(IngestServiceGrpc.getIngestMethod());
-  private OrdoClient client = OrdoClient.connect(node.address());
+  private OrdoClient client = node.client(OrdoClient.builder());
 
   ProducerStreamTest() throws IOException {}
 
@@ -76,7 +76,7 @@ class ProducerStreamTest {
   void itRetriesWithATokenFileThatHasChanged(@TempDir Path directory) throws IOException {
     Path file = Files.writeString(directory.resolve("token"), "first\n");
     client.close();
-    client = OrdoClient.builder().addresses(node.address()).tokenFile(file).build();
+    client = node.client(OrdoClient.builder().tokenFile(file));
     var sent = builder().start().sendAsync("a", Message.of("1"));
     var refused = node.nextCall();
     Files.writeString(file, "second\n");

@@ -2,10 +2,12 @@ package io.ordo.conformance;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import io.ordo.Admin;
 import io.ordo.Consumer;
 import io.ordo.Message;
 import io.ordo.Order;
 import io.ordo.OrderItem;
+import io.ordo.Orders;
 import io.ordo.OrdoClient;
 import io.ordo.OrdoException;
 import io.ordo.Position;
@@ -19,6 +21,7 @@ import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -30,6 +33,11 @@ import java.util.concurrent.Executors;
  * defines them.
  */
 public final class Driver {
+  /**
+   * The suite's first calls wait behind a hundred TLS handshakes in a JVM that has just started.
+   */
+  private static final Duration CALL_MAX = Duration.ofSeconds(50);
+
   private final Handlers handlers = new Handlers();
   private final ExecutorService threads = Executors.newCachedThreadPool();
   private final Map<String, OrdoClient> clients = new ConcurrentHashMap<>();
@@ -96,7 +104,7 @@ public final class Driver {
     switch (command.text("op")) {
       case "stop" -> stops.remove(command.text("name")).run();
       case "begin_order" ->
-          client(command).orders().begin(command.text("interface"), command.uuid("order_id"));
+          orders(command).begin(command.text("interface"), command.uuid("order_id"));
       case "add_items" ->
           order(command)
               .add(
@@ -106,8 +114,7 @@ public final class Driver {
       case "finish_order" -> reply.with("sequence", order(command).finish(command.count("count")));
       case "abandon_order" -> order(command).abandon();
       case "create_interface" ->
-          client(command)
-              .admin()
+          admin(command)
               .createInterface(
                   command.text("interface"),
                   InterfaceConfig.builder()
@@ -116,7 +123,7 @@ public final class Driver {
       case "get_interface" ->
           reply.with(
               "last_sequence",
-              client(command).admin().getInterface(command.text("interface")).lastSequence());
+              admin(command).getInterface(command.text("interface")).lastSequence());
       case "bench" -> reply.with("seconds", Bench.seconds(client(command), command));
       default -> throw new IllegalArgumentException("unknown op " + command.text("op"));
     }
@@ -127,8 +134,16 @@ public final class Driver {
     return clients.get(command.text("client"));
   }
 
+  private Admin admin(Fields command) {
+    return client(command).admin().timeout(CALL_MAX);
+  }
+
+  private Orders orders(Fields command) {
+    return client(command).orders().timeout(CALL_MAX);
+  }
+
   private Order order(Fields command) {
-    return client(command).orders().resume(command.text("interface"), command.uuid("order_id"));
+    return orders(command).resume(command.text("interface"), command.uuid("order_id"));
   }
 
   private void connect(Fields command) {
