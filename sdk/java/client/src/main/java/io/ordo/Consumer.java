@@ -162,7 +162,7 @@ public final class Consumer implements AutoCloseable {
   /** Settings of a consumer. */
   public static final class Builder {
     private final OrdoClient client;
-    String name = "";
+    String name = "consumer";
     int concurrency = 64;
     long closeTimeout = TimeUnit.SECONDS.toNanos(10);
     boolean sendExceptionText;
@@ -173,7 +173,7 @@ public final class Consumer implements AutoCloseable {
       this.client = client;
     }
 
-    /** Sets the name that operators see. */
+    /** Sets the name that operators see. Default: {@code consumer}. */
     public Builder name(String name) {
       this.name = Settings.name("name", name, 0);
       return this;

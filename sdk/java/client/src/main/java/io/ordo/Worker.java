@@ -87,7 +87,7 @@ public final class Worker implements AutoCloseable {
   public static final class Builder {
     private final OrdoClient client;
     final Map<String, AsyncStageHandler> stages = new LinkedHashMap<>();
-    String name = "";
+    String name = "worker";
     String interfacePrefix = "";
     int concurrency = 64;
     long extendMax = TimeUnit.MINUTES.toNanos(10);
@@ -114,7 +114,7 @@ public final class Worker implements AutoCloseable {
       return this;
     }
 
-    /** Sets the name that operators see. */
+    /** Sets the name that operators see. Default: {@code worker}. */
     public Builder name(String name) {
       this.name = Settings.name("name", name, 0);
       return this;

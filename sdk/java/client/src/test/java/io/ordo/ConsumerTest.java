@@ -123,6 +123,7 @@ class ConsumerTest extends SharedServerTest {
     stopped.countDown();
     assertThat(standby.awaitGrant(WAIT_MAX).orElseThrow().epoch()).isGreaterThan(grant.epoch());
     holder.whenEnded().join();
+    assertThat(admin.getInterface(name).destination("default").holder()).isEqualTo("consumer");
   }
 
   @Test
