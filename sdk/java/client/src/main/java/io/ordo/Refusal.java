@@ -6,6 +6,7 @@ import io.grpc.Metadata;
 import io.grpc.Status;
 import io.netty.handler.ssl.SslClosedEngineException;
 import io.netty.handler.ssl.SslHandshakeTimeoutException;
+import java.io.IOException;
 import java.util.List;
 import java.util.Objects;
 import javax.net.ssl.SSLException;
@@ -73,8 +74,12 @@ final class Refusal extends Exception {
     }
     List<Throwable> causes =
         status.getCause() == null ? List.of() : Throwables.getCausalChain(status.getCause());
+    // Netty also wraps a connection that broke during the handshake in an SSLException.
+    boolean broke =
+        causes.stream().anyMatch(it -> it instanceof IOException && !(it instanceof SSLException));
     for (Throwable cause : causes) {
-      if (cause instanceof SSLException
+      if (!broke
+          && cause instanceof SSLException
           && !(cause instanceof SslHandshakeTimeoutException)
           && !(cause instanceof SslClosedEngineException)) {
         return ofHandshake(

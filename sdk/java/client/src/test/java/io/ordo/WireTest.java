@@ -2,8 +2,13 @@ package io.ordo;
 
 import static org.assertj.core.api.Assertions.assertThat;
 
+import io.grpc.Metadata;
+import io.grpc.Status;
+import java.nio.channels.ClosedChannelException;
+import java.security.cert.CertificateException;
 import java.util.EnumSet;
 import java.util.UUID;
+import javax.net.ssl.SSLException;
 import ordo.v1.Common;
 import ordo.v1.DeliveryOuterClass;
 import ordo.v1.Work.WorkAssignment;
@@ -21,6 +26,17 @@ class WireTest {
     }
     assertThat(Reason.of("REASON_OF_A_NEWER_SERVER")).isEqualTo(Reason.UNRECOGNIZED);
     assertThat(SkipReason.of(9999)).isEqualTo(SkipReason.UNRECOGNIZED);
+  }
+
+  @Test
+  void aConnectionThatBreaksDuringTheHandshakeIsNoProblemOfCredentials() {
+    Status broken =
+        Status.UNAVAILABLE.withCause(
+            new SSLException("write failed", new ClosedChannelException()));
+    Status untrusted =
+        Status.UNAVAILABLE.withCause(new SSLException("untrusted", new CertificateException()));
+    assertThat(Refusal.ofStatus("a:1", broken, new Metadata()).isAboutCredentials()).isFalse();
+    assertThat(Refusal.ofStatus("a:1", untrusted, new Metadata()).isAboutCredentials()).isTrue();
   }
 
   @Test
