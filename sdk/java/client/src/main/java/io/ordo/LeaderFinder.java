@@ -52,7 +52,9 @@ final class LeaderFinder {
       return 0;
     }
     followed.clear();
-    long max = failingNanos() < SHORT_PAUSES ? PAUSE_SHORT_MAX : PAUSE_LONG_MAX;
+    // Handshakes are expensive, and no election helps if most nodes refuse them.
+    boolean mayBeElection = failingNanos() < SHORT_PAUSES && 2 * handshakes.size() <= nodes;
+    long max = mayBeElection ? PAUSE_SHORT_MAX : PAUSE_LONG_MAX;
     long pause = Math.min(Math.max(PAUSE_MIN << Math.min(failures - nodes, 10), retryAfter), max);
     return ThreadLocalRandom.current().nextLong(pause / 2, pause + 1);
   }

@@ -2,7 +2,6 @@ package io.ordo.conformance;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import io.ordo.Admin;
 import io.ordo.Consumer;
 import io.ordo.Message;
 import io.ordo.Order;
@@ -117,7 +116,9 @@ public final class Driver {
       case "finish_order" -> reply.with("sequence", order(command).finish(command.count("count")));
       case "abandon_order" -> order(command).abandon();
       case "create_interface" ->
-          admin(command)
+          client(command)
+              .admin()
+              .timeout(CALL_MAX)
               .createInterface(
                   command.text("interface"),
                   InterfaceConfig.builder()
@@ -126,7 +127,7 @@ public final class Driver {
       case "get_interface" ->
           reply.with(
               "last_sequence",
-              admin(command).getInterface(command.text("interface")).lastSequence());
+              client(command).admin().getInterface(command.text("interface")).lastSequence());
       case "bench" -> reply.with("seconds", Bench.seconds(client(command), command));
       default -> throw new IllegalArgumentException("unknown op " + command.text("op"));
     }
@@ -135,10 +136,6 @@ public final class Driver {
 
   private OrdoClient client(Fields command) {
     return clients.get(command.text("client"));
-  }
-
-  private Admin admin(Fields command) {
-    return client(command).admin().timeout(CALL_MAX);
   }
 
   private Orders orders(Fields command) {
