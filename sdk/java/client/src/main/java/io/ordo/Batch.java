@@ -3,7 +3,9 @@ package io.ordo;
 import static java.util.Objects.requireNonNull;
 
 import java.util.Collections;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Set;
 
 /**
  * Deliveries of any number of subscriptions, each subscription's in order. Until the batch is
@@ -15,6 +17,9 @@ public final class Batch implements AutoCloseable {
 
   /** The last delivery of each subscription. */
   private final List<Delivery> lasts;
+
+  /** The subscriptions whose later deliveries are void. */
+  private final Set<Subscription> voided = new HashSet<>();
 
   private boolean closed;
 
@@ -73,7 +78,13 @@ public final class Batch implements AutoCloseable {
     if (delivery.signal != signal) {
       throw new IllegalArgumentException(delivery + " is not in this batch");
     }
-    delivery.subscription().answer(delivery, requireNonNull(answer, "answer"));
+    requireNonNull(answer, "answer");
+    if (!voided.contains(delivery.subscription())) {
+      delivery.subscription().answer(delivery, answer);
+      if (!answer.wire.hasAck()) {
+        voided.add(delivery.subscription());
+      }
+    }
   }
 
   /** Leaves the unanswered deliveries to the next poll, without counting an attempt. */

@@ -22,12 +22,16 @@ import java.util.function.LongSupplier;
  * <p>One consumer at a time has a destination's grant, and others wait to take over. If the cluster
  * does not confirm the grant in time, the handler is interrupted, its result is ignored, and the
  * message comes again. Delivery is at least once; see {@link Delivery#position}.
+ *
+ * <p>Each subscription keeps its unacknowledged deliveries in memory, by default up to 1,000. With
+ * many subscriptions or large payloads, lower {@link SubscribeTo#credits}.
  */
 public final class Consumer implements AutoCloseable {
   /** A waiting poll notices a close or a failure within this time. */
   private static final long POLL_SLICE = TimeUnit.MILLISECONDS.toNanos(100);
 
   private final ConsumerLoop loop;
+  private final CompletableFuture<Void> ended;
   private final Object lock = new Object();
   private final AtomicBoolean failurePolled = new AtomicBoolean();
   private volatile boolean closed;
@@ -35,6 +39,7 @@ public final class Consumer implements AutoCloseable {
 
   private Consumer(Builder settings) {
     loop = new ConsumerLoop(settings.client.cluster(), settings);
+    ended = loop.outcome.copy();
   }
 
   /** Subscribes to the destination {@code default} of an interface. */
@@ -102,7 +107,7 @@ public final class Consumer implements AutoCloseable {
 
   /** Returns a future that ends as {@link #await} does. */
   public CompletableFuture<Void> whenEnded() {
-    return loop.outcome.copy();
+    return ended;
   }
 
   /**

@@ -322,6 +322,11 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
   }
 
   @Override
+  boolean isHandlerThread() {
+    return dispatcher.ownsCurrentThread();
+  }
+
+  @Override
   boolean wantsStream() {
     return !slots.isEmpty();
   }

@@ -2,14 +2,16 @@ package io.ordo;
 
 import static java.util.Objects.requireNonNull;
 
+import com.google.common.util.concurrent.Uninterruptibles;
 import java.nio.file.Path;
 import java.util.Arrays;
 import java.util.Collection;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
-import java.util.Set;
+import java.util.Queue;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ConcurrentLinkedQueue;
 
 /**
  * The entry point: a client of one cluster. It is thread-safe, connects when first needed, and
@@ -26,9 +28,9 @@ public final class OrdoClient implements AutoCloseable {
   private final Cluster cluster;
 
   /** How to close each running part. Producers come last, because handlers may still send. */
-  private final Set<Runnable> handlers = ConcurrentHashMap.newKeySet();
+  private final Map<StreamLoop<?, ?>, Runnable> handlers = new ConcurrentHashMap<>();
 
-  private final Set<Runnable> producers = ConcurrentHashMap.newKeySet();
+  private final Map<StreamLoop<?, ?>, Runnable> producers = new ConcurrentHashMap<>();
   private boolean closed;
 
   private OrdoClient(Cluster cluster) {
@@ -95,7 +97,8 @@ public final class OrdoClient implements AutoCloseable {
   }
 
   /**
-   * Drains this client's workers, closes its consumers, then its producers.
+   * Drains this client's workers, closes its consumers, then its producers. Called by a handler, it
+   * does not wait.
    *
    * @throws OrdoException if messages or reports were left without a result
    */
@@ -104,20 +107,36 @@ public final class OrdoClient implements AutoCloseable {
     synchronized (this) {
       closed = true;
     }
-    OrdoException first = null;
-    for (Set<Runnable> parts : List.of(handlers, producers)) {
-      for (Runnable close : parts) {
-        try {
-          close.run();
-        } catch (OrdoException e) {
-          first = first == null ? e : first;
-        }
-      }
+    if (handlers.keySet().stream().anyMatch(StreamLoop::isHandlerThread)) {
+      var unused = inBackground(this::close);
+      return;
     }
+    Queue<OrdoException> failures = new ConcurrentLinkedQueue<>();
+    // All drain at once, so that their timeouts do not add up.
+    handlers.values().stream()
+        .map(close -> inBackground(() -> close(close, failures)))
+        .toList()
+        .forEach(Uninterruptibles::joinUninterruptibly);
+    producers.values().forEach(close -> close(close, failures));
     cluster.close();
-    if (first != null) {
-      throw first;
+    if (!failures.isEmpty()) {
+      throw failures.remove();
     }
+  }
+
+  private static void close(Runnable close, Queue<OrdoException> failures) {
+    try {
+      close.run();
+    } catch (OrdoException e) {
+      failures.add(e);
+    }
+  }
+
+  private static Thread inBackground(Runnable task) {
+    Thread thread = new Thread(task, "ordo-close");
+    thread.setDaemon(false);
+    thread.start();
+    return thread;
   }
 
   Cluster cluster() {
@@ -130,9 +149,9 @@ public final class OrdoClient implements AutoCloseable {
       throw new IllegalStateException("the client is closed");
     }
     boolean isProducer = loop instanceof ProducerLoop;
-    Set<Runnable> parts = isProducer ? producers : handlers;
-    parts.add(close);
-    var unused = loop.ended.whenComplete((done, failure) -> parts.remove(close));
+    Map<StreamLoop<?, ?>, Runnable> parts = isProducer ? producers : handlers;
+    parts.put(loop, close);
+    var unused = loop.ended.whenComplete((done, failure) -> parts.remove(loop));
     // Workers and consumers keep the JVM alive.
     loop.start(/* daemon= */ isProducer);
   }

@@ -44,7 +44,10 @@ final class SendQueues {
     final boolean hasCallbacks;
     SendCapacity.Period period;
     private final String interfaceName;
-    private final IngestMessage message;
+
+    /** Null once it has a result, so that payloads do not pile up behind slow callbacks. */
+    private IngestMessage message;
+
     private SendQueue queue;
 
     /**
@@ -346,6 +349,7 @@ final class SendQueues {
 
   private void finish(Entry entry, OrdoException failure) {
     entry.failure = failure;
+    entry.message = null;
     unanswered--;
     finished.add(entry);
   }

@@ -122,6 +122,11 @@ abstract class StreamLoop<Q, A> {
     return false;
   }
 
+  /** Returns true if the end of this loop waits for the current thread. */
+  boolean isHandlerThread() {
+    return false;
+  }
+
   final void start(boolean daemon) {
     if (!wantsStream()) {
       health = Health.of(Health.State.IDLE);

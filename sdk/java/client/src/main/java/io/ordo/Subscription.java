@@ -114,7 +114,7 @@ public final class Subscription implements AutoCloseable {
    * the {@link #failure}.
    */
   public CompletableFuture<Void> whenEnded() {
-    return ended.copy();
+    return ended;
   }
 
   /**
@@ -176,6 +176,9 @@ public final class Subscription implements AutoCloseable {
 
   void answer(Delivery delivery, Answer answer) {
     synchronized (lock) {
+      if (!answer.wire.hasAck()) {
+        deliveries.requireFirst(delivery.epoch, delivery.sequence());
+      }
       if (answer.wire.hasAck() || (delivery.isSkip() && answer.wire.hasReject())) {
         deliveries.ack(delivery.epoch, delivery.sequence());
       } else if (delivery.isSkip()) {

@@ -112,16 +112,22 @@ final class SubscriptionState {
    */
   void fail(Epoch of, long sequence, Answer answer) {
     if (of.equals(epoch) && !of.equals(voided)) {
-      if (queue.isEmpty() || queue.getFirst().getSequence() != sequence) {
-        throw new IllegalStateException(
-            "sequence "
-                + sequence
-                + " can only be acknowledged, because it is not the first unacknowledged delivery");
-      }
       queue.clear();
       replaceAnswer(sequence, answer);
     }
     voided = of;
+  }
+
+  /** Checks that a delivery may get an answer other than an acknowledgment. */
+  void requireFirst(Epoch of, long sequence) {
+    if (of.equals(epoch)
+        && !of.equals(voided)
+        && (queue.isEmpty() || queue.getFirst().getSequence() != sequence)) {
+      throw new IllegalStateException(
+          "sequence "
+              + sequence
+              + " can only be acknowledged, because it is not the first unacknowledged delivery");
+    }
   }
 
   void replaceAnswer(long sequence, Answer answer) {

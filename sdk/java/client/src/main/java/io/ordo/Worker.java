@@ -23,9 +23,11 @@ import java.util.concurrent.TimeUnit;
  */
 public final class Worker implements AutoCloseable {
   private final WorkerLoop loop;
+  private final CompletableFuture<Void> ended;
 
   private Worker(Builder settings) {
     loop = new WorkerLoop(settings.client.cluster(), settings);
+    ended = loop.ended.copy();
   }
 
   /** Returns the state of the connection. */
@@ -38,7 +40,7 @@ public final class Worker implements AutoCloseable {
    * OrdoException} that ended it.
    */
   public CompletableFuture<Void> whenEnded() {
-    return loop.ended.copy();
+    return ended;
   }
 
   /**

@@ -43,6 +43,10 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
   private final Reports reports = new Reports();
   private final Set<Job> running = new LinkedHashSet<>();
   private final Set<Job> toExtend = new LinkedHashSet<>();
+
+  /** Handlers that were interrupted at the time limit, and still occupy their threads. */
+  private final List<Job> stuck = new ArrayList<>();
+
   private final AtomicBoolean closeCalled = new AtomicBoolean();
   private final Log failures = new Log();
   private final Log unknownStages = new Log();
@@ -135,12 +139,25 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
   /** Extends the leases that are due or nearly so, which keeps these passes rare. */
   private void checkLeases(long now) {
     nextLeaseCheck = now + HEARTBEAT_EVERY;
+    stuck.removeIf(job -> job.returned);
     for (Job job : running) {
       if (extendMax == 0) {
         return;
       }
-      if (now - job.since >= extendMax) {
+      boolean overdue = now - job.since >= extendMax;
+      if (overdue && !job.started && stuck.size() >= hello.getCredits()) {
+        // Every later message would use up its attempts without ever reaching a handler.
+        refusedForGood(
+            Refusal.local(
+                Status.Code.FAILED_PRECONDITION,
+                "all "
+                    + stuck.size()
+                    + " threads are in handlers that ignore their interrupt; give the handlers' calls timeouts"));
+        return;
+      }
+      if (overdue && job.started) {
         if (job.signal.abort()) {
+          stuck.add(job);
           String reason =
               "the handler was interrupted after "
                   + TimeUnit.NANOSECONDS.toMillis(extendMax)
@@ -162,6 +179,11 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
     if (at - nextLeaseCheck < 0) {
       nextLeaseCheck = at;
     }
+  }
+
+  @Override
+  boolean isHandlerThread() {
+    return handlers.ownsCurrentThread();
   }
 
   @Override
@@ -281,6 +303,8 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
     final long extendEvery;
     long since;
     long extendAt;
+    volatile boolean started;
+    volatile boolean returned;
 
     Job(WorkAssignment wire, long now) {
       this.wire = wire;
@@ -312,6 +336,7 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
       if (!signal.enter()) {
         return;
       }
+      started = true;
       try {
         CompletionStage<Outcome> result = stages.get(wire.getStage()).handle(assignment);
         if (result == null) {
@@ -326,6 +351,7 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
         finished(null, e);
       } finally {
         signal.leave();
+        returned = true;
       }
     }
 

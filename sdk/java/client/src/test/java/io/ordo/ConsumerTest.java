@@ -165,6 +165,25 @@ class ConsumerTest extends SharedServerTest {
   }
 
   @Test
+  void aSkipMarkerThatIsNotAcknowledgedVoidsTheRestOfItsBatch() throws InterruptedException {
+    admin.createInterface(name, InterfaceConfig.builder().stages("s").build());
+    client
+        .worker()
+        .interfacePrefix(name)
+        .stage("s", a -> a.sequence() == 1 ? Outcome.filter("unwanted") : Outcome.complete())
+        .start();
+    List.of("1", "2").forEach(text -> send(Message.of(text)));
+    consumer.subscribe(SubscribeTo.of(name).skipMarkers(true));
+    try (Batch batch = pollExactly(2)) {
+      batch.answer(batch.deliveries().get(0), Answer.unavailable(Duration.ZERO, "down"));
+      batch.ackAll();
+    }
+    try (Batch batch = pollExactly(2)) {
+      assertThat(batch.deliveries()).extracting(Delivery::sequence).containsExactly(1L, 2L);
+    }
+  }
+
+  @Test
   void moreSubscriptionsThanFitAFrameArePolledInOrder() throws InterruptedException {
     pollMany(1_100);
   }

@@ -3,6 +3,7 @@ package io.ordo;
 import static io.ordo.FakeNode.take;
 import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
 import io.ordo.admin.DeadLetter;
 import io.ordo.admin.InterfaceConfig;
@@ -72,19 +73,42 @@ class WorkerTest extends SharedServerTest {
   @Test
   void anAsynchronousHandlerIsCanceledAtTheTimeLimit() {
     CompletableFuture<Outcome> never = new CompletableFuture<>();
-    CountDownLatch called = new CountDownLatch(1);
+    builder.extendMax(Duration.ofMillis(300)).stageAsync("s", assignment -> never).start();
+    assertThat(failure()).contains("interrupted after 300 ms");
+    await().until(never::isCancelled);
+  }
+
+  @Test
+  void aWorkerWhoseThreadsAreAllStuckFailsInsteadOfFailingMessages() {
+    send(Message.of("y"));
+    CompletableFuture<Outcome> ignoresInterrupts = new CompletableFuture<>();
+    Worker worker =
+        builder
+            .concurrency(1)
+            .extendMax(Duration.ofMillis(300))
+            .stage("s", assignment -> ignoresInterrupts.join())
+            .start();
+    assertThatThrownBy(worker::await).hasMessageContaining("ignore their interrupt");
+    ignoresInterrupts.complete(Outcome.complete());
+    assertThat(admin.listDeadLetters(name)).hasSize(1);
+  }
+
+  @Test
+  void aHandlerThatClosesTheClientCanStillSend() throws InterruptedException {
+    admin.createInterface("out-" + name);
+    Producer producer = client.producer().start();
+    CompletableFuture<Accepted> sent = new CompletableFuture<>();
     builder
-        .extendMax(Duration.ofMillis(300))
-        .stageAsync(
+        .stage(
             "s",
             assignment -> {
-              called.countDown();
-              return never;
+              client.close();
+              sent.complete(producer.send("out-" + name, Message.of("x")));
+              return Outcome.complete();
             })
-        .start();
-    assertThat(failure()).contains("interrupted after 300 ms");
-    // On a slow machine, the limit can pass before the handler starts.
-    await().until(() -> never.isCancelled() || called.getCount() == 1);
+        .start()
+        .await();
+    assertThat(sent).isCompletedWithValue(new Accepted(1, false));
   }
 
   @Test
