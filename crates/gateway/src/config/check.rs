@@ -95,6 +95,10 @@ impl GatewayConfig {
             check_name(key("destination"), &send.destination, problems);
             if let Some(webhook) = &send.webhook {
                 self.check_webhook(&key, webhook, send.tls.as_ref(), problems);
+            } else if send.address.starts_with("http://") || send.address.starts_with("https://") {
+                // It is not quoted: its query may contain a secret.
+                let allowed = "host:port for MLLP; a webhook needs a [[send]] with url instead";
+                problems.push(Problem::new(key("address"), "a URL", allowed));
             } else if !is_address(&send.address) || send.address.contains(['/', ' ']) {
                 // A scheme, as in "mllp://lab:2576", would be looked up as a part of the host's name.
                 let found = format!("{:?}", send.address);

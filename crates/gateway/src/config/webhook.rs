@@ -249,9 +249,11 @@ fn read(table: &mut Table<'_>) -> WebhookConfig {
     webhook.authorization_file = secret_path(table, "authorization_file", allowed);
     table.set("content_type", &mut webhook.content_type, "a media type");
     set_time(table, "timeout_ms", &mut webhook.timeout);
-    table.set("concurrency", &mut webhook.concurrency, "a number");
+    let allowed = "a number from 1 to 1000";
+    table.set("concurrency", &mut webhook.concurrency, allowed);
     set_time(table, "retry_after_ms_max", &mut webhook.retry_after_max);
-    table.set("rejects_max", &mut webhook.rejects_max, "a number");
+    let allowed = "a number from 0 to 1000000";
+    table.set("rejects_max", &mut webhook.rejects_max, allowed);
     let status = table.get_if("status", STATUS_ALLOWED, StatusRules::is_valid);
     webhook.status = status.unwrap_or_default();
     webhook

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use aws_lc_rs::hmac;
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use http::HeaderValue;
 use ordo_tls::{FileStatus, LoadError, Reload};
 
@@ -136,8 +136,9 @@ fn parse_secrets(text: &str) -> Result<Vec<Vec<u8>>, String> {
         let encoded = word
             .strip_prefix("whsec_")
             .ok_or("has a secret without the prefix whsec_")?;
-        let secret = STANDARD
-            .decode(encoded)
+        // The specification's libraries accept a secret with or without padding.
+        let secret = STANDARD_NO_PAD
+            .decode(encoded.trim_end_matches('='))
             .map_err(|_| "has a secret that is not base64")?;
         match SECRET_BYTES.contains(&secret.len()) {
             true => Ok(secret),
@@ -177,6 +178,8 @@ mod tests {
     fn a_file_has_one_or_two_secrets_of_the_specified_form() {
         let two = secret(1, 24) + "\r\n" + &secret(2, 64);
         assert_eq!(parse_secrets(&two).unwrap(), [vec![1; 24], vec![2; 64]]);
+        let unpadded = secret(1, 32).replace('=', "");
+        assert_eq!(parse_secrets(&unpadded).unwrap(), [vec![1; 32]]);
         for (text, error) in [
             (String::new(), "has 0 secrets"),
             (secret(1, 32).repeat(3), "has 3 secrets"),

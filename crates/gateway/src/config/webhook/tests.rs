@@ -87,6 +87,10 @@ fn invalid_settings_are_reported_under_their_keys_without_secrets() {
             format!("{SEND}address = '127.0.0.1:1'"),
             "send[0].secret_file",
         ),
+        (
+            "[[send]]\ninterface = 'RAD'\naddress = 'https://lab.example/?CANARY'".to_owned(),
+            "send[0].address",
+        ),
         (send(&send("")), "send[1].destination"),
         (secret("'whsec_CANARY'"), "stage[0].secret_file"),
         (secret("['whsec_CANARY']"), "stage[0].secret_file"),
