@@ -117,7 +117,7 @@ pub enum Command {
     /// Store the addresses and credentials of clusters, and switch between them.
     #[command(subcommand)]
     Context(context::Command),
-    /// Run a gateway that receives and sends HL7 messages over MLLP.
+    /// Run a gateway for HL7 over MLLP and for webhooks.
     Gateway(gateway::Args),
     /// Serve the web console and the HTTP API.
     Web(web::Args),

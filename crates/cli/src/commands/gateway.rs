@@ -41,7 +41,7 @@ pub struct Args {
     /// Serve /healthz, /readyz and /metrics at this address. Overrides the file.
     #[arg(long, value_name = "ADDR")]
     http: Option<SocketAddr>,
-    /// Allow MLLP without required TLS on addresses other than loopback.
+    /// Allow MLLP and webhooks without required TLS on addresses other than loopback.
     #[arg(long)]
     allow_plaintext: bool,
 }
@@ -112,11 +112,14 @@ fn check(global: &Global, args: &CheckArgs) -> Result<()> {
     let mut config = load(&args.config, |_| {})?;
     let (_, mut warnings) = connect(global, &mut config)?;
     warnings.extend(config.warnings());
-    let (listen, send) = (config.listen.len(), config.send.len());
+    let (listen, send, stage) = (config.listen.len(), config.send.len(), config.stage.len());
     let mut text = format!(
         "{} has no errors: {listen} [[listen]], {send} [[send]]",
         args.config.display()
     );
+    if stage > 0 {
+        text = format!("{text}, {stage} [[stage]]");
+    }
     let endpoints = config.endpoints();
     text.extend(endpoints.iter().map(|endpoint| format!("\n  {endpoint}")));
     text.extend(
@@ -134,8 +137,13 @@ fn check(global: &Global, args: &CheckArgs) -> Result<()> {
         })
     };
     let endpoints: Vec<_> = endpoints.iter().map(row).collect();
-    let object =
-        json!({ "listen": listen, "send": send, "endpoints": endpoints, "warnings": warnings });
+    let object = json!({
+        "listen": listen,
+        "send": send,
+        "stage": stage,
+        "endpoints": endpoints,
+        "warnings": warnings,
+    });
     Output::new(global.output).done(&text, &object)
 }
 

@@ -92,6 +92,7 @@ pub async fn check_names_an_unusable_secret_without_showing_it(world: &World) {
     let stage = format!("[[stage]]\nname = 'a'\n{}", world.endpoint());
     for (file, code, expected) in [
         ("'secret'", 0, "stage[0] 127.0.0.1"),
+        ("'secret'", 0, "0 [[send]], 1 [[stage]]"),
         ("'short'", 2, "has a secret of 9 bytes"),
         ("'CANARY'", 2, "stage[0].secret_file is unusable"),
     ] {
