@@ -43,31 +43,34 @@ pub async fn a_request_describes_its_message_and_keeps_its_id_until_an_edit_or_r
     };
     world.admin.resolve_message(edit).await.unwrap();
     world.delivered(NAME, 1).await;
+    // A message that was edited for one destination cannot be resent.
+    world.send_statuses(NAME, &[204]).await;
+    world.delivered(NAME, 2).await;
     let resend = proto::ResendMessagesRequest {
         interface: NAME.to_owned(),
         destination: "default".to_owned(),
-        from_sequence: 1,
-        through_sequence: 1,
+        from_sequence: 2,
+        through_sequence: 2,
     };
     world.admin.resend_messages(resend).await.unwrap();
-    world.delivered(NAME, 2).await;
+    world.delivered(NAME, 3).await;
 
     let requests = world.requests(NAME);
     assert_eq!(
         column(&requests, "ordo-sequence"),
-        ["1", "1", "1", "1", "1", "2"]
+        ["1", "1", "1", "1", "1", "2", "3"]
     );
     assert_eq!(column(&requests, "ordo-repeats")[..4], ["0", "1", "2", "2"]);
-    assert_eq!(column(&requests, "path"), ["/in?token=CANARY"; 6]);
+    assert_eq!(column(&requests, "path"), ["/in?token=CANARY"; 7]);
     let ids = column(&requests, "webhook-id");
     assert_eq!(ids[..4], [ids[0]; 4]);
-    assert_eq!(BTreeSet::from_iter(ids).len(), 3);
+    assert_eq!(BTreeSet::from_iter(ids).len(), 4);
     assert_eq!(requests[0]["ordo-key"], "CANARY%201");
     assert_eq!(requests[0]["ordo-headers"], "MSH-10=a%26b");
     assert_eq!(requests[0]["content-type"], "application/json");
     let metrics = gateway.metrics().await;
     for line in [
-        "ordo_gateway_webhook_requests_total{table=\"send[0]\",status=\"204\"} 2\n",
+        "ordo_gateway_webhook_requests_total{table=\"send[0]\",status=\"204\"} 3\n",
         "ordo_gateway_webhook_requests_total{table=\"send[0]\",status=\"none\"} 1\n",
         "ordo_gateway_repeats_total{interface=\"ids\"} 1\n",
     ] {
