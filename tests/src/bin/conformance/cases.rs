@@ -13,11 +13,13 @@ use crate::case::{Steps, require};
 use anyhow::Result;
 use ordo_client::proto::{Message, MessageEventKind};
 
-/// The cluster on which a case runs. All three are in use at the same time.
+/// The cluster on which a case runs. There are three, which are in use at the same time.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Lane {
     /// Its cases run concurrently, and leave the nodes alone.
     Shared,
+    /// Its cases follow those of `Shared` on the same cluster, because they can stall it or the driver for seconds.
+    Heavy,
     /// Its cases run in turn.
     Failover,
     /// Its cases run in turn, and the last one destroys it.
@@ -44,7 +46,6 @@ pub const ALL: &[Definition] = cases![
     Shared: producer::refusals,
     Shared: producer::back_pressure,
     Shared: producer::drain_producer,
-    Shared: producer::large_payload,
     Shared: worker::worker_outcomes,
     Shared: worker::invalid_outcome,
     Shared: worker::exceptions,
@@ -61,6 +62,7 @@ pub const ALL: &[Definition] = cases![
     Shared: access::credentials,
     Shared: access::revoked_token,
     Shared: access::rotated_token,
+    Heavy: producer::large_payload,
     Failover: failover::leader_kills,
     Failover: failover::frozen_leader,
     Disaster: failover::replay,

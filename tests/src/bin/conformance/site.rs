@@ -22,8 +22,9 @@ pub struct Site {
 }
 
 impl Site {
-    pub async fn start() -> Result<Self> {
-        let mut nodes = Nodes::configure_some(MEMBERS + 1, MEMBERS, "")?;
+    /// Starts a cluster whose nodes have `settings` in their configuration.
+    pub async fn start(settings: &str) -> Result<Self> {
+        let mut nodes = Nodes::configure_some(MEMBERS + 1, MEMBERS, settings)?;
         nodes.create_certificates()?;
         nodes.configure_security()?;
         nodes.use_admin_certificate();

@@ -11,6 +11,10 @@ use futures_util::future::join_all;
 use std::rc::Rc;
 use std::time::Instant;
 
+/// An election ends all grants and leases, which cases on the shared cluster would blame on the driver. With the default
+/// timeouts, a busy machine causes elections.
+const STABLE_LEADER: &str = "[raft]\nelection_ms_min = 5000\nelection_ms_max = 6000\n";
+
 /// A case for one driver.
 struct Job {
     case: &'static Definition,
@@ -63,7 +67,7 @@ async fn run_all(jobs: &[Job]) -> Result<()> {
     let started = Instant::now();
     let of = |lane| jobs.iter().filter(|it| it.case.lane == lane).collect();
     let (shared, first, second) = tokio::try_join!(
-        run_concurrently(of(Lane::Shared)),
+        run_concurrently([of(Lane::Shared), of(Lane::Heavy)]),
         run_in_turn(of(Lane::Failover)),
         run_in_turn(of(Lane::Disaster)),
     )?;
@@ -74,14 +78,17 @@ async fn run_all(jobs: &[Job]) -> Result<()> {
     Ok(())
 }
 
-/// Returns the number of jobs that passed.
-async fn run_concurrently(jobs: Vec<&Job>) -> Result<usize> {
-    if jobs.is_empty() {
+/// Runs the jobs of each group concurrently, and the groups in turn. Returns the number of jobs that passed.
+async fn run_concurrently(groups: [Vec<&Job>; 2]) -> Result<usize> {
+    if groups.iter().all(Vec::is_empty) {
         return Ok(0);
     }
-    let site = Rc::new(Site::start().await?);
-    let results = join_all(jobs.iter().map(|job| job.run(Rc::clone(&site)))).await;
-    Ok(results.into_iter().filter(|passed| *passed).count())
+    let (site, mut passed) = (Rc::new(Site::start(STABLE_LEADER).await?), 0);
+    for jobs in groups {
+        let results = join_all(jobs.iter().map(|job| job.run(Rc::clone(&site)))).await;
+        passed += results.into_iter().filter(|passed| *passed).count();
+    }
+    Ok(passed)
 }
 
 /// Returns the number of jobs that passed.
@@ -90,7 +97,7 @@ async fn run_in_turn(jobs: Vec<&Job>) -> Result<usize> {
     for job in jobs {
         let site = match healthy.take() {
             Some(site) => site,
-            None => Rc::new(Site::start().await?),
+            None => Rc::new(Site::start("").await?),
         };
         let has_passed = job.run(Rc::clone(&site)).await;
         passed += usize::from(has_passed);
