@@ -1,0 +1,128 @@
+package io.ordo.spring;
+
+import io.ordo.Answer;
+import io.ordo.Consumer;
+import io.ordo.Delivery;
+import io.ordo.Health;
+import io.ordo.OrdoException;
+import io.ordo.SubscribeTo;
+import io.ordo.Subscription;
+import io.ordo.spring.HandlerMethod.UnfitMessageException;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
+
+/** Runs an {@link OrdoConsumer} method in its own consumer, with a subscription per interface. */
+final class ConsumerEndpoint implements Endpoint {
+  private static final Log log = LogFactory.getLog(ConsumerEndpoint.class);
+
+  private final String name;
+  private final List<SubscribeTo> targets;
+  private final HandlerMethod method;
+  private final boolean answers;
+  private final Consumer.Builder builder;
+  private final Map<String, Subscription> subscriptions = new ConcurrentHashMap<>();
+  private final AtomicBoolean failureLogged = new AtomicBoolean();
+  private volatile Consumer consumer;
+
+  ConsumerEndpoint(
+      String name, List<SubscribeTo> targets, HandlerMethod method, Consumer.Builder builder) {
+    Class<?> result = method.returnType().toClass();
+    if (result != void.class && result != Answer.class) {
+      throw new IllegalArgumentException(
+          "the result is a " + method.returnType() + "; it must be void or Answer");
+    }
+    if (method.isAsync()) {
+      throw new IllegalArgumentException(
+          "with @Async messages would be acknowledged early and handled out of order; remove it");
+    }
+    this.name = name;
+    this.targets = targets;
+    this.method = method;
+    this.builder = builder;
+    answers = result == Answer.class;
+  }
+
+  @Override
+  public String name() {
+    return name;
+  }
+
+  @Override
+  public void start() {
+    failureLogged.set(false);
+    consumer = builder.start();
+    targets.forEach(this::subscribe);
+  }
+
+  @Override
+  public void restartFailed() {
+    if (consumer.health().state() == Health.State.FAILED) {
+      consumer.close();
+      start();
+      return;
+    }
+    failureLogged.set(false);
+    for (SubscribeTo target : targets) {
+      if (subscriptions.get(target.interfaceName()).state() == Subscription.State.ENDED) {
+        subscribe(target);
+      }
+    }
+  }
+
+  @Override
+  public void stop() {
+    try (Consumer stopping = consumer) {
+      consumer = null;
+      subscriptions.clear();
+    }
+  }
+
+  @Override
+  public Health health() {
+    Consumer current = consumer;
+    if (current == null) {
+      return STOPPED;
+    }
+    boolean subscribed = true;
+    for (Subscription subscription : subscriptions.values()) {
+      Subscription.State state = subscription.state();
+      if (subscription.failure().isPresent()) {
+        return new Health(Health.State.FAILED, subscription.failure());
+      }
+      subscribed &= state == Subscription.State.WAITING || state == Subscription.State.GRANTED;
+    }
+    Health health = current.health();
+    return subscribed || !health.isHealthy()
+        ? health
+        : new Health(Health.State.CONNECTING, Optional.empty());
+  }
+
+  private void subscribe(SubscribeTo target) {
+    subscriptions.put(
+        target.interfaceName(),
+        consumer.subscribeAnswering(target.onFailure(e -> logFailure(target, e)), this::handle));
+  }
+
+  // One line for each restart: a revoked token fails thousands of subscriptions at once.
+  private void logFailure(SubscribeTo target, OrdoException failure) {
+    if (failureLogged.compareAndSet(false, true)) {
+      log.error(
+          "%s has failed on \"%s\" and will subscribe again: %s"
+              .formatted(name, target.interfaceName(), failure.getMessage()));
+    }
+  }
+
+  private Answer handle(Delivery delivery) throws Exception {
+    try {
+      Object result = method.call(delivery);
+      return answers ? (Answer) result : Answer.ack();
+    } catch (UnfitMessageException e) {
+      return Answer.reject(e.getMessage());
+    }
+  }
+}

@@ -1,0 +1,115 @@
+package io.ordo.spring;
+
+import static org.springframework.util.StringUtils.hasLength;
+
+import io.ordo.Admin;
+import io.ordo.Orders;
+import io.ordo.OrdoClient;
+import io.ordo.Producer;
+import java.nio.file.Path;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.boot.autoconfigure.AutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.boot.health.autoconfigure.contributor.ConditionalOnEnabledHealthIndicator;
+import org.springframework.boot.health.contributor.HealthIndicator;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
+
+/** Defines the Ordo beans that the application does not define itself. None of them connects yet. */
+@AutoConfiguration
+@EnableConfigurationProperties(OrdoProperties.class)
+public final class OrdoAutoConfiguration {
+  OrdoAutoConfiguration() {}
+
+  @Bean
+  @ConditionalOnMissingBean
+  OrdoClient ordoClient(OrdoProperties properties) {
+    OrdoClient.Builder client =
+        OrdoClient.builder()
+            .addresses(properties.cluster())
+            .allowPlaintextToken(properties.allowPlaintextToken());
+    // An empty value counts as absent, so that a profile can turn a setting off.
+    if (hasLength(properties.ca())) {
+      client.ca(Path.of(properties.ca()));
+    }
+    if (hasLength(properties.cert()) != hasLength(properties.keyFile())) {
+      throw new IllegalArgumentException("ordo.cert and ordo.key-file must be set together");
+    }
+    if (hasLength(properties.cert())) {
+      client.certificate(Path.of(properties.cert()), Path.of(properties.keyFile()));
+    }
+    if (hasLength(properties.serverName())) {
+      client.serverName(properties.serverName());
+    }
+    if (hasLength(properties.token()) && hasLength(properties.tokenFile())) {
+      throw new IllegalArgumentException("ordo.token and ordo.token-file are both set; remove one");
+    }
+    if (hasLength(properties.token())) {
+      client.token(properties.token());
+    }
+    if (hasLength(properties.tokenFile())) {
+      client.tokenFile(Path.of(properties.tokenFile()));
+    }
+    if (properties.minIncarnation() != null) {
+      client.minIncarnation(properties.minIncarnation());
+    }
+    return client.build();
+  }
+
+  @Bean
+  @ConditionalOnMissingBean
+  Producer ordoProducer(OrdoClient client, OrdoProperties properties) {
+    OrdoProperties.ProducerSettings settings = properties.producer();
+    long queueBytes = settings.queueSize().toBytes();
+    if (queueBytes < 1 || queueBytes > Integer.MAX_VALUE) {
+      throw new IllegalArgumentException(
+          "ordo.producer.queue-size is " + queueBytes + " bytes; it must be 1 to 2147483647");
+    }
+    Producer.Builder producer =
+        client
+            .producer()
+            .onRefusal(settings.onRefusal())
+            .queueBytesMax((int) queueBytes)
+            .closeTimeout(settings.closeTimeout());
+    if (hasLength(settings.name())) {
+      producer.name(settings.name());
+    }
+    if (settings.giveUpAfter() != null) {
+      producer.giveUpAfter(settings.giveUpAfter());
+    }
+    return producer.start();
+  }
+
+  @Bean
+  @ConditionalOnMissingBean
+  Admin ordoAdmin(OrdoClient client) {
+    return client.admin();
+  }
+
+  @Bean
+  @ConditionalOnMissingBean
+  Orders ordoOrders(OrdoClient client) {
+    return client.orders();
+  }
+
+  @Bean
+  OrdoHandlers ordoHandlers(
+      ConfigurableListableBeanFactory beans, OrdoClient client, OrdoProperties properties) {
+    return new OrdoHandlers(new EndpointScanner(beans, client, properties), properties);
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(HealthIndicator.class)
+  @ConditionalOnEnabledHealthIndicator("ordo")
+  static class HealthConfiguration {
+    @Bean
+    @ConditionalOnMissingBean(name = "ordoHealthIndicator")
+    HealthIndicator ordoHealthIndicator(
+        OrdoClient client, OrdoHandlers handlers, ConfigurableListableBeanFactory beans) {
+      return new OrdoHealthIndicator(
+          client.admin(), handlers, () -> beans.getBeansOfType(Producer.class, false, true));
+    }
+  }
+}
