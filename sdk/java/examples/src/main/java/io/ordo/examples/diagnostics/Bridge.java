@@ -1,0 +1,73 @@
+package io.ordo.examples.diagnostics;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+import static java.util.concurrent.TimeUnit.MINUTES;
+
+import java.io.File;
+import java.io.IOException;
+import java.io.InputStream;
+import java.lang.ProcessBuilder.Redirect;
+import java.nio.file.Files;
+import java.nio.file.Path;
+
+/** The JMS bridge as a process of its own, configured by the resource bridge.toml. */
+public final class Bridge implements AutoCloseable {
+  private final Path configuration;
+  private Process process;
+  private boolean closed;
+
+  /** Writes the configuration into a directory. */
+  public Bridge(Path directory, String cluster, String broker) throws IOException {
+    try (InputStream template = Bridge.class.getResourceAsStream("/bridge.toml")) {
+      String text = new String(template.readAllBytes(), UTF_8);
+      configuration =
+          Files.writeString(
+              directory.resolve("bridge.toml"),
+              text.replace("@CLUSTER@", cluster).replace("@BROKER@", broker));
+    }
+  }
+
+  /** Creates the routes' locks and the laboratory's first position, and then starts the bridge. */
+  public void start() throws IOException, InterruptedException {
+    Process init = launch("init");
+    if (!init.waitFor(2, MINUTES) || init.exitValue() != 0) {
+      throw new IllegalStateException("the bridge's `init` failed");
+    }
+    launch("run");
+  }
+
+  @Override
+  public synchronized void close() throws InterruptedException {
+    closed = true;
+    if (process != null) {
+      process.destroy();
+      if (!process.waitFor(1, MINUTES)) {
+        process.destroyForcibly().waitFor();
+      }
+    }
+  }
+
+  private synchronized Process launch(String command) throws IOException {
+    if (closed) {
+      throw new IllegalStateException("the example was stopped");
+    }
+    // This program's class path has the provider's jars.
+    String classPath =
+        System.getProperty("bridge.jar") + File.pathSeparator + System.getProperty("java.class.path");
+    process =
+        new ProcessBuilder(
+                Path.of(System.getProperty("java.home"), "bin", "java").toString(),
+                "-XX:TieredStopAtLevel=1",
+                "-XX:+UseSerialGC",
+                "-cp",
+                classPath,
+                "io.ordo.bridge.Main",
+                command,
+                "--config",
+                configuration.toString())
+            .redirectOutput(Redirect.DISCARD)
+            .redirectError(Redirect.INHERIT)
+            .start();
+    return process;
+  }
+}
