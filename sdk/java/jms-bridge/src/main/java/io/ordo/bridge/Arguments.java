@@ -1,0 +1,71 @@
+package io.ordo.bridge;
+
+import java.nio.file.Path;
+import java.util.ArrayDeque;
+import java.util.Deque;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+
+/**
+ * The command line.
+ *
+ * @param route null for all
+ */
+record Arguments(Command command, Path config, String route) {
+  static final String USAGE =
+      """
+      Connects JMS queues to an Ordo cluster.
+
+      Usage: java -jar ordo-jms-bridge.jar [run] --config FILE [--check]
+             java -jar ordo-jms-bridge.jar init --config FILE [--route NAME]
+
+        run            Run the routes until SIGTERM or SIGINT (the default)
+        init           Create the lock interfaces, and the position of each [[send]]
+        --config FILE  The configuration, in TOML
+        --check        Check the configuration and the files that it names, and exit
+        --route NAME   Initialize only this route
+        -h, --help     Print this help
+      """;
+
+  enum Command {
+    RUN,
+    CHECK,
+    INIT,
+    HELP
+  }
+
+  static Arguments parse(String... arguments) {
+    Deque<String> rest = new ArrayDeque<>(List.of(arguments));
+    if (rest.contains("--help") || rest.contains("-h")) {
+      return new Arguments(Command.HELP, null, null);
+    }
+    boolean init = "init".equals(rest.peek());
+    if (init || "run".equals(rest.peek())) {
+      rest.remove();
+    }
+    Map<String, String> options = new HashMap<>();
+    while (!rest.isEmpty()) {
+      String[] parts = rest.remove().split("=", 2);
+      String name = parts[0];
+      String value = "";
+      if (name.equals("--config") || (init && name.equals("--route"))) {
+        value = parts.length == 2 ? parts[1] : rest.poll();
+        if (value == null || value.isEmpty()) {
+          throw new ConfigException(name + " needs a value");
+        }
+      } else if (init || parts.length == 2 || !name.equals("--check")) {
+        throw new ConfigException("unexpected argument \"" + name + "\"; see --help");
+      }
+      if (options.put(name, value) != null) {
+        throw new ConfigException(name + " is given twice");
+      }
+    }
+    if (!options.containsKey("--config")) {
+      throw new ConfigException("--config FILE is required; see --help");
+    }
+    Command run = options.containsKey("--check") ? Command.CHECK : Command.RUN;
+    return new Arguments(
+        init ? Command.INIT : run, Path.of(options.get("--config")), options.get("--route"));
+  }
+}

@@ -1,0 +1,83 @@
+package io.ordo.bridge;
+
+import io.ordo.Message;
+import io.ordo.bridge.Config.Receive;
+import jakarta.jms.JMSException;
+import java.nio.charset.StandardCharsets;
+import java.util.UUID;
+import java.util.regex.Pattern;
+
+/** A JMS message as an Ordo message, with the interface that it is for. */
+record Inbound(String interfaceName, Message message, int payloadBytes) {
+  private static final Pattern CANONICAL_UUID =
+      Pattern.compile("\\p{XDigit}{8}(-\\p{XDigit}{4}){3}-\\p{XDigit}{12}");
+
+  static Inbound of(jakarta.jms.Message jms, Receive route, Config config)
+      throws JMSException, UnusableMessageException {
+    byte[] payload = Bodies.read(jms, route.charset());
+    // Duplicates are compared by payload alone: a broker may add properties when it delivers a
+    // message again, and a sender's second try may have a new trace id or time.
+    Message message =
+        Message.of(payload).withId(id(jms, route)).withHeaders(Headers.read(jms)).knownBy(payload);
+    String group = jms.getStringProperty(Headers.GROUP_ID);
+    if (group != null && !group.isEmpty()) {
+      message = message.withKey(group);
+    }
+    return new Inbound(interfaceName(jms, route, config), message, payload.length);
+  }
+
+  static UUID messageId(String id) {
+    return CANONICAL_UUID.matcher(id).matches()
+        ? UUID.fromString(id)
+        : UUID.nameUUIDFromBytes(id.getBytes(StandardCharsets.UTF_8));
+  }
+
+  private static UUID id(jakarta.jms.Message jms, Receive route)
+      throws JMSException, UnusableMessageException {
+    String property = route.idProperty();
+    String id = property == null ? jms.getJMSMessageID() : text(jms, property);
+    if (id == null || id.isEmpty()) {
+      String source = property == null ? "JMSMessageID" : "property " + property;
+      throw new UnusableMessageException("MISSING_ID", "the message has no " + source);
+    }
+    return messageId(id);
+  }
+
+  private static String interfaceName(jakarta.jms.Message jms, Receive route, Config config)
+      throws JMSException, UnusableMessageException {
+    String property = route.interfaceProperty();
+    String value = property == null ? null : text(jms, property);
+    String problem;
+    if (value == null || value.isEmpty()) {
+      if (route.interfaceName() != null) {
+        return route.interfaceName();
+      }
+      problem = "is missing";
+    } else {
+      String name = route.interfacePrefix() + value;
+      if (!ConfigReader.ORDO_NAME.matcher(name).matches()) {
+        problem = "must give a name of " + ConfigReader.ORDO_NAME_RULE;
+      } else if (config.isLock(name)) {
+        problem = "names a lock";
+      } else {
+        return name;
+      }
+    }
+    throw new UnusableMessageException(
+        "INVALID_INTERFACE", "the property " + property + " " + problem);
+  }
+
+  /** A property's value as text. Null if it has none that is the same on every delivery. */
+  private static String text(jakarta.jms.Message jms, String property) throws JMSException {
+    Object value =
+        switch (property) {
+          case "JMSMessageID" -> jms.getJMSMessageID();
+          case "JMSCorrelationID" -> jms.getJMSCorrelationID();
+          case "JMSType" -> jms.getJMSType();
+          default -> jms.getObjectProperty(property);
+        };
+    boolean standard =
+        value instanceof String || value instanceof Number || value instanceof Boolean;
+    return standard ? value.toString() : null;
+  }
+}

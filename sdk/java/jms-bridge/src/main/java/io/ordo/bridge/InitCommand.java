@@ -1,0 +1,104 @@
+package io.ordo.bridge;
+
+import io.ordo.OrdoClient;
+import io.ordo.OrdoException;
+import io.ordo.Reason;
+import io.ordo.bridge.Config.Route;
+import io.ordo.bridge.Config.Send;
+import jakarta.jms.Connection;
+import jakarta.jms.InvalidClientIDException;
+import jakarta.jms.JMSException;
+import jakarta.jms.Session;
+import java.io.PrintStream;
+import java.util.List;
+import java.util.concurrent.TimeUnit;
+
+/** Creates what routes need before their first start: lock interfaces and positions. */
+final class InitCommand {
+  /** Bridges that find no position have the client id for a moment at each try. */
+  private static final long CLIENT_ID_WAIT_NANOS = TimeUnit.SECONDS.toNanos(10);
+
+  private final Config config;
+  private final OrdoClient client;
+  private final Broker broker;
+  private final PrintStream out;
+  private final PrintStream err;
+
+  InitCommand(Config config, OrdoClient client, Broker broker, PrintStream out, PrintStream err) {
+    this.config = config;
+    this.client = client;
+    this.broker = broker;
+    this.out = out;
+    this.err = err;
+  }
+
+  /** Tries every route, and returns whether all succeeded. */
+  boolean run(List<Route> routes) throws InterruptedException {
+    Thread.currentThread().setContextClassLoader(broker.loader());
+    boolean succeeded = true;
+    for (Route route : routes) {
+      try {
+        if (route.lock() == null) {
+          out.println(route.name() + ": needs nothing");
+        } else {
+          createLock(route);
+        }
+        if (route instanceof Send send) {
+          createPosition(send);
+        }
+      } catch (JMSException | RouteException | RuntimeException e) {
+        err.println("error: " + route.name() + ": " + broker.describe(e));
+        succeeded = false;
+      }
+    }
+    return succeeded;
+  }
+
+  private void createLock(Route route) throws RouteException {
+    String name = route.lock().interfaceName();
+    try {
+      if (client.admin().findInterface(name).isEmpty()) {
+        client.admin().createInterface(name);
+        out.println(route.name() + ": created the lock interface " + name);
+        return;
+      }
+    } catch (OrdoException e) {
+      if (e.reason() != Reason.INTERFACE_EXISTS) {
+        throw new RouteException(
+            "cannot create the lock interface " + name + ": " + e.getMessage());
+      }
+    }
+    out.println(route.name() + ": the lock interface " + name + " exists");
+  }
+
+  private void createPosition(Send route)
+      throws JMSException, RouteException, InterruptedException {
+    Connection connection = connect(route.lock().clientId());
+    try {
+      connection.start();
+      Thread.sleep(config.timing().settle().toMillis());
+      Session session = connection.createSession(true, Session.SESSION_TRANSACTED);
+      new StateQueue(session, broker.queue(session, route.stateQueue()), route).initialize();
+      out.println(route.name() + ": created the position on " + route.stateQueue());
+    } finally {
+      broker.close(connection);
+    }
+  }
+
+  /** With the route's client id, no bridge can be hiding the position in an open transaction. */
+  private Connection connect(String clientId)
+      throws JMSException, RouteException, InterruptedException {
+    long started = System.nanoTime();
+    while (true) {
+      try {
+        return broker.connect(clientId);
+      } catch (InvalidClientIDException e) {
+        if (System.nanoTime() - started > CLIENT_ID_WAIT_NANOS) {
+          throw new RouteException(
+              "a running bridge has the client id " + clientId + " and may be using the position");
+        }
+        Thread.sleep(Activation.POLL_MS);
+      }
+    }
+  }
+}

@@ -1,0 +1,175 @@
+package io.ordo.bridge;
+
+import io.ordo.OrdoClient;
+import io.ordo.OrdoException;
+import io.ordo.admin.InterfaceInfo;
+import io.ordo.bridge.Config.Receive;
+import io.ordo.bridge.RouteStatus.Counter;
+import jakarta.jms.JMSException;
+import jakarta.jms.Message;
+import jakarta.jms.MessageConsumer;
+import jakarta.jms.Session;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.TimeUnit;
+
+/**
+ * Queue to interface: commits a transaction once Ordo has accepted all of its messages.
+ *
+ * <p>After a crash before the commit, the broker delivers the messages again and Ordo recognizes
+ * their ids. For that, a transaction has at most half of an interface's dedup_messages.
+ */
+final class ReceiveRoute implements RouteWork {
+  /** How long a transaction waits for each further message, and for all of them. */
+  private static final long LINGER_MS = 5;
+
+  private static final long COLLECT_NANOS = TimeUnit.MILLISECONDS.toNanos(200);
+  private static final long TRANSACTION_BYTES = 16 << 20;
+  private static final int INTERFACES_MAX = 250_000;
+
+  private record Received(Message jms, Ingest.Item item) {}
+
+  private final Config config;
+  private final Receive route;
+  private final OrdoClient client;
+  private final RouteStatus status;
+
+  /** The most messages for each interface in one transaction. */
+  private final Map<String, Integer> limits = new HashMap<>();
+
+  ReceiveRoute(Config config, Receive route, OrdoClient client, RouteStatus status) {
+    this.config = config;
+    this.route = route;
+    this.client = client;
+    this.status = status;
+  }
+
+  @Override
+  public void prepare() throws RouteException {
+    try {
+      if (route.interfaceName() != null && lookUp(route.interfaceName()).isEmpty()) {
+        throw new RouteException("the interface " + route.interfaceName() + " does not exist");
+      }
+      if (route.interfaceProperty() != null) {
+        client.admin().listInterfaces(route.interfacePrefix()).forEach(this::remember);
+      }
+    } catch (OrdoException e) {
+      throw new RouteException("cannot read the route's interfaces: " + e.getMessage());
+    }
+  }
+
+  @Override
+  public void run(Activation activation) throws JMSException, RouteException, InterruptedException {
+    Session session = activation.transactedSession();
+    ErrorQueue errors =
+        new ErrorQueue(
+            session.createProducer(activation.queue(session, route.errorQueue())), route.name());
+    MessageConsumer consumer = session.createConsumer(activation.queue(session, route.queue()));
+    try (Ingest ingest = new Ingest(config, route, client, activation, status)) {
+      activation.beforeClose(ingest::close);
+      status.setActive();
+      while (!activation.isStopping()) {
+        activation.awaitMayBegin();
+        List<Received> transaction = collect(consumer, ingest, activation);
+        if (!transaction.isEmpty()) {
+          ingest.settle();
+          commit(session, errors, transaction);
+          status.setActive();
+        }
+      }
+    }
+  }
+
+  /** Receives the messages of one transaction, and starts to send each as it arrives. */
+  private List<Received> collect(MessageConsumer consumer, Ingest ingest, Activation activation)
+      throws JMSException, RouteException, InterruptedException {
+    List<Received> transaction = new ArrayList<>();
+    Map<String, Integer> counts = new HashMap<>();
+    long bytes = 0;
+    Message jms = consumer.receive(Activation.POLL_MS);
+    long started = System.nanoTime();
+    while (jms != null) {
+      boolean full;
+      try {
+        Inbound inbound = Inbound.of(jms, route, config);
+        int limit = limit(inbound.interfaceName(), activation);
+        transaction.add(new Received(jms, ingest.add(inbound)));
+        bytes += inbound.payloadBytes();
+        full = counts.merge(inbound.interfaceName(), 1, Integer::sum) >= limit;
+      } catch (UnusableMessageException e) {
+        transaction.add(new Received(jms, Ingest.Item.refused(e)));
+        // A provider may discard the unread body of a large message at the next receive.
+        full = true;
+      }
+      if (full
+          || transaction.size() >= route.batch()
+          || bytes >= TRANSACTION_BYTES
+          || System.nanoTime() - started > COLLECT_NANOS) {
+        break;
+      }
+      jms = consumer.receive(LINGER_MS);
+    }
+    return transaction;
+  }
+
+  private void commit(Session session, ErrorQueue errors, List<Received> transaction)
+      throws JMSException {
+    Map<String, Integer> refusals = new HashMap<>();
+    int duplicates = 0;
+    for (Received received : transaction) {
+      UnusableMessageException refusal = received.item().refusal();
+      if (refusal != null) {
+        errors.forward(received.jms(), refusal);
+        refusals.merge(refusal.code(), 1, Integer::sum);
+      } else if (received.item().isDuplicate()) {
+        duplicates++;
+      }
+    }
+    session.commit();
+    status.add(Counter.TRANSACTIONS, 1);
+    status.add(Counter.MESSAGES, transaction.size());
+    status.add(Counter.DUPLICATES, duplicates);
+    if (!refusals.isEmpty()) {
+      refusals.values().forEach(count -> status.add(Counter.REFUSALS, count));
+      Log.warn("route " + route.name() + ": moved to " + route.errorQueue() + ": " + refusals);
+    }
+  }
+
+  /** Waits until the limit is known, since giving up would roll the transaction back. */
+  private int limit(String name, Activation activation)
+      throws UnusableMessageException, RouteException, InterruptedException {
+    Integer known = limits.get(name);
+    if (known != null) {
+      return known;
+    }
+    while (true) {
+      try {
+        Optional<Integer> limit = lookUp(name);
+        if (limit.isEmpty() && !name.equals(route.interfaceName())) {
+          throw new UnusableMessageException(
+              "UNKNOWN_INTERFACE", "the interface " + name + " does not exist");
+        }
+        return limit.orElse(1);
+      } catch (OrdoException e) {
+        status.setBlocked("cannot read the interface " + name + ": " + e.getMessage());
+        activation.sleep(config.timing().pauseMin());
+      }
+    }
+  }
+
+  private Optional<Integer> lookUp(String name) {
+    return client.admin().findInterface(name).map(this::remember);
+  }
+
+  private int remember(InterfaceInfo info) {
+    if (limits.size() >= INTERFACES_MAX) {
+      limits.clear();
+    }
+    int limit = (int) Math.max(1, info.config().dedupMessages() / 2L);
+    limits.put(info.name(), limit);
+    return limit;
+  }
+}

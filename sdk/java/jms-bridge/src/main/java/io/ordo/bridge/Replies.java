@@ -1,0 +1,73 @@
+package io.ordo.bridge;
+
+import io.ordo.Outcome;
+import io.ordo.bridge.Config.ReplyBody;
+import io.ordo.bridge.Config.Stage;
+import io.ordo.bridge.Config.Verdict;
+import jakarta.jms.JMSException;
+import jakarta.jms.Message;
+import java.time.Duration;
+import java.util.Map;
+import java.util.Objects;
+import java.util.TreeMap;
+
+/** Reads the outcome of a stage from a reply. */
+final class Replies {
+  static final Duration UNAVAILABLE_PAUSE = Duration.ofSeconds(1);
+
+  private Replies() {}
+
+  static Outcome outcome(Message reply, Map<String, String> requestHeaders, Stage route)
+      throws JMSException {
+    Object value = reply.getObjectProperty(route.outcomeProperty());
+    Verdict verdict = value == null ? Verdict.COMPLETE : route.outcomes().get(value.toString());
+    if (verdict == null) {
+      return Outcome.retry(
+          "the reply's property "
+              + route.outcomeProperty()
+              + " has a value that is not in outcomes");
+    }
+    String reason =
+        Objects.toString(
+            reply.getObjectProperty(route.reasonProperty()),
+            "the application on " + route.queue() + " gave no reason");
+    return switch (verdict) {
+      case COMPLETE -> complete(reply, requestHeaders, route);
+      case RETRY -> Outcome.retry(reason);
+      case REJECT -> Outcome.reject(reason);
+      case FILTER -> Outcome.filter(reason);
+      case UNAVAILABLE -> Outcome.unavailable(UNAVAILABLE_PAUSE, reason);
+    };
+  }
+
+  /** The reply's properties that differ from the request's, under the names of their headers. */
+  static Map<String, String> changedHeaders(
+      Message reply, Map<String, String> requestHeaders, Stage route) throws JMSException {
+    Map<String, Object> properties = Headers.properties(reply);
+    properties.remove(route.outcomeProperty());
+    properties.remove(route.reasonProperty());
+    Map<String, String> headerNames = Headers.propertyNames(requestHeaders.keySet());
+    Map<String, String> changed = new TreeMap<>();
+    properties.forEach(
+        (property, value) -> {
+          String header = headerNames.getOrDefault(property, property);
+          if (!value.toString().equals(requestHeaders.get(header))) {
+            changed.put(header, value.toString());
+          }
+        });
+    return changed;
+  }
+
+  private static Outcome complete(Message reply, Map<String, String> requestHeaders, Stage route)
+      throws JMSException {
+    try {
+      boolean keep = route.replyBody() == ReplyBody.IGNORE || Bodies.isPlain(reply);
+      byte[] payload = keep ? new byte[0] : Bodies.read(reply, route.charset());
+      Map<String, String> headers = changedHeaders(reply, requestHeaders, route);
+      return (payload.length == 0 ? Outcome.complete() : Outcome.complete(payload))
+          .withHeaders(headers);
+    } catch (UnusableMessageException e) {
+      return Outcome.retry("the reply cannot be used: " + e.getMessage());
+    }
+  }
+}

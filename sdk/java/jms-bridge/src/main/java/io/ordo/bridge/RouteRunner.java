@@ -1,0 +1,199 @@
+package io.ordo.bridge;
+
+import io.ordo.Consumer;
+import io.ordo.Grant;
+import io.ordo.OrdoClient;
+import io.ordo.OrdoException;
+import io.ordo.Reason;
+import io.ordo.SubscribeTo;
+import io.ordo.Subscription;
+import io.ordo.bridge.Config.Lock;
+import io.ordo.bridge.Config.Route;
+import io.ordo.bridge.RouteStatus.Counter;
+import jakarta.jms.Connection;
+import jakarta.jms.InvalidClientIDException;
+import jakarta.jms.JMSException;
+import java.time.Duration;
+import java.util.Optional;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+
+/**
+ * The thread of one route: takes the lock, connects, runs the route, and starts over on failure.
+ *
+ * <p>The grant alone would not keep the order. A frozen bridge loses it while the broker still
+ * holds messages for that bridge, so its successor would get later ones first. The route therefore
+ * also has a fixed client id, which the broker refuses until it has dropped the old connection.
+ */
+final class RouteRunner {
+  /** How long a state may last before it replaces what the status says. */
+  static final Duration GRACE = Duration.ofSeconds(2);
+
+  private final Config config;
+  private final Route route;
+  private final OrdoClient client;
+  private final Broker broker;
+  private final RouteStatus status;
+  private final Thread thread;
+  private final CountDownLatch stopping = new CountDownLatch(1);
+  private volatile Activation current;
+  private boolean failedLast;
+
+  RouteRunner(Config config, Route route, OrdoClient client, Broker broker) {
+    this.config = config;
+    this.route = route;
+    this.client = client;
+    this.broker = broker;
+    this.status = new RouteStatus(route.name());
+    this.thread = new Thread(this::run, "ordo-bridge-" + route.name());
+    thread.setContextClassLoader(broker.loader());
+  }
+
+  RouteStatus status() {
+    return status;
+  }
+
+  void start() {
+    thread.start();
+  }
+
+  /** Asks the route to finish its transaction and stop. */
+  void stop() {
+    stopping.countDown();
+  }
+
+  /** Gives up what is in flight. */
+  void abort() {
+    Activation activation = current;
+    if (activation != null) {
+      activation.end("the bridge has stopped");
+    }
+  }
+
+  void join(long deadlineNanos) throws InterruptedException {
+    TimeUnit.NANOSECONDS.timedJoin(thread, deadlineNanos - System.nanoTime());
+  }
+
+  private boolean isStopping() {
+    return stopping.getCount() == 0;
+  }
+
+  private void run() {
+    long minMs = config.timing().pauseMin().toMillis();
+    long maxMs = config.timing().pauseMax().toMillis();
+    long pauseMs = 0;
+    try {
+      while (!stopping.await(pauseMs, TimeUnit.MILLISECONDS)) {
+        long started = System.nanoTime();
+        long messages = status.count(Counter.MESSAGES);
+        try {
+          runOnce();
+        } catch (JMSException | RouteException | RuntimeException e) {
+          status.add(Counter.FAILURES, 1);
+          status.setDown(broker.describe(e));
+          failedLast = true;
+        }
+        boolean worked =
+            status.count(Counter.MESSAGES) > messages
+                || System.nanoTime() - started > TimeUnit.MINUTES.toNanos(1);
+        pauseMs = worked ? minMs : Math.min(maxMs, Math.max(minMs, 2 * pauseMs));
+      }
+    } catch (InterruptedException e) {
+      Thread.currentThread().interrupt();
+    }
+  }
+
+  /** The lock is returned after a failure too, since the standby may not have the same problem. */
+  private void runOnce() throws JMSException, RouteException, InterruptedException {
+    Lock lock = route.lock();
+    if (lock == null) {
+      activate(null);
+      return;
+    }
+    try (Consumer consumer = client.consumer().name("jms-bridge " + route.name()).start()) {
+      Subscription subscription =
+          consumer.subscribe(SubscribeTo.of(lock.interfaceName()).credits(1));
+      Optional<Grant> grant = awaitGrant(consumer, subscription);
+      if (grant.isPresent()) {
+        activate(grant.get());
+      }
+    }
+  }
+
+  /** Empty if the bridge stops first. */
+  private Optional<Grant> awaitGrant(Consumer consumer, Subscription lock)
+      throws RouteException, InterruptedException {
+    Subscription.State state = lock.state();
+    long since = System.nanoTime();
+    try {
+      while (!isStopping()) {
+        Optional<Grant> grant = lock.awaitGrant(Duration.ofMillis(Activation.POLL_MS));
+        if (grant.isPresent()) {
+          return grant;
+        }
+        if (state != lock.state()) {
+          state = lock.state();
+          since = System.nanoTime();
+        }
+        boolean lasting = System.nanoTime() - since > GRACE.toNanos();
+        if (state == Subscription.State.WAITING && (lasting || !failedLast)) {
+          status.setStandby();
+        } else if (lasting) {
+          Optional<String> cause = consumer.health().cause().map(e -> ": " + e.reason());
+          status.setDown("Ordo cannot be reached" + cause.orElse(""));
+        }
+      }
+      return Optional.empty();
+    } catch (OrdoException e) {
+      String name = "the lock interface " + lock.interfaceName();
+      throw new RouteException(
+          e.reason() == Reason.UNKNOWN_INTERFACE
+              ? name + " does not exist; create it, or run the bridge's init command"
+              : "cannot subscribe to " + name + ": " + e.getMessage());
+    }
+  }
+
+  private void activate(Grant grant) throws RouteException, InterruptedException {
+    RouteWork work = newWork();
+    work.prepare();
+    try (Activation activation = new Activation(broker, connect(), grant, this::isStopping)) {
+      current = activation;
+      try {
+        activation.start();
+        if (grant != null) {
+          // A broker may free the client id just before it rolls back the old transaction.
+          activation.sleep(config.timing().settle());
+          activation.awaitMayBegin();
+        }
+        if (!isStopping()) {
+          work.run(activation);
+        }
+      } catch (OrdoException e) {
+        throw activation.fail("a call to Ordo failed", e);
+      } catch (JMSException | RuntimeException e) {
+        throw activation.fail("a call to the broker failed", e);
+      }
+    }
+  }
+
+  private Connection connect() throws RouteException {
+    String clientId = route.lock() == null ? null : route.lock().clientId();
+    try {
+      return broker.connect(clientId);
+    } catch (InvalidClientIDException e) {
+      throw new RouteException("the broker still has a connection with the client id " + clientId);
+    } catch (JMSException | RuntimeException e) {
+      throw new RouteException("cannot connect to the broker: " + broker.describe(e));
+    }
+  }
+
+  private RouteWork newWork() {
+    if (route instanceof Config.Receive receive) {
+      return new ReceiveRoute(config, receive, client, status);
+    }
+    if (route instanceof Config.Send send) {
+      return new SendRoute(config, send, client, status);
+    }
+    return new StageRoute(config, (Config.Stage) route, client, status);
+  }
+}

@@ -1,0 +1,12 @@
+package io.ordo.bridge;
+
+import jakarta.jms.JMSException;
+
+/** What a kind of route does during one activation. */
+interface RouteWork {
+  /** Checks what must hold in Ordo before a connection to the broker is worth opening. */
+  default void prepare() throws RouteException {}
+
+  /** Moves messages. Returns when the bridge stops, and throws on any failure. */
+  void run(Activation activation) throws JMSException, RouteException, InterruptedException;
+}

@@ -1,0 +1,150 @@
+package io.ordo.bridge;
+
+import io.ordo.Batch;
+import io.ordo.Consumer;
+import io.ordo.Delivery;
+import io.ordo.OrdoClient;
+import io.ordo.Position;
+import io.ordo.Skip;
+import io.ordo.bridge.Config.Send;
+import io.ordo.bridge.Config.SkipMarkers;
+import io.ordo.bridge.RouteStatus.Counter;
+import jakarta.jms.DeliveryMode;
+import jakarta.jms.JMSException;
+import jakarta.jms.Message;
+import jakarta.jms.MessageProducer;
+import jakarta.jms.Session;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+
+/**
+ * Destination to queue: sends deliveries and their positions in one local transaction, and then
+ * acknowledges them.
+ *
+ * <p>The only answer is an acknowledgment. On a failure the route unsubscribes, which costs no
+ * attempts, and the next activation learns from the state queue whether the last commit happened.
+ */
+final class SendRoute implements RouteWork {
+  private final Config config;
+  private final Send route;
+  private final OrdoClient client;
+  private final RouteStatus status;
+  private Activation activation;
+  private Session session;
+  private MessageProducer producer;
+  private StateQueue state;
+  private int incarnation;
+
+  SendRoute(Config config, Send route, OrdoClient client, RouteStatus status) {
+    this.config = config;
+    this.route = route;
+    this.client = client;
+    this.status = status;
+  }
+
+  @Override
+  public void run(Activation activation) throws JMSException, RouteException, InterruptedException {
+    this.activation = activation;
+    session = activation.transactedSession();
+    state = new StateQueue(session, activation.queue(session, route.stateQueue()), route);
+    state.load();
+    producer = session.createProducer(activation.queue(session, route.queue()));
+    producer.setDeliveryMode(DeliveryMode.PERSISTENT);
+    try (Consumer consumer = client.consumer().name("jms-bridge " + route.name()).start();
+        Subscriptions subscriptions =
+            new Subscriptions(config, route, client, consumer, state::position)) {
+      subscriptions.start();
+      while (!activation.isStopping()) {
+        activation.awaitMayBegin();
+        subscriptions.problem().ifPresentOrElse(status::setBlocked, status::setActive);
+        try (Batch batch = consumer.poll(route.batch(), Duration.ofMillis(Activation.POLL_MS))) {
+          if (!batch.deliveries().isEmpty() && batch.mayBegin()) {
+            transfer(batch.deliveries(), subscriptions.names());
+            batch.ackAll();
+          }
+        }
+      }
+    }
+  }
+
+  private void transfer(List<Delivery> deliveries, Set<String> existing)
+      throws JMSException, RouteException {
+    List<Delivery> fresh = new ArrayList<>();
+    for (Delivery delivery : deliveries) {
+      checkIncarnation(delivery.position());
+      if (!isCovered(delivery.position(), state.position(delivery.interfaceName()))) {
+        fresh.add(delivery);
+      }
+    }
+    status.add(Counter.DUPLICATES, deliveries.size() - fresh.size());
+    if (fresh.isEmpty()) {
+      return;
+    }
+    state.begin();
+    Map<String, Position> moved = new HashMap<>();
+    int skips = 0;
+    for (Delivery delivery : fresh) {
+      if (!delivery.isSkip() || route.skipMarkers() == SkipMarkers.SEND) {
+        send(delivery);
+      }
+      skips += delivery.isSkip() ? 1 : 0;
+      moved.put(delivery.interfaceName(), delivery.position());
+    }
+    activation.check();
+    state.commit(moved, existing);
+    status.add(Counter.TRANSACTIONS, 1);
+    status.add(Counter.MESSAGES, fresh.size() - skips);
+    status.add(Counter.SKIP_MARKERS, skips);
+  }
+
+  /** Whether a stored position, which may be null, proves that the queue has the delivery. */
+  static boolean isCovered(Position delivery, Position stored) {
+    return stored != null
+        && stored.interfaceId().equals(delivery.interfaceId())
+        && stored.incarnation() == delivery.incarnation()
+        && stored.sequence() >= delivery.sequence();
+  }
+
+  /**
+   * Across a restore, only the position given at subscribing prevents duplicates. It may have been
+   * read while a commit was in flight, so the route starts over with the positions as they are now.
+   */
+  private void checkIncarnation(Position position) throws RouteException {
+    if (incarnation != 0 && incarnation != position.incarnation()) {
+      throw new RouteException("the cluster was restored; reading the position again");
+    }
+    incarnation = position.incarnation();
+  }
+
+  private void send(Delivery delivery) throws RouteException {
+    try {
+      producer.send(toMessage(delivery));
+    } catch (JMSException | RuntimeException e) {
+      throw activation.fail(
+          "cannot send sequence %d of %s to %s"
+              .formatted(delivery.sequence(), delivery.interfaceName(), route.queue()),
+          e);
+    }
+  }
+
+  private Message toMessage(Delivery delivery) throws JMSException {
+    Message message;
+    if (delivery.isSkip()) {
+      Skip skip = delivery.skip().orElseThrow();
+      message = Bodies.create(session, new byte[0], Map.of(), route.body(), route.charset());
+      message.setStringProperty("OrdoSkipReason", skip.reason().name());
+      message.setBooleanProperty("OrdoDeadLetter", skip.deadLetter());
+    } else {
+      message = Outbound.create(session, delivery, route.body(), route.charset());
+      message.setLongProperty("OrdoOrigin", delivery.origin());
+    }
+    message.setStringProperty(Headers.GROUP_ID, delivery.interfaceName());
+    message.setIntProperty("OrdoIncarnation", delivery.position().incarnation());
+    Outbound.identify(message, delivery.interfaceName(), delivery.sequence(), delivery.messageId());
+    return message;
+  }
+}
