@@ -129,7 +129,13 @@ final class Ingest implements AutoCloseable {
     AtomicReference<String> own = new AtomicReference<>();
     obstacle = own;
     proven.clear();
-    producer = client.producer().guard(() -> own.get() == null && activation.mayBegin()).start();
+    producer =
+        client
+            .producer()
+            // The route limits its transactions, so the producer need not look up each interface.
+            .dedupMessages(2 * route.batch())
+            .guard(() -> own.get() == null && activation.mayBegin())
+            .start();
   }
 
   private void send(Item item) {
