@@ -19,6 +19,7 @@
   <modules>
     <module>protocol</module>
     <module>client</module>
+    <module>jms-bridge-tests</module>
   </modules>
 
   <properties>

@@ -1,0 +1,172 @@
+package io.ordo.bridge.tests;
+
+import static io.ordo.bridge.tests.support.Broker.property;
+import static io.ordo.bridge.tests.support.Broker.texts;
+import static io.ordo.bridge.tests.support.Rig.numbers;
+import static org.assertj.core.api.Assertions.assertThat;
+
+import io.ordo.bridge.tests.support.Bridge;
+import io.ordo.bridge.tests.support.EachProvider;
+import io.ordo.bridge.tests.support.Provider;
+import io.ordo.bridge.tests.support.Rig;
+import io.ordo.bridge.tests.support.SharedBridges;
+import io.ordo.bridge.tests.support.Spy;
+import io.ordo.bridge.tests.support.Spy.Point;
+import java.util.List;
+import java.util.Random;
+import javax.jms.BytesMessage;
+import javax.jms.Connection;
+import javax.jms.DeliveryMode;
+import javax.jms.Message;
+import javax.jms.Session;
+import org.junit.jupiter.api.extension.RegisterExtension;
+
+/** From a destination to a queue. */
+class SendIT {
+  @RegisterExtension static final SharedBridges SHARED = new SharedBridges(SendIT::prepare);
+
+  private static void prepare(Rig rig) throws Exception {
+    rig.cluster.apply(
+        """
+        interface = [
+          { name = 'mapping' },
+          { name = 'through' },
+          { name = 'uncertain' },
+          { name = 'lost' },
+          { name = 'skips', destinations = ['omitted', 'marked'] },
+          { name = 'ward/a' },
+        ]
+        """);
+    rig.cluster.produce("skips", numbers(1, 3));
+    rig.cluster.run("cancel", "skips", "2", "--destination=omitted");
+    rig.cluster.run("cancel", "skips", "2", "--destination=marked");
+    rig.configure(
+        route("mapping", "interface = 'mapping'")
+            + ReceiveIT.route("entry", "interface = 'through'")
+            + route("exit", "interface = 'through'")
+            + route("uncertain", "interface = 'uncertain'")
+            + route("lost", "interface = 'lost'")
+            + route("omitted", "interface = 'skips'\ndestination = 'omitted'")
+            + route("marked", "interface = 'skips'\ndestination = 'marked'\nskip_markers = 'send'")
+            + route("wards", "interface = 'ward/*'\ndiscover_ms = 500"));
+    rig.command("init").succeed();
+    assertThat(rig.broker.drain("lost.state")).hasSize(1);
+  }
+
+  static String route(String name, String settings) {
+    return "[[send]]\nname = '%1$s'\nqueue = '%1$s'\nstate_queue = '%1$s.state'\n%2$s\n"
+        .formatted(name, settings);
+  }
+
+  @EachProvider
+  void theGroupIsTheInterfaceAndHeadersBecomeProperties(Provider provider) throws Exception {
+    Rig rig = SHARED.rig(provider);
+    rig.cluster.produce("mapping", List.of("Größe 検査"), "--key=patient-7", "--header=MSH-10=42");
+
+    List<Message> messages = rig.broker.receive("mapping", 1);
+    assertThat(texts(messages)).containsExactly("Größe 検査");
+    Message message = messages.get(0);
+    assertThat(message.getJMSDeliveryMode()).isEqualTo(DeliveryMode.PERSISTENT);
+    assertThat(message.getStringProperty("JMSXGroupID")).isEqualTo("mapping");
+    assertThat(message.getObjectProperty("OrdoSequence")).isEqualTo(1L);
+    assertThat(message.getStringProperty("OrdoKey")).isEqualTo("patient-7");
+    assertThat(message.getStringProperty("MSH_10")).isEqualTo("42");
+    rig.cluster.awaitCheckpoint("mapping", 1);
+  }
+
+  @EachProvider
+  void bytesAndTypedPropertiesPassThroughUnchanged(Provider provider) throws Exception {
+    Rig rig = SHARED.rig(provider);
+    // Artemis streams a body of this size instead of sending it in one packet.
+    byte[] body = new byte[300_000];
+    new Random(1).nextBytes(body);
+    rig.broker.send(
+        "entry",
+        1,
+        (session, index) -> {
+          BytesMessage message = session.createBytesMessage();
+          message.writeBytes(body);
+          message.setIntProperty("bed", 12);
+          message.setBooleanProperty("urgent", true);
+          message.setJMSCorrelationID("order-1");
+          message.setJMSType("scan");
+          return message;
+        });
+
+    try (Connection connection = rig.broker.connect()) {
+      Session session = connection.createSession(false, Session.AUTO_ACKNOWLEDGE);
+      Message message =
+          rig.broker.next(session.createConsumer(session.createQueue("exit")), "the scan");
+      byte[] received = new byte[body.length];
+      assertThat(((BytesMessage) message).getBodyLength()).isEqualTo(body.length);
+      assertThat(((BytesMessage) message).readBytes(received)).isEqualTo(body.length);
+      assertThat(received).isEqualTo(body);
+      assertThat(message.getObjectProperty("bed")).isEqualTo(12);
+      assertThat(message.getObjectProperty("urgent")).isEqualTo(true);
+      assertThat(message.getJMSCorrelationID()).isEqualTo("order-1");
+      assertThat(message.getJMSType()).isEqualTo("scan");
+    }
+  }
+
+  @EachProvider
+  void thePositionIsReadAgainAfterAnUncertainCommit(Provider provider) throws Exception {
+    Rig rig = SHARED.rig(provider);
+    SHARED.bridge(provider).awaitState("uncertain", "active");
+    int sent = 0;
+    for (Point point : List.of(Point.AFTER_COMMIT, Point.BEFORE_COMMIT)) {
+      Spy.Fault fault = rig.spy("uncertain").fail(point);
+      rig.cluster.produce("uncertain", numbers(sent + 1, sent + 10));
+      sent += 10;
+      fault.await();
+      rig.cluster.awaitCheckpoint("uncertain", sent);
+    }
+
+    assertThat(texts(rig.broker.drain("uncertain"))).isEqualTo(numbers(1, 20));
+  }
+
+  @EachProvider
+  void aMissingPositionWaitsUntilAnOperatorCreatesItOnce(Provider provider) throws Exception {
+    Rig rig = SHARED.rig(provider);
+    Bridge bridge = SHARED.bridge(provider);
+    rig.cluster.produce("lost", numbers(1, 3));
+    bridge.awaitState("lost", "waiting: .*position is missing.*");
+    assertThat(bridge.isReady()).isFalse();
+    assertThat(rig.broker.drain("lost")).isEmpty();
+    assertThat(rig.cluster.destination("lost").required("checkpoint").asLong()).isZero();
+
+    rig.command("init", "--route", "lost").succeed();
+    assertThat(texts(rig.broker.receive("lost", 3))).isEqualTo(numbers(1, 3));
+    // Now the running bridge has the position.
+    assertThat(rig.command("init", "--route", "lost").status()).isEqualTo(1);
+    rig.cluster.produce("lost", numbers(4, 4));
+    assertThat(texts(rig.broker.receive("lost", 1))).containsExactly("4");
+  }
+
+  @EachProvider
+  void skipMarkersAreLeftOutOrPassedOn(Provider provider) throws Exception {
+    Rig rig = SHARED.rig(provider);
+    assertThat(texts(rig.broker.receive("omitted", 2))).containsExactly("1", "3");
+
+    List<Message> marked = rig.broker.receive("marked", 3);
+    assertThat(property(marked, "OrdoSequence")).containsExactly(1L, 2L, 3L);
+    assertThat(property(marked, "OrdoSkipReason")).containsExactly(null, "CANCELLED", null);
+    assertThat(property(marked, "JMSXGroupID")).containsOnly("skips");
+  }
+
+  @EachProvider
+  void aPrefixFollowsNewAndRecreatedInterfaces(Provider provider) throws Exception {
+    Rig rig = SHARED.rig(provider);
+    rig.cluster.produce("ward/a", numbers(1, 2));
+    assertThat(property(rig.broker.receive("wards", 2), "JMSXGroupID")).containsOnly("ward/a");
+
+    rig.cluster.run("interface", "create", "ward/b");
+    rig.cluster.produce("ward/b", numbers(1, 1));
+    assertThat(property(rig.broker.receive("wards", 1), "JMSXGroupID")).containsOnly("ward/b");
+
+    // The stored position belongs to the old interface, and must not hide the new one's messages.
+    rig.cluster.run("interface", "delete", "ward/a", "--discard");
+    rig.cluster.run("interface", "create", "ward/a");
+    rig.cluster.produce("ward/a", List.of("new"));
+    assertThat(texts(rig.broker.receive("wards", 1))).containsExactly("new");
+  }
+}

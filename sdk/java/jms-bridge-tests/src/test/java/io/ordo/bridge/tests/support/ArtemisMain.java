@@ -1,0 +1,49 @@
+package io.ordo.bridge.tests.support;
+
+import java.io.File;
+import java.util.Set;
+import org.apache.activemq.artemis.core.config.impl.ConfigurationImpl;
+import org.apache.activemq.artemis.core.security.CheckType;
+import org.apache.activemq.artemis.core.security.Role;
+import org.apache.activemq.artemis.core.server.JournalType;
+import org.apache.activemq.artemis.core.server.embedded.EmbeddedActiveMQ;
+import org.apache.activemq.artemis.core.settings.impl.AddressSettings;
+import org.apache.activemq.artemis.spi.core.security.ActiveMQSecurityManager;
+
+/** Runs a persistent Artemis broker until standard input ends. */
+public final class ArtemisMain {
+  private ArtemisMain() {}
+
+  /** Takes the address, the data directory, a user and a password. */
+  public static void main(String[] args) throws Exception {
+    var config = new ConfigurationImpl();
+    config.setBrokerInstance(new File(args[1]));
+    config.addAcceptorConfiguration("tcp", "tcp://" + args[0]);
+    config.setJournalType(JournalType.NIO);
+    config.setJMXManagementEnabled(false);
+    config.setMaxDiskUsage(-1);
+    config.addAddressSetting(
+        "#", new AddressSettings().setMaxDeliveryAttempts(-1).setAutoDeleteQueues(false));
+    var broker = new EmbeddedActiveMQ().setConfiguration(config);
+    broker.setSecurityManager(new OneUser(args[2], args[3])).start();
+    if (!broker.getActiveMQServer().isActive()) {
+      Runtime.getRuntime().halt(1);
+    }
+    System.out.println("ready");
+    System.in.readAllBytes();
+    Runtime.getRuntime().halt(0);
+  }
+
+  private record OneUser(String name, String secret) implements ActiveMQSecurityManager {
+    @Override
+    public boolean validateUser(String user, String password) {
+      return name.equals(user) && secret.equals(password);
+    }
+
+    @Override
+    public boolean validateUserAndRole(
+        String user, String password, Set<Role> roles, CheckType checkType) {
+      return validateUser(user, password);
+    }
+  }
+}

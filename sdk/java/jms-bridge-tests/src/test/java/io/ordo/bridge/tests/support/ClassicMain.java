@@ -1,0 +1,26 @@
+package io.ordo.bridge.tests.support;
+
+import java.util.List;
+import org.apache.activemq.broker.BrokerPlugin;
+import org.apache.activemq.broker.BrokerService;
+import org.apache.activemq.security.AuthenticationUser;
+import org.apache.activemq.security.SimpleAuthenticationPlugin;
+
+/** Runs an ActiveMQ Classic broker with KahaDB until standard input ends. */
+public final class ClassicMain {
+  private ClassicMain() {}
+
+  /** Takes the address, the data directory, a user and a password. */
+  public static void main(String[] args) throws Exception {
+    var broker = new BrokerService();
+    broker.addConnector("tcp://" + args[0]);
+    broker.setDataDirectory(args[1]);
+    broker.setUseJmx(false);
+    var user = new AuthenticationUser(args[2], args[3], "users");
+    broker.setPlugins(new BrokerPlugin[] {new SimpleAuthenticationPlugin(List.of(user))});
+    broker.start();
+    System.out.println("ready");
+    System.in.readAllBytes();
+    Runtime.getRuntime().halt(0);
+  }
+}
