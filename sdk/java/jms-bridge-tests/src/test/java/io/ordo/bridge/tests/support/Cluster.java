@@ -3,6 +3,7 @@ package io.ordo.bridge.tests.support;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.IOException;
+import java.nio.file.Files;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Objects;
@@ -92,6 +93,15 @@ public final class Cluster {
 
   public void restart(int id) throws IOException {
     nodes.set(id - 1, serve(id));
+  }
+
+  /** Replaces a cluster of one node with the latest backup in a directory. */
+  public void restore(String backups) throws Exception {
+    node(1).kill();
+    Files.move(workspace.path("node1"), workspace.path("node1.lost"));
+    var command = List.of(PROGRAM, "restore", "--from=" + backups, "--config=node1.toml");
+    workspace.start("restore", command).succeed();
+    restart(1);
   }
 
   /** Runs the CLI as the admin, and returns its JSON output. It must succeed. */
