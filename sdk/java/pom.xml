@@ -20,6 +20,7 @@
     <module>protocol</module>
     <module>client</module>
     <module>jms-bridge</module>
+    <module>jms-bridge-tests</module>
   </modules>
 
   <properties>
