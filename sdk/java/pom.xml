@@ -21,6 +21,8 @@
     <module>client</module>
     <module>junit</module>
     <module>hapi-tests</module>
+    <module>jms-bridge</module>
+    <module>jms-bridge-tests</module>
   </modules>
 
   <properties>
