@@ -23,6 +23,8 @@
     <module>hapi-tests</module>
     <module>jms-bridge</module>
     <module>jms-bridge-tests</module>
+    <module>spring-boot-starter</module>
+    <module>examples</module>
   </modules>
 
   <properties>
