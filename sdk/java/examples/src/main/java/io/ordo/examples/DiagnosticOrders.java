@@ -46,7 +46,13 @@ public final class DiagnosticOrders {
 
     System.out.println("Starting Ordo, ActiveMQ Artemis, the bridge and three Spring workers.");
     OrdoServer ordo = stopLater(OrdoServer.start());
-    ordo.run("interface", "create", "diagnostics", "--stage=validate", "--stage=enrich", "--stage=route");
+    ordo.run(
+        "interface",
+        "create",
+        "diagnostics",
+        "--stage=validate",
+        "--stage=enrich",
+        "--stage=route");
     Broker broker = stopLater(new Broker(directory));
     Bridge bridge = stopLater(new Bridge(directory, ordo.address(), broker.url()));
     bridge.start();

@@ -17,7 +17,9 @@ import org.springframework.boot.health.contributor.HealthIndicator;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 
-/** Defines the Ordo beans that the application does not define itself. None of them connects yet. */
+/**
+ * Defines the Ordo beans that the application does not define itself. None of them connects yet.
+ */
 @AutoConfiguration
 @EnableConfigurationProperties(OrdoProperties.class)
 public final class OrdoAutoConfiguration {

@@ -17,8 +17,8 @@ import org.springframework.context.SmartLifecycle;
 
 /**
  * Starts and stops all {@link OrdoWorker} and {@link OrdoConsumer} methods. They start when every
- * singleton is ready, and are drained before any is destroyed. With {@code ordo.auto-startup=false},
- * inject this bean and call {@link #start} yourself.
+ * singleton is ready, and are drained before any is destroyed. With {@code
+ * ordo.auto-startup=false}, inject this bean and call {@link #start} yourself.
  */
 public final class OrdoHandlers implements SmartInitializingSingleton, SmartLifecycle {
   private static final Log log = LogFactory.getLog(OrdoHandlers.class);

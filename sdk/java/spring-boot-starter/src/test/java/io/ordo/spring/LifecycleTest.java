@@ -51,7 +51,8 @@ class LifecycleTest {
 
               CompletableFuture<Void> closed = CompletableFuture.runAsync(context::close);
               eventually()
-                  .until(() -> handlers.health().values().stream().allMatch(Endpoint.STOPPED::equals));
+                  .until(
+                      () -> handlers.health().values().stream().allMatch(Endpoint.STOPPED::equals));
               assertThat(closed).isNotDone();
               slow.finish.countDown();
               eventually().until(closed::isDone);

@@ -53,7 +53,9 @@ public final class Bridge implements AutoCloseable {
     }
     // This program's class path has the provider's jars.
     String classPath =
-        System.getProperty("bridge.jar") + File.pathSeparator + System.getProperty("java.class.path");
+        System.getProperty("bridge.jar")
+            + File.pathSeparator
+            + System.getProperty("java.class.path");
     process =
         new ProcessBuilder(
                 Path.of(System.getProperty("java.home"), "bin", "java").toString(),
