@@ -21,6 +21,9 @@
     <module>client</module>
     <module>jms-bridge</module>
     <module>jms-bridge-tests</module>
+    <module>junit</module>
+    <module>jdbc</module>
+    <module>hapi-tests</module>
   </modules>
 
   <properties>
