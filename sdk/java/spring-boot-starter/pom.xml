@@ -36,6 +36,13 @@
       <version>${spring-boot.version}</version>
       <optional>true</optional>
     </dependency>
+    <dependency>
+      <!-- Spring's health classes use these annotations, and javac warns if it cannot find them. -->
+      <groupId>com.fasterxml.jackson.core</groupId>
+      <artifactId>jackson-annotations</artifactId>
+      <version>2.22</version>
+      <scope>provided</scope>
+    </dependency>
 
     <dependency>
       <groupId>io.ordo</groupId>

@@ -110,8 +110,7 @@ public final class OrdoAutoConfiguration {
     @ConditionalOnMissingBean(name = "ordoHealthIndicator")
     HealthIndicator ordoHealthIndicator(
         OrdoClient client, OrdoHandlers handlers, ConfigurableListableBeanFactory beans) {
-      return new OrdoHealthIndicator(
-          client.admin(), handlers, () -> beans.getBeansOfType(Producer.class, false, true));
+      return new OrdoHealthIndicator(client.admin(), handlers, beans);
     }
   }
 }

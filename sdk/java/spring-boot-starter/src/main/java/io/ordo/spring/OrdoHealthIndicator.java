@@ -1,37 +1,42 @@
 package io.ordo.spring;
 
 import io.ordo.Admin;
+import io.ordo.Consumer;
 import io.ordo.OrdoException;
 import io.ordo.Producer;
+import io.ordo.Worker;
 import java.time.Duration;
 import java.util.LinkedHashMap;
 import java.util.Map;
-import java.util.function.Supplier;
+import java.util.function.Function;
+import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.boot.health.contributor.Health;
 import org.springframework.boot.health.contributor.HealthIndicator;
 
 /**
- * Reports the state of each worker, consumer and producer bean. If all are idle, none of them knows
- * whether the cluster is there, so it asks for the cluster's status, which every role may do.
+ * Reports the state of each annotated method, and of each producer, worker and consumer bean. If
+ * all are idle, none of them knows whether the cluster is there, so it asks for the cluster's
+ * status, which every role may do.
  */
 final class OrdoHealthIndicator implements HealthIndicator {
   private static final Duration STATUS_TIMEOUT = Duration.ofSeconds(2);
 
   private final Admin admin;
   private final OrdoHandlers handlers;
-  private final Supplier<Map<String, Producer>> producers;
+  private final ListableBeanFactory beans;
 
-  OrdoHealthIndicator(
-      Admin admin, OrdoHandlers handlers, Supplier<Map<String, Producer>> producers) {
+  OrdoHealthIndicator(Admin admin, OrdoHandlers handlers, ListableBeanFactory beans) {
     this.admin = admin.timeout(STATUS_TIMEOUT);
     this.handlers = handlers;
-    this.producers = producers;
+    this.beans = beans;
   }
 
   @Override
   public Health health() {
     Map<String, io.ordo.Health> parts = new LinkedHashMap<>(handlers.health());
-    producers.get().forEach((name, producer) -> parts.put(name, producer.health()));
+    addBeans(parts, Producer.class, Producer::health);
+    addBeans(parts, Worker.class, Worker::health);
+    addBeans(parts, Consumer.class, Consumer::health);
     boolean healthy = parts.values().stream().allMatch(io.ordo.Health::isHealthy);
     Health.Builder health = healthy ? Health.up() : Health.down();
     parts.forEach(
@@ -42,6 +47,13 @@ final class OrdoHealthIndicator implements HealthIndicator {
       checkCluster(health);
     }
     return health.build();
+  }
+
+  private <T> void addBeans(
+      Map<String, io.ordo.Health> parts, Class<T> type, Function<T, io.ordo.Health> health) {
+    beans
+        .getBeansOfType(type, false, true)
+        .forEach((name, bean) -> parts.put(name, health.apply(bean)));
   }
 
   private void checkCluster(Health.Builder health) {

@@ -5,9 +5,13 @@ import static io.ordo.spring.Support.eventually;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import io.ordo.Admin;
+import io.ordo.Consumer;
 import io.ordo.Health;
 import io.ordo.Message;
+import io.ordo.OrdoClient;
+import io.ordo.Outcome;
 import io.ordo.Producer;
+import io.ordo.Worker;
 import io.ordo.admin.InterfaceConfig;
 import io.ordo.junit.OrdoServer;
 import java.nio.file.Files;
@@ -25,6 +29,7 @@ import org.springframework.boot.health.contributor.HealthIndicator;
 import org.springframework.boot.health.contributor.Status;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
 import org.springframework.context.ApplicationContext;
+import org.springframework.context.annotation.Bean;
 
 /** Starting, draining, restarting after a failure, and the health that goes with each. */
 class LifecycleTest {
@@ -182,6 +187,17 @@ class LifecycleTest {
     }
   }
 
+  @Test
+  void theApplicationsOwnWorkerAndConsumerBeansCountForHealth() {
+    application()
+        .withUserConfiguration(OwnBeans.class)
+        .run(
+            context -> {
+              awaitDown(context, "ownConsumer", "FAILED: .*never-created.*");
+              awaitDown(context, "ownWorker", "CONNECTED");
+            });
+  }
+
   private static InterfaceConfig withStage() {
     return InterfaceConfig.builder().stages("pass").build();
   }
@@ -198,6 +214,20 @@ class LifecycleTest {
               assertThat(health.getStatus()).isEqualTo(Status.DOWN);
               assertThat(health.getDetails().get(part)).asString().matches(pattern);
             });
+  }
+
+  static class OwnBeans {
+    @Bean
+    Worker ownWorker(OrdoClient client) {
+      return client.worker().stage("own", assignment -> Outcome.complete()).start();
+    }
+
+    @Bean
+    Consumer ownConsumer(OrdoClient client) {
+      Consumer consumer = client.consumer().start();
+      consumer.subscribe("never-created", delivery -> {});
+      return consumer;
+    }
   }
 
   interface Handlers {
