@@ -5,6 +5,8 @@
       <pattern>%level %logger{0}: %msg%n</pattern>
     </encoder>
   </appender>
+  <!-- Artemis warns about each queue without a dead letter or expiry address. These need neither. -->
+  <logger name="org.apache.activemq.artemis.core.server" level="ERROR"/>
   <root level="WARN">
     <appender-ref ref="console"/>
   </root>

@@ -13,8 +13,8 @@ public final class OrderInParts {
     UUID id = UUID.nameUUIDFromBytes("order-4711".getBytes(UTF_8));
     try (OrdoClient client = OrdoClient.fromEnvironment()) {
       Order order = client.orders().begin("orders", id);
-      order.add("test-1", "glucose".getBytes(UTF_8));
-      order.add("test-2", "sodium".getBytes(UTF_8));
+      order.add("test-1", "glucose");
+      order.add("test-2", "sodium");
       System.out.println("accepted as " + order.finish(2));
     }
   }
