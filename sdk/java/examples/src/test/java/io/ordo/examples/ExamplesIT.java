@@ -11,6 +11,7 @@ import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.sql.DriverManager;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
@@ -77,7 +78,7 @@ class ExamplesIT {
   void theShortProgramsWorkTogether() throws Exception {
     try (OrdoServer ordo = OrdoServer.start();
         OrdoClient client = OrdoClient.connect(ordo.address())) {
-      Admin admin = client.admin();
+      Admin admin = client.admin().timeout(Duration.ofMinutes(2));
       environment.put("ORDO_CLUSTER", ordo.address());
       ordo.run("interface", "create", "orders", "--stage", "validate");
       Program worker = start("ValidateOrders", "");

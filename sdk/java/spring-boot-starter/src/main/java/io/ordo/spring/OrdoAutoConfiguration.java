@@ -86,14 +86,14 @@ public final class OrdoAutoConfiguration {
 
   @Bean
   @ConditionalOnMissingBean
-  Admin ordoAdmin(OrdoClient client) {
-    return client.admin();
+  Admin ordoAdmin(OrdoClient client, OrdoProperties properties) {
+    return client.admin().timeout(properties.callTimeout());
   }
 
   @Bean
   @ConditionalOnMissingBean
-  Orders ordoOrders(OrdoClient client) {
-    return client.orders();
+  Orders ordoOrders(OrdoClient client, OrdoProperties properties) {
+    return client.orders().timeout(properties.callTimeout());
   }
 
   @Bean

@@ -21,6 +21,7 @@ import org.springframework.util.unit.DataSize;
  * @param allowPlaintextToken Whether the token may be sent without TLS beyond loopback.
  * @param minIncarnation Lowest incarnation to accept. Keeps the application away from a cluster
  *     that a restore has replaced.
+ * @param callTimeout How long each call of the Admin and Orders beans may take, with its retries.
  * @param autoStartup Whether workers and consumers start with the application.
  * @param restartInterval Time between attempts to restart a worker or subscription that has failed,
  *     for example because of a revoked token or an unknown interface.
@@ -41,6 +42,7 @@ public record OrdoProperties(
     String tokenFile,
     @DefaultValue("false") boolean allowPlaintextToken,
     Integer minIncarnation,
+    @DefaultValue("10s") Duration callTimeout,
     @DefaultValue("true") boolean autoStartup,
     @DefaultValue("10s") Duration restartInterval,
     @DefaultValue("false") boolean sendExceptionText,
@@ -48,11 +50,15 @@ public record OrdoProperties(
     @DefaultValue WorkerSettings worker,
     @DefaultValue ConsumerSettings consumer) {
 
-  /** Checks the settings that the client does not check itself. */
+  /** Checks the durations that the starter uses itself. */
   public OrdoProperties {
-    if (restartInterval.toMillis() < 1) {
-      throw new IllegalArgumentException(
-          "ordo.restart-interval is " + restartInterval + "; it must be at least 1 ms");
+    checkPositive("ordo.call-timeout", callTimeout);
+    checkPositive("ordo.restart-interval", restartInterval);
+  }
+
+  private static void checkPositive(String property, Duration time) {
+    if (time.toMillis() < 1) {
+      throw new IllegalArgumentException(property + " is " + time + "; it must be at least 1 ms");
     }
   }
 

@@ -26,6 +26,7 @@ import io.ordo.admin.InterfaceInfo;
 import io.ordo.admin.StageConfig;
 import io.ordo.junit.OrdoExtension;
 import java.io.IOException;
+import java.time.Duration;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
@@ -63,6 +64,7 @@ import org.springframework.transaction.annotation.Transactional;
       "spring.main.banner-mode=off",
       "spring.main.lazy-initialization=true",
       "spring.application.name=ward app",
+      "ordo.call-timeout=2m",
       "app.stage=upper",
       "app.interfaces=chain, items"
     })
@@ -85,7 +87,7 @@ class HandlersTest {
   @BeforeAll
   static void createInterfaces() {
     try (OrdoClient client = OrdoClient.connect(ordo.address())) {
-      Admin admin = client.admin();
+      Admin admin = client.admin().timeout(Duration.ofMinutes(2));
       admin.createInterface(
           "chain", InterfaceConfig.builder().stages("upper", "nothing", "bytes", "later").build());
       for (String name : List.of("items", "throws", "fails-later", "null", "unfit", "filter")) {

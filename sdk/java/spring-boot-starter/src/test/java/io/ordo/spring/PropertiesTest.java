@@ -58,6 +58,8 @@ class PropertiesTest {
     "ordo.ca=missing.crt, missing.crt",
     "ordo.cert=lab.crt, ordo.cert and ordo.key-file",
     "ordo.token=a ordo.token-file=b, ordo.token and ordo.token-file",
+    "ordo.call-timeout=0, ordo.call-timeout",
+    "ordo.call-timeout=2d, timeout is PT48H",
     "ordo.restart-interval=0, ordo.restart-interval",
     "ordo.producer.queue-size=2GB, ordo.producer.queue-size is 2147483648"
   })

@@ -67,7 +67,7 @@ final class SecuredNode implements AutoCloseable {
   }
 
   private void launch() throws IOException {
-    InetAddress loopback = InetAddress.getByName("127.0.0.1");
+    InetAddress loopback = InetAddress.getLoopbackAddress();
     try (ServerSocket client = new ServerSocket(0, 1, loopback);
         ServerSocket peer = new ServerSocket(0, 1, loopback);
         ServerSocket http = new ServerSocket(0, 1, loopback)) {
