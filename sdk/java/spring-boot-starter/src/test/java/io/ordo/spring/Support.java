@@ -15,7 +15,8 @@ final class Support {
   static ApplicationContextRunner application() {
     return new ApplicationContextRunner()
         .withConfiguration(AutoConfigurations.of(OrdoAutoConfiguration.class))
-        .withPropertyValues("ordo.cluster=" + OrdoServer.shared().address(), "ordo.call-timeout=2m");
+        .withPropertyValues(
+            "ordo.cluster=" + OrdoServer.shared().address(), "ordo.call-timeout=2m");
   }
 
   static ConditionFactory eventually() {
