@@ -1,5 +1,6 @@
 package io.ordo.bridge;
 
+import io.ordo.Admin;
 import io.ordo.OrdoClient;
 import io.ordo.OrdoException;
 import io.ordo.Reason;
@@ -10,6 +11,7 @@ import jakarta.jms.InvalidClientIDException;
 import jakarta.jms.JMSException;
 import jakarta.jms.Session;
 import java.io.PrintStream;
+import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.TimeUnit;
 
@@ -18,15 +20,18 @@ final class InitCommand {
   /** Bridges that find no position have the client id for a moment at each try. */
   private static final long CLIENT_ID_WAIT_NANOS = TimeUnit.SECONDS.toNanos(10);
 
+  /** Long enough for a cluster that is still starting, as it may be in a deployment script. */
+  private static final Duration ORDO_TIMEOUT = Duration.ofMinutes(1);
+
   private final Config config;
-  private final OrdoClient client;
+  private final Admin admin;
   private final Broker broker;
   private final PrintStream out;
   private final PrintStream err;
 
   InitCommand(Config config, OrdoClient client, Broker broker, PrintStream out, PrintStream err) {
     this.config = config;
-    this.client = client;
+    this.admin = client.admin().timeout(ORDO_TIMEOUT);
     this.broker = broker;
     this.out = out;
     this.err = err;
@@ -57,8 +62,8 @@ final class InitCommand {
   private void createLock(Route route) throws RouteException {
     String name = route.lock().interfaceName();
     try {
-      if (client.admin().findInterface(name).isEmpty()) {
-        client.admin().createInterface(name);
+      if (admin.findInterface(name).isEmpty()) {
+        admin.createInterface(name);
         out.println(route.name() + ": created the lock interface " + name);
         return;
       }

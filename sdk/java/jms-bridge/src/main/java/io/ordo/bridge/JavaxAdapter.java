@@ -50,9 +50,6 @@ final class JavaxAdapter {
     if (value instanceof Exception exception) {
       return convertException(exception);
     }
-    if (value instanceof Enumeration<?> items) {
-      return convertEach(items);
-    }
     Class<?>[] types = counterparts.computeIfAbsent(value.getClass(), this::counterpartsOf);
     return types.length == 0 ? value : Proxy.newProxyInstance(loader, types, new Forwarder(value));
   }
@@ -141,7 +138,11 @@ final class JavaxAdapter {
       }
       try {
         Method other = methods.computeIfAbsent(method, JavaxAdapter.this::counterpart);
-        return convert(other.invoke(target, arguments));
+        Object result = other.invoke(target, arguments);
+        // The declared type decides, because a browser may be its own enumeration.
+        return method.getReturnType() == Enumeration.class
+            ? convertEach((Enumeration<?>) result)
+            : convert(result);
       } catch (InvocationTargetException e) {
         throw e.getCause() instanceof Exception cause ? convertException(cause) : e.getCause();
       }

@@ -2,6 +2,7 @@ package io.ordo.bridge;
 
 import io.ordo.Consumer;
 import io.ordo.Grant;
+import io.ordo.Health;
 import io.ordo.OrdoClient;
 import io.ordo.OrdoException;
 import io.ordo.Reason;
@@ -74,6 +75,14 @@ final class RouteRunner {
     TimeUnit.NANOSECONDS.timedJoin(thread, deadlineNanos - System.nanoTime());
   }
 
+  /** Empty until a try to connect has failed. The text stays the same from node to node. */
+  static Optional<String> unreachable(Health health) {
+    return health
+        .cause()
+        .map(OrdoException::reason)
+        .map(why -> "Ordo cannot be reached" + (why == Reason.UNSPECIFIED ? "" : ": " + why));
+  }
+
   private boolean isStopping() {
     return stopping.getCount() == 0;
   }
@@ -139,8 +148,7 @@ final class RouteRunner {
         if (state == Subscription.State.WAITING && (lasting || !failedLast)) {
           status.setStandby();
         } else if (lasting) {
-          Optional<String> cause = consumer.health().cause().map(e -> ": " + e.reason());
-          status.setDown("Ordo cannot be reached" + cause.orElse(""));
+          unreachable(consumer.health()).ifPresent(status::setDown);
         }
       }
       return Optional.empty();

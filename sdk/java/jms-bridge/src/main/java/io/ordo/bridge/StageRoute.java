@@ -123,7 +123,7 @@ final class StageRoute implements RouteWork {
         healthyAt = now;
         status.setActive();
       } else if (now - healthyAt > RouteRunner.GRACE.toNanos()) {
-        status.setBlocked("Ordo cannot be reached");
+        RouteRunner.unreachable(worker.health()).ifPresent(status::setBlocked);
       }
     }
     // Throws the worker's failure, if that is why it ended.
