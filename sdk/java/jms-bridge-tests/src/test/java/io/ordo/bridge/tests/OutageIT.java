@@ -18,7 +18,7 @@ import java.util.UUID;
 
 /** What a bridge does while it cannot use the broker or the cluster. */
 class OutageIT {
-  @EachProvider
+  @EachProvider(byDefault = Provider.ARTEMIS)
   void aBrokerOutageCostsNoAttempts(Provider provider) throws Exception {
     try (var rig = new Rig(provider, 1)) {
       // One failed attempt would turn a message into a dead letter.
@@ -69,7 +69,7 @@ class OutageIT {
     }
   }
 
-  @EachProvider
+  @EachProvider(byDefault = Provider.CLASSIC)
   void aFailedLoginWaits(Provider provider) throws Exception {
     try (var rig = new Rig(provider, 1)) {
       rig.cluster.apply("interface = [{ name = 'in' }, { name = 'jms-bridge/in' }]");
@@ -97,7 +97,7 @@ class OutageIT {
     }
   }
 
-  @EachProvider
+  @EachProvider(byDefault = Provider.CLASSIC)
   void onlyTheBridgeWithTheGrantHasAConsumer(Provider provider) throws Exception {
     try (var rig = new Rig(provider, 1)) {
       rig.cluster.apply("interface = [{ name = 'in', paused = true }, { name = 'jms-bridge/in' }]");

@@ -12,7 +12,6 @@ import io.ordo.bridge.tests.support.Broker;
 import io.ordo.bridge.tests.support.EachProvider;
 import io.ordo.bridge.tests.support.Provider;
 import io.ordo.bridge.tests.support.Rig;
-import io.ordo.bridge.tests.support.SharedBridges;
 import io.ordo.bridge.tests.support.Spy;
 import io.ordo.bridge.tests.support.Spy.Point;
 import io.ordo.bridge.tests.support.Tripwire;
@@ -31,9 +30,10 @@ import org.junit.jupiter.api.extension.RegisterExtension;
 
 /** From a queue to an interface. */
 class ReceiveIT {
-  @RegisterExtension static final SharedBridges SHARED = new SharedBridges(ReceiveIT::prepare);
+  @RegisterExtension static final SharedBridge SHARED = new SharedBridge();
 
-  private static void prepare(Rig rig) throws Exception {
+  /** Creates the interfaces of these tests, and returns their routes. */
+  static String prepare(Rig rig) throws Exception {
     rig.cluster.apply(
         """
         interface = [
@@ -66,8 +66,7 @@ class ReceiveIT {
     }
     routes.append(route("ids", "interface = 'ids'\nid_property = 'orderId'"));
     routes.append(route("routed", "interface_property = 'target'\ninterface_prefix = 'to/'"));
-    rig.configure(routes.toString());
-    rig.command("init").succeed();
+    return routes.toString();
   }
 
   static String route(String name, String settings) {

@@ -9,7 +9,6 @@ import io.ordo.bridge.tests.support.Bridge;
 import io.ordo.bridge.tests.support.EachProvider;
 import io.ordo.bridge.tests.support.Provider;
 import io.ordo.bridge.tests.support.Rig;
-import io.ordo.bridge.tests.support.SharedBridges;
 import io.ordo.bridge.tests.support.Spy;
 import io.ordo.bridge.tests.support.Spy.Point;
 import java.util.List;
@@ -23,15 +22,16 @@ import org.junit.jupiter.api.extension.RegisterExtension;
 
 /** From a destination to a queue. */
 class SendIT {
-  @RegisterExtension static final SharedBridges SHARED = new SharedBridges(SendIT::prepare);
+  @RegisterExtension static final SharedBridge SHARED = new SharedBridge();
 
-  private static void prepare(Rig rig) throws Exception {
+  /** Creates the interfaces of these tests, and returns their routes. */
+  static String prepare(Rig rig) throws Exception {
     rig.cluster.apply(
         """
         interface = [
-          { name = 'mapping' },
+          { name = 'properties' },
           { name = 'through' },
-          { name = 'uncertain' },
+          { name = 'doubt' },
           { name = 'lost' },
           { name = 'skips', destinations = ['omitted', 'marked'] },
           { name = 'ward/a' },
@@ -40,16 +40,17 @@ class SendIT {
     rig.cluster.produce("skips", numbers(1, 3));
     rig.cluster.run("cancel", "skips", "2", "--destination=omitted");
     rig.cluster.run("cancel", "skips", "2", "--destination=marked");
-    rig.configure(
-        route("mapping", "interface = 'mapping'")
+    return         route("properties", "interface = 'properties'")
             + ReceiveIT.route("entry", "interface = 'through'")
             + route("exit", "interface = 'through'")
-            + route("uncertain", "interface = 'uncertain'")
+            + route("doubt", "interface = 'doubt'")
             + route("lost", "interface = 'lost'")
             + route("omitted", "interface = 'skips'\ndestination = 'omitted'")
             + route("marked", "interface = 'skips'\ndestination = 'marked'\nskip_markers = 'send'")
-            + route("wards", "interface = 'ward/*'\ndiscover_ms = 500"));
-    rig.command("init").succeed();
+            + route("wards", "interface = 'ward/*'\ndiscover_ms = 500");
+  }
+
+  static void losePosition(Rig rig) throws Exception {
     assertThat(rig.broker.drain("lost.state")).hasSize(1);
   }
 
@@ -61,17 +62,17 @@ class SendIT {
   @EachProvider
   void theGroupIsTheInterfaceAndHeadersBecomeProperties(Provider provider) throws Exception {
     Rig rig = SHARED.rig(provider);
-    rig.cluster.produce("mapping", List.of("Größe 検査"), "--key=patient-7", "--header=MSH-10=42");
+    rig.cluster.produce("properties", List.of("Größe 検査"), "--key=patient-7", "--header=MSH-10=42");
 
-    List<Message> messages = rig.broker.receive("mapping", 1);
+    List<Message> messages = rig.broker.receive("properties", 1);
     assertThat(texts(messages)).containsExactly("Größe 検査");
     Message message = messages.get(0);
     assertThat(message.getJMSDeliveryMode()).isEqualTo(DeliveryMode.PERSISTENT);
-    assertThat(message.getStringProperty("JMSXGroupID")).isEqualTo("mapping");
+    assertThat(message.getStringProperty("JMSXGroupID")).isEqualTo("properties");
     assertThat(message.getObjectProperty("OrdoSequence")).isEqualTo(1L);
     assertThat(message.getStringProperty("OrdoKey")).isEqualTo("patient-7");
     assertThat(message.getStringProperty("MSH_10")).isEqualTo("42");
-    rig.cluster.awaitCheckpoint("mapping", 1);
+    rig.cluster.awaitCheckpoint("properties", 1);
   }
 
   @EachProvider
@@ -111,17 +112,17 @@ class SendIT {
   @EachProvider
   void thePositionIsReadAgainAfterAnUncertainCommit(Provider provider) throws Exception {
     Rig rig = SHARED.rig(provider);
-    SHARED.bridge(provider).awaitState("uncertain", "active");
+    SHARED.bridge(provider).awaitState("doubt", "active");
     int sent = 0;
     for (Point point : List.of(Point.AFTER_COMMIT, Point.BEFORE_COMMIT)) {
-      Spy.Fault fault = rig.spy("uncertain").fail(point);
-      rig.cluster.produce("uncertain", numbers(sent + 1, sent + 10));
+      Spy.Fault fault = rig.spy("doubt").fail(point);
+      rig.cluster.produce("doubt", numbers(sent + 1, sent + 10));
       sent += 10;
       fault.await();
-      rig.cluster.awaitCheckpoint("uncertain", sent);
+      rig.cluster.awaitCheckpoint("doubt", sent);
     }
 
-    assertThat(texts(rig.broker.drain("uncertain"))).isEqualTo(numbers(1, 20));
+    assertThat(texts(rig.broker.drain("doubt"))).isEqualTo(numbers(1, 20));
   }
 
   @EachProvider

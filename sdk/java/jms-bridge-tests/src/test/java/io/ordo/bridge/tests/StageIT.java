@@ -7,7 +7,6 @@ import com.fasterxml.jackson.databind.JsonNode;
 import io.ordo.bridge.tests.support.EachProvider;
 import io.ordo.bridge.tests.support.Provider;
 import io.ordo.bridge.tests.support.Rig;
-import io.ordo.bridge.tests.support.SharedBridges;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
@@ -17,21 +16,20 @@ import org.junit.jupiter.api.extension.RegisterExtension;
 
 /** A stage by request and reply. */
 class StageIT {
-  @RegisterExtension static final SharedBridges SHARED = new SharedBridges(StageIT::prepare);
+  @RegisterExtension static final SharedBridge SHARED = new SharedBridge();
 
-  private static void prepare(Rig rig) throws Exception {
+  /** Creates the interfaces of these tests, and returns their routes. */
+  static String prepare(Rig rig) throws Exception {
     rig.cluster.apply(
         """
         interface = [
           { name = 'enrich', stages = ['enrich'] },
           { name = 'fixed', stages = ['fixed'] },
-          { name = 'jms-bridge/fixed' },
           { name = 'validate', stages = [{ name = 'validate', backoff_ms = 1 }] },
           { name = 'silent', stages = [{ name = 'silent', max_attempts = 1, pause_ms_max = 100 }] },
         ]
         """);
-    rig.configure(
-        route("enrich", "timeout_ms = 600000")
+    return         route("enrich", "timeout_ms = 600000")
             + route("fixed", "timeout_ms = 600000\nreply_queue = 'fixed.replies'")
             + route(
                 "validate",
@@ -41,7 +39,7 @@ class StageIT {
                 outcome_property = 'verdict'
                 outcomes = { INVALID = 'reject', TEST = 'filter', BUSY = 'retry', OK = 'complete' }
                 """)
-            + route("silent", "timeout_ms = 1000"));
+            + route("silent", "timeout_ms = 1000");
   }
 
   static String route(String name, String settings) {

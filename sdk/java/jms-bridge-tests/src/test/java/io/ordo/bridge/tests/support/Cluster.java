@@ -41,6 +41,8 @@ public final class Cluster {
           data_dir = 'node%d'
           http = '%s'
           access = { mode = 'required', admin_token_file = '%s' }
+          # A busy machine would otherwise cause one election after another.
+          raft = { heartbeat_ms = 600, election_ms_min = 1800, election_ms_max = 2200 }
           [[peers]]
           %s
           """
