@@ -22,6 +22,7 @@ public final class Main {
   private Main() {}
 
   public static void main(String[] arguments) throws InterruptedException {
+    Log.setFormat();
     // Routes survive every exception. After an error, one would look healthy and move nothing.
     Thread.setDefaultUncaughtExceptionHandler(
         (thread, failure) -> {
