@@ -19,12 +19,12 @@
   <modules>
     <module>protocol</module>
     <module>client</module>
+    <module>jms-bridge</module>
+    <module>jms-bridge-tests</module>
     <module>conformance</module>
     <module>junit</module>
     <module>jdbc</module>
     <module>hapi-tests</module>
-    <module>jms-bridge</module>
-    <module>jms-bridge-tests</module>
     <module>spring-boot-starter</module>
     <module>examples</module>
   </modules>
