@@ -1,0 +1,192 @@
+"""What a worker's handler gets, and what it returns."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from uuid import UUID, uuid5
+
+from google.protobuf.message import Message
+
+from . import _pb as pb
+from . import _values as values
+from ._values import Data, Duration
+
+
+class Assignment:
+    """A message handed to a worker for one stage.
+
+    A stage may run more than once for a message, even concurrently. Pass `idempotency_key` to external systems.
+    """
+
+    __slots__ = ("_extend", "_wire")
+
+    def __init__(self, wire: pb.WorkAssignment, extend: Callable[[Assignment], None]) -> None:
+        self._wire = wire
+        self._extend = extend
+
+    @property
+    def payload(self) -> bytes:
+        return self._wire.payload
+
+    @property
+    def text(self) -> str:
+        """The payload, decoded as UTF-8."""
+        return self._wire.payload.decode()
+
+    def items(self) -> dict[str, bytes]:
+        """The items of an order that was sent in parts, by key. Raises ValueError for another payload."""
+        return values.order_items(self._wire.payload)
+
+    @property
+    def headers(self) -> Mapping[str, str]:
+        return values.from_headers(self._wire.headers)
+
+    @property
+    def key(self) -> bytes:
+        """Empty if the message has none."""
+        return self._wire.key
+
+    @property
+    def message_id(self) -> UUID:
+        return UUID(bytes=self._wire.message_id)
+
+    @property
+    def interface(self) -> str:
+        return self._wire.interface
+
+    @property
+    def interface_id(self) -> UUID:
+        return UUID(bytes=self._wire.interface_id)
+
+    @property
+    def stage(self) -> str:
+        return self._wire.stage
+
+    @property
+    def sequence(self) -> int:
+        return self._wire.sequence
+
+    @property
+    def origin(self) -> int:
+        """The message's first sequence, which its redrives and resends share."""
+        return self._wire.origin
+
+    @property
+    def incarnation(self) -> int:
+        """The incarnation in which the message was accepted or last edited."""
+        return self._wire.incarnation
+
+    @property
+    def turn(self) -> int:
+        """Changes with every decision about the message."""
+        return self._wire.turn
+
+    @property
+    def attempts(self) -> int:
+        """Failed attempts at this stage so far."""
+        return self._wire.attempts
+
+    @property
+    def edits(self) -> int:
+        """How often an operator has edited the message."""
+        return self._wire.edits
+
+    @property
+    def deferrals(self) -> int:
+        """How often this stage has deferred the message."""
+        return self._wire.deferrals
+
+    @property
+    def defer_state(self) -> bytes:
+        """The state of the last `Outcome.defer` in this stage, or empty."""
+        return self._wire.defer_state
+
+    @property
+    def idempotency_key(self) -> UUID:
+        """The same across retries, redrives and restores; different for another stage and after an edit."""
+        if self._wire.idempotency_key:
+            return UUID(bytes=self._wire.idempotency_key)
+        # Nodes of version 0.1 send none.
+        return uuid5(self.interface_id, f"{self.incarnation}/{self.origin}/{self.stage}/{self.edits}")
+
+    @property
+    def lease(self) -> float:
+        """The stage's lease in seconds. The worker extends it while the handler runs."""
+        return self._wire.lease_ms / 1000
+
+    def extend(self) -> None:
+        """Restarts the lease and the worker's `extend_max`, for a long handler that makes progress. Thread-safe."""
+        self._extend(self)
+
+    def __repr__(self) -> str:
+        return f"<ordo.Assignment interface={self.interface!r} sequence={self.sequence} stage={self.stage!r}>"
+
+
+class Outcome:
+    """The result of a stage. Create it with one of the class methods.
+
+    Reasons are shown to people who may not see payloads, so keep patient data out of them. They are cut to 1,024 bytes.
+    """
+
+    __slots__ = ("_kind", "_parts", "_size", "_wire")
+
+    def __init__(self, kind: str, wire: Message, parts: int = 0) -> None:
+        self._kind = kind
+        self._wire = wire
+        self._size = wire.ByteSize()
+        self._parts = parts
+
+    @classmethod
+    def complete(
+        cls,
+        payload: Data | None = None,
+        *,
+        headers: Mapping[str, str] | None = None,
+        key: Data = b"",
+        destinations: Iterable[str] = (),
+    ) -> Outcome:
+        """The stage is done. What is not given stays as it is.
+
+        Args:
+            headers: Headers to set. An empty value removes one.
+            destinations: The only destinations that get the message.
+        """
+        wire = pb.WorkComplete(
+            payload=None if payload is None else values.to_bytes("payload", payload),
+            headers=values.to_headers(headers),
+            key=values.to_bytes("key", key),
+            destinations=values.to_names("destinations", destinations),
+        )
+        return cls("complete", wire, len(wire.headers) + len(wire.destinations))
+
+    @classmethod
+    def retry(cls, reason: str) -> Outcome:
+        """Counts an attempt. The stage runs again after its back-off, or the message fails at `max_attempts`."""
+        return cls("retry", pb.WorkRetry(reason=values.to_reason(reason)))
+
+    @classmethod
+    def reject(cls, reason: str) -> Outcome:
+        """Fails the message immediately. It becomes a dead letter."""
+        return cls("reject", pb.WorkReject(reason=values.to_reason(reason)))
+
+    @classmethod
+    def filter(cls, reason: str = "") -> Outcome:
+        """Skips the message without a dead letter."""
+        return cls("filter", pb.WorkFilter(reason=values.to_reason(reason)))
+
+    @classmethod
+    def defer(cls, after: Duration, state: Data = b"") -> Outcome:
+        """Runs the stage again later without counting an attempt. `state`, up to 4 KiB, returns as `defer_state`."""
+        return cls("defer", pb.WorkDefer(after_ms=values.to_ms("after", after), state=values.to_bytes("state", state)))
+
+    @classmethod
+    def unavailable(cls, reason: str, *, after: Duration = 1.0) -> Outcome:
+        """Suspends the stage for this interface without counting an attempt. Name the system as host:port."""
+        after_ms = values.to_ms("after", after, values.PAUSE_MS_MAX)
+        return cls("unavailable", pb.WorkUnavailable(after_ms=after_ms, reason=values.to_reason(reason)))
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Outcome) and (self._kind, self._wire) == (other._kind, other._wire)
+
+    def __repr__(self) -> str:
+        return f"<ordo.Outcome {self._kind}>"

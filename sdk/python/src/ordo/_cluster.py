@@ -1,0 +1,270 @@
+"""What the parts of a client share: the nodes' addresses, the leader, and the connections for unary calls."""
+
+from __future__ import annotations
+
+import asyncio
+import enum
+import logging
+import random
+import time
+from typing import Protocol
+
+from google.protobuf.message import Message
+
+from . import _pb as pb
+from ._connection import OPEN_MAX, Connection, Fence, Metadata, R, target_of
+from ._credentials import CredentialFiles, Credentials
+from ._enums import Reason
+from ._errors import ClosedError, Failure, OrdoError, OutcomeUnknownError, RefusedError, UnsentError
+from ._tasks import RareWarning, cancel
+
+log = logging.getLogger("ordo")
+
+_ADDRESSES_MAX = 64
+_PAUSE_MIN = 0.01
+# Pauses stay short for as long as an election may take, because a worker has 200 ms to reach a new leader.
+_SHORT_PAUSES = 10.0
+_PAUSE_SHORT_MAX = 0.1
+_PAUSE_LONG_MAX = 2.0
+# A stream that lasted this long resets the back-off.
+_LIVED = 1.0
+
+
+class Kind(enum.Enum):
+    """Decides when a unary call is repeated."""
+
+    READ = enum.auto()
+    READ_ANYWHERE = enum.auto()
+    """Served by any node."""
+    CHANGE = enum.auto()
+    """Repeated only if it was certainly not executed."""
+    IDEMPOTENT = enum.auto()
+
+
+class Part(Protocol):
+    """Something that runs until its client is closed."""
+
+    async def _finish(self, timeout: float | None) -> None: ...
+
+
+class Cluster:
+    def __init__(self, addresses: list[str], credentials: Credentials, min_incarnation: int) -> None:
+        self._files = CredentialFiles(credentials)
+        for address in addresses:
+            target_of(address, self._files)
+        self.addresses = list(dict.fromkeys(addresses))
+        self.leader: str | None = None
+        self.fence = Fence(min_incarnation)
+        self.warn = RareWarning()
+        self.receivers: set[Part] = set()
+        self.producers: set[Part] = set()
+        self._closed = False
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._shared: dict[str, Connection] = {}
+        self._asked: str | None = None
+        self._learning: asyncio.Task[None] | None = None
+
+    def check_open(self) -> None:
+        if self._closed:
+            raise ClosedError("the client is closed")
+
+    def connection(self, address: str) -> Connection:
+        return Connection(address, self._files, self.fence)
+
+    def learn(self, address: str) -> None:
+        if address and address not in self.addresses and len(self.addresses) < _ADDRESSES_MAX:
+            self.addresses.append(address)
+
+    def learn_members(self, address: str) -> None:
+        """Asks a node for the other members, so that a client with one address survives the loss of that node."""
+        if self._asked != address and not self._closed and (self._learning is None or self._learning.done()):
+            self._asked = address
+            self._learning = asyncio.create_task(self._learn_members(address))
+
+    async def _learn_members(self, address: str) -> None:
+        request, response = pb.GetClusterStatusRequest(), pb.GetClusterStatusResponse
+        try:
+            status = await self._attempt(address, "AdminService/GetClusterStatus", request, response, 10, ())
+        except Failure:
+            self._asked = None
+        else:
+            for node in status.nodes:
+                self.learn(node.public_address)
+
+    async def call(
+        self, kind: Kind, method: str, request: Message, response: type[R], timeout: float, metadata: Metadata = ()
+    ) -> R:
+        """Calls the leader, and repeats the call while that is safe and time is left."""
+        deadline = time.monotonic() + timeout
+        is_read = kind in (Kind.READ, Kind.READ_ANYWHERE)
+        finder = LeaderFinder(self)
+        last = Failure("no node was reached", unsent=True)
+        in_doubt = False
+        while True:
+            address = await finder.next(deadline)
+            self.check_open()
+            left = deadline - time.monotonic()
+            if left <= 0:
+                raise _timed_out(finder.cause(last), in_doubt)
+            try:
+                # A read that hangs leaves time for another node.
+                limit = min(left, timeout / 3) if is_read else left
+                result = await self._attempt(address, method, request, response, limit, metadata)
+            except Failure as failure:
+                unknown = not (is_read or failure.unexecuted) and (
+                    not failure.from_node or failure.reason is Reason.OUTCOME_UNKNOWN
+                )
+                in_doubt |= unknown and failure.transient
+                if not failure.transient or (kind is Kind.CHANGE and not failure.unexecuted):
+                    # A denial says nothing about an earlier try.
+                    if in_doubt and (failure.transient or failure.about_credentials):
+                        raise failure.as_error(OutcomeUnknownError, "outcome unknown") from None
+                    raise failure.as_error(RefusedError, "refused") from None
+                finder.failed(address, failure)
+                # The last try is cut short by the deadline, and says less than a node's refusal before it.
+                if failure.from_node or not last.from_node or time.monotonic() < deadline - _PAUSE_MIN:
+                    last = failure
+                if finder.refused_everywhere() and not in_doubt:
+                    raise failure.as_error(UnsentError, "not executed") from None
+            else:
+                if kind is not Kind.READ_ANYWHERE:
+                    finder.succeeded(address)
+                return result
+
+    async def _attempt(
+        self, address: str, method: str, request: Message, response: type[R], timeout: float, metadata: Metadata
+    ) -> R:
+        deadline = time.monotonic() + timeout
+        if self._loop is not asyncio.get_running_loop():
+            # A channel belongs to one event loop, and a program may call asyncio.run several times.
+            self._loop, self._shared = asyncio.get_running_loop(), {}
+        connection = self._shared.get(address)
+        if connection is None or connection.secrets != self._files.current:
+            replaced, connection = connection, self.connection(address)
+            self._shared[address] = connection
+        else:
+            replaced = None
+        connection.calls += 1
+        try:
+            if replaced is not None and replaced.calls == 0:
+                await replaced.close()
+            await connection.connect(min(timeout, OPEN_MAX))
+            return await connection.call(method, request, response, max(deadline - time.monotonic(), 0.001), metadata)
+        except Failure as failure:
+            # The connection may be dead, and gRPC would wait for up to two minutes before it connects again.
+            if (not failure.from_node or failure.about_credentials) and self._shared.get(address) is connection:
+                del self._shared[address]
+            raise
+        finally:
+            connection.calls -= 1
+            if connection.calls == 0 and self._shared.get(address) is not connection:
+                await connection.close()
+
+    async def close(self, flush_timeout: float | None) -> None:
+        """Stops workers and consumers before producers, because their handlers may send."""
+        results: list[BaseException | None] = []
+        try:
+            for parts in (self.receivers, self.producers):
+                results += await asyncio.gather(*(p._finish(flush_timeout) for p in parts), return_exceptions=True)
+        finally:
+            self._closed = True
+            shared, self._shared = self._shared, {}
+            if self._loop is asyncio.get_running_loop():
+                if self._learning is not None:
+                    await cancel(self._learning)
+                # A call in progress closes its connection when it ends.
+                for connection in [connection for connection in shared.values() if connection.calls == 0]:
+                    await connection.close()
+        for result in results:
+            if result is not None:
+                raise result
+
+
+def _timed_out(last: Failure, in_doubt: bool) -> OrdoError:
+    if in_doubt:
+        return last.as_error(OutcomeUnknownError, "outcome unknown; last error")
+    return last.as_error(UnsentError, "not executed before the timeout; last error")
+
+
+class LeaderFinder:
+    """One search for the leader: follows a hint immediately, and otherwise tries the nodes in turn with a back-off."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._cursor = random.randrange(len(cluster.addresses))
+        self._failures = 0
+        self._failing_since: float | None = None
+        self._succeeded_at: float | None = None
+        self._retry_after = 0.0
+        self._hint: str | None = None
+        # Two nodes can name each other, so each hint is followed once between pauses.
+        self._followed: set[str] = set()
+        self._handshakes: dict[str, Failure] = {}
+
+    async def next(self, deadline: float = float("inf")) -> str:
+        """Waits for the pause that is due, and returns the address to try."""
+        if self._failing_since is None:
+            self._failing_since = time.monotonic()
+        hint, self._hint = self._hint, None
+        if hint is not None:
+            return hint
+        addresses = self._cluster.addresses
+        if self._failures >= len(addresses):
+            longest = _PAUSE_SHORT_MAX if self.failing_for() < _SHORT_PAUSES else _PAUSE_LONG_MAX
+            pause = max(_PAUSE_MIN * 2 ** min(self._failures - len(addresses), 10), self._retry_after)
+            await asyncio.sleep(min(min(pause, longest) * random.uniform(0.5, 1), deadline - time.monotonic()))
+            self._followed.clear()
+        if self._cluster.leader is not None:
+            return self._cluster.leader
+        self._cursor = (self._cursor + 1) % len(addresses)
+        return addresses[self._cursor]
+
+    def failing_for(self) -> float:
+        return 0.0 if self._failing_since is None else time.monotonic() - self._failing_since
+
+    def gave_up(self) -> None:
+        self._failing_since = None
+        self._handshakes.clear()
+
+    def succeeded(self, address: str) -> None:
+        if self._succeeded_at is None:
+            self._succeeded_at = time.monotonic()
+            self.gave_up()
+            self._cluster.leader = address
+            self._cluster.learn(address)
+            self._cluster.learn_members(address)
+
+    def failed(self, address: str, failure: Failure) -> None:
+        cluster = self._cluster
+        log.debug("no leader at %s: %s", address, failure)
+        is_old = failure.reason is Reason.OLD_INCARNATION
+        if failure.handshake_refused or is_old:
+            cluster.warn("cannot use a node: %s", failure)
+        elif self.failing_for() >= _SHORT_PAUSES:
+            cluster.warn("no leader found for %.0f s; last error: %s", self.failing_for(), self.cause(failure))
+        if failure.handshake_refused and not failure.new_credentials and address in cluster.addresses:
+            self._handshakes[address] = failure
+        elif failure.from_node:
+            self._handshakes.pop(address, None)
+
+        lived, self._succeeded_at = self._succeeded_at, None
+        if lived is not None and time.monotonic() - lived >= _LIVED:
+            self._failures = 0
+        self._failures += 1
+        self._retry_after = failure.retry_after or 0.0
+        # A leader that ends a stream for another reason is still the node to try first.
+        if cluster.leader == address and (lived is None or is_old or failure.reason is Reason.NOT_LEADER):
+            cluster.leader = None
+        if failure.leader and failure.leader != address and failure.leader not in self._followed:
+            self._followed.add(failure.leader)
+            cluster.learn(failure.leader)
+            cluster.leader = self._hint = failure.leader
+
+    def refused_everywhere(self) -> bool:
+        return len(self._handshakes) == len(self._cluster.addresses)
+
+    def cause(self, last: Failure) -> Failure:
+        """Chooses the failure to report. A refused handshake says more than a node that is down or does not lead."""
+        if last.transient and last.reason in (Reason.UNSPECIFIED, Reason.NOT_LEADER):
+            return next(iter(self._handshakes.values()), last)
+        return last

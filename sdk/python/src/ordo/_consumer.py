@@ -1,0 +1,468 @@
+"""Receives each interface's messages in order, under a grant."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import inspect
+import itertools
+import logging
+import math
+import time
+from collections import OrderedDict, deque
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple, TypeVar
+from uuid import uuid4
+
+from . import _lease
+from . import _pb as pb
+from . import _values as values
+from ._cluster import Cluster
+from ._delivery import Answer, Delivery, Position, SkipMarker
+from ._enums import Reason
+from ._errors import ClosedError, Failure, OrdoError, RefusedError
+from ._handlers import Handler, Threads
+from ._session import Service, Session
+from ._subscription import Subscription
+from ._tasks import Signal, cancel
+from ._values import FRAME_SUBSCRIPTIONS_MAX, Duration
+
+log = logging.getLogger("ordo")
+
+DeliveryHandler = Callable[[Delivery], Answer | Awaitable[Answer | None] | None]
+SkipHandler = Callable[[SkipMarker], Answer | Awaitable[Answer | None] | None]
+ErrorHandler = Callable[[Subscription, OrdoError], object]
+H = TypeVar("H", bound=DeliveryHandler)
+
+_HEARTBEAT_EVERY = 1.0
+_HEARTBEAT_WITHOUT_LEASE = 0.2
+# Early enough to reach another node before deliveries in flight must be aborted.
+_SILENCE_MAX = 4.0
+# Timers stand still while the system is suspended, so the lease is also polled.
+_LEASE_POLL = 0.25
+_ACK_PAUSE = 0.002
+_ASK_PAUSE = 2.0
+_CAP_PAUSE = 60.0
+# While closing: the time for revoked handlers to end, and for each exchange with the leader.
+_LET_GO_WITHIN = 1.0
+_RETURN_WITHIN = 5.0
+# Subscriptions that start in one turn of the event loop, so that heartbeats get theirs.
+_STARTS_MAX = 128
+
+
+class _Heartbeat(NamedTuple):
+    number: int
+    at: float
+    lease_time: float
+
+
+class Consumer(Session[pb.DeliverResponse], Service):
+    """Handles each subscription in order, and different ones concurrently. Create it with `Client.consumer`."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        *,
+        name: str,
+        threads: int,
+        close_max: Duration,
+        exception_text: bool,
+        on_error: ErrorHandler | None,
+    ) -> None:
+        super().__init__(cluster, "DeliveryService/Deliver", pb.DeliverResponse, _SILENCE_MAX)
+        self._id = uuid4().bytes
+        self._name = values.to_name("name", name, 0)
+        self._threads = Threads(values.to_int("threads", threads, 1, values.CREDITS_MAX))
+        self._close_max = values.to_seconds("close_max", close_max)
+        self._exception_text = exception_text
+        if on_error is not None and (not callable(on_error) or inspect.iscoroutinefunction(on_error)):
+            raise TypeError("on_error: expected a plain function that takes the subscription and the error")
+        self._on_error = on_error
+        self._error: OrdoError | None = None
+        self._lease = _lease.Lease()
+        self._progress = Signal()
+
+        self._numbers = itertools.count(1)
+        self._subscriptions: dict[int, Subscription] = {}
+        self._latest: dict[tuple[str, str], Subscription] = {}
+        self._ready: OrderedDict[Subscription, None] = OrderedDict()
+        self._busy: set[Subscription] = set()
+        # Subscriptions that had a grant when their stream ended, until the next stream reports their state.
+        self._interrupted: set[Subscription] = set()
+        self._starting = self._ack_timer_set = False
+
+        # These belong to the current stream.
+        self._to_subscribe: deque[Subscription] = deque()
+        self._to_answer: OrderedDict[Subscription, None] = OrderedDict()
+        self._to_unsubscribe: deque[int] = deque()
+        self._postponed: deque[tuple[float, Subscription]] = deque()
+        self._unanswered: deque[pb.Answer] = deque()
+        self._heartbeats: deque[_Heartbeat] = deque()
+        self._heartbeat = 0
+        self._heartbeat_at = 0.0
+        self._heartbeat_due = False
+
+    def on(
+        self,
+        *interfaces: str,
+        destination: str = "default",
+        position: Position | None = None,
+        on_skip: SkipHandler | None = None,
+        credits: int = 0,
+    ) -> Callable[[H], H]:
+        """Returns a decorator that subscribes a handler to each of the interfaces. See `subscribe`."""
+        if not values.to_names("interfaces", interfaces):
+            raise ValueError("interfaces: give at least one name")
+        if position is not None and len(interfaces) > 1:
+            raise ValueError(f"position: belongs to one interface, but {len(interfaces)} are given")
+
+        def register(handler: H) -> H:
+            for interface in interfaces:
+                self.subscribe(
+                    interface, handler, destination=destination, position=position, on_skip=on_skip, credits=credits
+                )
+            return handler
+
+        return register
+
+    def subscribe(
+        self,
+        interface: str,
+        handler: DeliveryHandler,
+        *,
+        destination: str = "default",
+        position: Position | None = None,
+        on_skip: SkipHandler | None = None,
+        credits: int = 0,
+    ) -> Subscription:
+        """Adds a subscription, before or after the start. While another consumer has the grant, it waits in line.
+
+        Args:
+            handler: Takes a Delivery, and returns None to acknowledge it, or an Answer. An exception counts as a retry.
+                A coroutine runs on the event loop, and a plain function in a thread.
+            position: The last delivery that the receiver has stored. It counts as an acknowledgment.
+            on_skip: Takes each SkipMarker, in its place in the order. Without it, they are acknowledged.
+            credits: The most unacknowledged deliveries. 0 is as many as the destination allows.
+        """
+        if self._stopping:
+            raise ClosedError("the consumer is closed")
+        skips = None if on_skip is None else Handler(on_skip)
+        new = Subscription(
+            self, next(self._numbers), interface, destination, Handler(handler), skips, position, credits
+        )
+        earlier = self._latest.get((interface, destination))
+        if earlier is not None and not earlier._closing:
+            raise ValueError(f"this consumer already subscribes to the destination {destination!r} of {interface!r}")
+        self._latest[interface, destination] = new
+        if earlier is None:
+            self._activate(new)
+        else:
+            # It would be handed the delivery that the earlier one is still handling.
+            earlier._successor = new
+        return new
+
+    async def close(self) -> None:
+        """Finishes the deliveries in flight, and returns the grants. Raises the error that stopped it, if any.
+
+        Without it, the next consumer waits 6 s, and a message in flight counts as a repeat.
+        """
+        await self._finish(None)
+
+    def _request_stop(self) -> None:
+        self._progress.set()
+
+    async def _main(self) -> None:
+        stream, deadlines = asyncio.create_task(self._keep_stream()), asyncio.create_task(self._enforce_lease())
+        stream.add_done_callback(lambda _: self._progress.set())
+        try:
+            await self._until(lambda: self._stopping or stream.done(), math.inf)
+            self._stopping = True
+            if not stream.done():
+                await self._until(lambda: not self._busy, self._close_max)
+            self._revoke_all()
+            await self._until(lambda: not self._busy, _LET_GO_WITHIN)
+            if stream.done():
+                stream.result()
+            await self._return_grants()
+            if self._error is not None:
+                raise self._error
+        finally:
+            self._stopping = True
+            self._revoke_all()
+            self._threads.close()
+            try:
+                await cancel(stream, deadlines)
+            finally:
+                for subscription in self._latest.values():
+                    subscription.state = "ended"
+
+    async def _until(self, condition: Callable[[], object], timeout: float) -> bool:
+        deadline = time.monotonic() + timeout
+        while not condition():
+            if time.monotonic() >= deadline:
+                return False
+            await self._progress.wait(deadline - time.monotonic())
+        return True
+
+    async def _return_grants(self) -> None:
+        # Acknowledgments first: if the stream ends now, the next one still names the positions.
+        if not await self._until(
+            lambda: not (self._interrupted or self._to_answer or self._unanswered), _RETURN_WITHIN
+        ):
+            log.warning("closing without a leader's confirmation; the last messages may be delivered again")
+            return
+        for subscription in self._busy:
+            log.warning("closing while the handler of %r still runs; its grant is left to expire", subscription)
+        for subscription in list(self._subscriptions.values()):
+            self._unsubscribe(subscription)
+        await self._until(lambda: len(self._subscriptions) <= len(self._busy), _RETURN_WITHIN)
+
+    async def _keep_stream(self) -> None:
+        while True:
+            while not self._subscriptions:
+                await self._changed.wait()
+            failure = await self._exchange()
+            if failure is not None and failure.final:
+                error = failure.as_error(RefusedError, "refused")
+                for subscription in self._latest.values():
+                    subscription.error = error
+                raise error
+
+    async def _enforce_lease(self) -> None:
+        while True:
+            left = self._lease.left()
+            if left <= 0:
+                self._revoke_all()
+            await asyncio.sleep(left if 0 < left < _LEASE_POLL else _LEASE_POLL)
+
+    def _revoke_all(self) -> None:
+        for subscription in self._busy:
+            subscription._revoke()
+
+    def _activate(self, subscription: Subscription) -> None:
+        self._subscriptions[subscription._number] = subscription
+        self._to_subscribe.append(subscription)
+        self._sendable.set()
+        self._changed.set()
+        self._release_if_closed(subscription)
+
+    def _unsubscribe(self, subscription: Subscription) -> None:
+        if not subscription._closing:
+            subscription._closing = True
+            self._release_if_closed(subscription)
+
+    def _release_if_closed(self, subscription: Subscription) -> None:
+        if not subscription._closing or subscription in self._busy or subscription._number not in self._subscriptions:
+            return
+        if subscription._on_stream:
+            self._to_unsubscribe.append(subscription._number)
+            self._sendable.set()
+            return
+        del self._subscriptions[subscription._number]
+        self._interrupted.discard(subscription)
+        subscription.state = "ended"
+        if subscription._successor is not None:
+            self._activate(subscription._successor)
+        else:
+            del self._latest[subscription.interface, subscription.destination]
+        self._progress.set()
+
+    def _fail(self, subscription: Subscription, failure: Failure) -> None:
+        place = f"{subscription.interface!r} ({subscription.destination})"
+        subscription.error = error = failure.as_error(RefusedError, f"the subscription to {place} ended")
+        subscription._revoke()
+        subscription._drop_grant()
+        self._unsubscribe(subscription)
+        if self._on_error is None:
+            self._error = self._error or error
+            self._stopping = True
+            self._progress.set()
+        else:
+            log.error("%s", error)
+            asyncio.get_running_loop().call_soon(self._on_error, subscription, error)
+
+    def _may_begin(self) -> bool:
+        return not self._stopping and self._lease.may_begin()
+
+    def _schedule(self, subscription: Subscription) -> None:
+        if subscription._queue and not subscription._closing and subscription not in self._busy:
+            self._ready[subscription] = None
+            self._start_soon()
+
+    def _start_soon(self) -> None:
+        if self._ready and not self._starting:
+            self._starting = True
+            asyncio.get_running_loop().call_soon(self._start_ready)
+
+    def _start_ready(self) -> None:
+        """A subscription has a task only while it has deliveries."""
+        self._starting = False
+        if not self._may_begin():
+            return  # The next echo tries again.
+        loop, now = asyncio.get_running_loop(), time.monotonic()
+        for _ in range(min(len(self._ready), _STARTS_MAX)):
+            subscription, _ = self._ready.popitem(last=False)
+            if now < subscription._not_before:
+                loop.call_later(subscription._not_before - now, self._schedule, subscription)
+            elif not subscription._closing:
+                self._busy.add(subscription)
+                subscription._task = loop.create_task(subscription._handle_queue())
+                subscription._task.add_done_callback(functools.partial(self._task_ended, subscription))
+        self._start_soon()
+
+    def _task_ended(self, subscription: Subscription, task: asyncio.Task[None]) -> None:
+        self._busy.discard(subscription)
+        subscription._task = None
+        self._schedule(subscription)
+        self._release_if_closed(subscription)
+        if self._stopping:
+            self._progress.set()
+
+    def _list_answers(self, subscription: Subscription) -> None:
+        if not subscription._has_answers():
+            return
+        self._to_answer[subscription] = None
+        if not subscription._queue:
+            self._sendable.set()
+        elif not self._ack_timer_set:
+            # More acknowledgments are coming, and one covers them all.
+            self._ack_timer_set = True
+            asyncio.get_running_loop().call_later(_ACK_PAUSE, self._ack_pause_ended)
+
+    def _ack_pause_ended(self) -> None:
+        self._ack_timer_set = False
+        self._sendable.set()
+
+    def _stream_opened(self) -> None:
+        self._to_subscribe = deque(self._subscriptions.values())
+        self._heartbeat_due, self._heartbeat_at = True, time.monotonic()
+
+    def _next_frame(self) -> pb.DeliverRequest | None:
+        if not (self._heartbeat_due or self._to_subscribe or self._to_answer or self._to_unsubscribe):
+            return None
+        frame = pb.DeliverRequest()
+        if self._heartbeat_due:
+            self._heartbeat_due, self._heartbeat_at = False, time.monotonic()
+            frame.heartbeat = self._heartbeat = self._heartbeat + 1
+            self._heartbeats.append(_Heartbeat(self._heartbeat, self._heartbeat_at, _lease.now()))
+            self._changed.set()
+        for _ in range(min(len(self._to_subscribe), FRAME_SUBSCRIPTIONS_MAX)):
+            subscription = self._to_subscribe.popleft()
+            # One that is closing keeps its grant for as long as its handler runs.
+            if subscription._number in self._subscriptions and subscription.error is None:
+                subscription._on_stream = True
+                frame.subscribe.append(subscription._request(self._id, self._name))
+        while self._to_answer and len(frame.answers) < FRAME_SUBSCRIPTIONS_MAX - 1:
+            answers = self._to_answer.popitem(last=False)[0]._take_answers()
+            frame.answers.extend(answers)
+            self._unanswered.extend(answers)
+        if not self._to_answer:
+            # A node executes a frame's answers before it ends subscriptions.
+            for _ in range(min(len(self._to_unsubscribe), FRAME_SUBSCRIPTIONS_MAX)):
+                frame.unsubscribe.append(self._to_unsubscribe.popleft())
+        if self._stopping:
+            self._progress.set()
+        return frame
+
+    def _on_response(self, response: pb.DeliverResponse) -> None:
+        if response.heartbeat:
+            self._on_echo(response.heartbeat)
+        for state in response.states:
+            if subscription := self._subscriptions.get(state.subscription):
+                self._on_state(subscription, state)
+        for deliveries in response.deliveries:
+            if subscription := self._subscriptions.get(deliveries.subscription):
+                if not all(delivery.WhichOneof("content") for delivery in deliveries.deliveries):
+                    raise Failure("the node sent a delivery without content")
+                subscription._receive(deliveries)
+                self._list_answers(subscription)
+                self._schedule(subscription)
+        for result in response.results:
+            self._on_result(result)
+        if self._stopping:
+            self._progress.set()
+
+    def _on_echo(self, number: int) -> None:
+        while self._heartbeats and self._heartbeats[0].number <= number:
+            heartbeat = self._heartbeats.popleft()
+            if heartbeat.number == number:
+                if self._lease.left() <= 0:
+                    # Another consumer may have had the grant in between.
+                    self._revoke_all()
+                self._lease.heartbeat_sent_at = heartbeat.lease_time
+                self._start_soon()
+
+    def _on_state(self, subscription: Subscription, state: pb.SubscriptionState) -> None:
+        self._interrupted.discard(subscription)
+        kind = state.WhichOneof("state")
+        if kind == "granted":
+            subscription._granted(state.granted)
+        elif kind is not None:
+            subscription._revoke()
+            subscription._drop_grant()
+            subscription.state = "waiting" if kind == "waiting" else "connecting"
+            if kind == "ended":
+                subscription._on_stream = False
+                self._on_ended(subscription, Failure.of_item(state.ended.reason, state.ended.text))
+
+    def _on_ended(self, subscription: Subscription, failure: Failure) -> None:
+        if subscription._closing:
+            self._release_if_closed(subscription)
+        elif failure.reason is Reason.POSITION and not subscription._has_own_position and subscription._history:
+            # The interface was created anew, so the position that this process remembers is void.
+            subscription._history, subscription._handled = None, 0
+            self._to_subscribe.append(subscription)
+            self._sendable.set()
+        elif failure.transient or failure.reason in (Reason.EPOCH, Reason.REPLACED):
+            self._postponed.append((self._heard_at + _ASK_PAUSE, subscription))
+        else:
+            self._fail(subscription, failure)
+
+    def _on_result(self, result: pb.AnswerResult) -> None:
+        if not self._unanswered:
+            raise Failure("the node sent more results than there were answers")
+        answer = self._unanswered.popleft()
+        subscription = self._subscriptions.get(answer.subscription)
+        if subscription is None:
+            return
+        if not result.reason:
+            subscription.checkpoint = result.checkpoint
+            return
+        if subscription._grant is None or subscription._grant.epoch != answer.epoch:
+            return
+        failure = Failure.of_item(result.reason, f"answer refused: {result.text}")
+        log.warning("sequence %d of %s: %s", answer.sequence, subscription.interface, failure)
+        if failure.reason is Reason.CAP_REACHED:
+            subscription._answer = answer.sequence, Answer.unavailable(result.text, after=_CAP_PAUSE)
+            self._list_answers(subscription)
+        elif failure.reason is Reason.PERMISSION_DENIED:
+            self._fail(subscription, failure)
+        else:
+            # The subscription's state is in doubt. A new stream resumes after the last handled delivery.
+            raise failure
+
+    def _supervise(self, now: float) -> float:
+        while self._postponed and self._postponed[0][0] <= now:
+            self._to_subscribe.append(self._postponed.popleft()[1])
+            self._sendable.set()
+        heartbeat_at = self._heartbeat_at + (_HEARTBEAT_EVERY if self._lease.may_begin() else _HEARTBEAT_WITHOUT_LEASE)
+        if now >= heartbeat_at:
+            self._heartbeat_due, heartbeat_at = True, math.inf
+            self._sendable.set()
+        silent_since = self._heartbeats[0].at if self._heartbeats else self._heartbeat_at
+        return min(heartbeat_at, self._check_silence(silent_since, now))
+
+    def _stream_ended(self) -> None:
+        for pending in (self._to_answer, self._to_unsubscribe, self._postponed, self._unanswered, self._heartbeats):
+            pending.clear()
+        for subscription in list(self._subscriptions.values()):
+            if subscription._grant is not None:
+                self._interrupted.add(subscription)
+            subscription._drop_grant()
+            subscription._on_stream = False
+            subscription.state = "connecting"
+            self._release_if_closed(subscription)
+        self._progress.set()
+
+    def __repr__(self) -> str:
+        return f"<ordo.Consumer name={self._name!r} subscriptions={len(self._subscriptions)}>"

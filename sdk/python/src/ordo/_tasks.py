@@ -1,0 +1,77 @@
+"""Small asyncio tools that behave the same from Python 3.10 on."""
+
+import asyncio
+import logging
+import math
+import time
+from collections.abc import Coroutine
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+log = logging.getLogger("ordo")
+
+
+class Signal:
+    """Wakes one waiting task. A `set` while nobody waits ends the next wait."""
+
+    def __init__(self) -> None:
+        self._is_set = False
+        self._waiter: asyncio.Future[None] | None = None
+
+    def set(self) -> None:
+        if not self._is_set:
+            self._is_set = True
+            if self._waiter is not None and not self._waiter.done():
+                self._waiter.set_result(None)
+
+    async def wait(self, timeout: float = math.inf) -> None:
+        if not self._is_set:
+            loop = asyncio.get_running_loop()
+            self._waiter = loop.create_future()
+            timer = None if timeout == math.inf else loop.call_later(timeout, self.set)
+            try:
+                await self._waiter
+            finally:
+                if timer is not None:
+                    timer.cancel()
+        self._is_set = False
+
+
+class RareWarning:
+    """Logs at most one warning in 30 s."""
+
+    def __init__(self) -> None:
+        self._next_at = -math.inf
+
+    def __call__(self, text: str, *arguments: object) -> None:
+        now = time.monotonic()
+        if now >= self._next_at:
+            self._next_at = now + 30
+            log.warning(text, *arguments)
+
+
+async def within(seconds: float, work: Coroutine[Any, Any, T]) -> T:
+    """Raises TimeoutError after `seconds`. Unlike `wait_for` before Python 3.12, it never swallows a cancellation."""
+    task = asyncio.create_task(work)
+    try:
+        await asyncio.wait([task], timeout=seconds)
+        if not task.done():
+            raise TimeoutError
+        return task.result()
+    finally:
+        await cancel(task)
+
+
+async def cancel(*tasks: "asyncio.Task[Any]") -> None:
+    """Cancels tasks, waits for them, and discards their results."""
+    running = [task for task in tasks if task.cancel()]
+    for task in tasks:
+        task.add_done_callback(discard_result)
+    if running:
+        await asyncio.wait(running)
+
+
+def discard_result(future: "asyncio.Future[Any]") -> None:
+    if not future.cancelled():
+        future.exception()

@@ -1,0 +1,371 @@
+"""Processes messages in stages."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import logging
+import math
+import random
+import time
+from collections import deque
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Any, TypeVar
+from uuid import uuid4
+
+from . import _pb as pb
+from . import _values as values
+from ._assignment import Assignment, Outcome
+from ._cluster import Cluster
+from ._enums import Reason
+from ._errors import Failure, OutcomeUnknownError, RefusedError
+from ._handlers import Handler, Threads, describe_failure, describe_invalid
+from ._session import Service, Session
+from ._values import Data, Duration
+
+log = logging.getLogger("ordo")
+
+StageResult = Outcome | Data | None
+H = TypeVar("H", bound=Callable[[Assignment], StageResult | Awaitable[StageResult]])
+
+_STAGES_MAX = 1024
+_HEARTBEAT_EVERY = 2.0
+_SILENCE_MAX = 6.0
+_POSTPONED_PAUSE = 0.05
+_SWEEP_PAUSE_MIN = 0.01
+_COMPLETE = Outcome.complete()
+_SETTLED = frozenset({Reason.STALE, Reason.UNKNOWN_MESSAGE, Reason.UNKNOWN_INTERFACE, Reason.QUARANTINED})
+_POSTPONED = frozenset(
+    {Reason.NOT_LEADER, Reason.SUPERSEDED, Reason.OUTCOME_UNKNOWN, Reason.NODE_FULL, Reason.RATE_LIMITED}
+)
+
+# An assignment's interface id, sequence, stage and turn. It does not keep the frame with the payload alive.
+_Name = tuple[bytes, int, str, int]
+_Report = tuple[_Name, Outcome]
+
+
+@dataclass(slots=True)
+class _Running:
+    extend_at: float
+    drop_at: float
+    task: asyncio.Task[None] | None = None
+
+
+@dataclass
+class WorkerStats:
+    assigned: int = 0
+    recorded: int = 0
+    """Reports that the cluster has stored."""
+    stale: int = 0
+    """Reports that came too late and changed nothing."""
+    refused: int = 0
+    """Reports that were invalid or denied."""
+
+
+class Worker(Session[pb.WorkResponse], Service):
+    """Runs a handler for each assignment of its stages, and reports the outcomes. Create it with `Client.worker`."""
+
+    def __init__(
+        self,
+        cluster: Cluster,
+        *,
+        name: str,
+        prefix: str,
+        concurrency: int,
+        extend_max: Duration,
+        drain_max: Duration,
+        exception_text: bool,
+    ) -> None:
+        super().__init__(cluster, "WorkService/Work", pb.WorkResponse, _SILENCE_MAX)
+        self.stats = WorkerStats()
+        self._id = uuid4().bytes
+        self._name = values.to_name("name", name, 0)
+        self._prefix = values.to_name("prefix", prefix, 0)
+        self._concurrency = values.to_int("concurrency", concurrency, 1, values.CREDITS_MAX)
+        self._extend_max = values.to_seconds("extend_max", extend_max)
+        self._drain_max = values.to_seconds("drain_max", drain_max)
+        self._exception_text = exception_text
+        self._stages: dict[str, Handler] = {}
+        # The reserve is for handlers that were dropped but cannot be interrupted.
+        self._threads = Threads(2 * concurrency)
+
+        self._running: dict[Assignment, _Running] = {}
+        self._extends: set[Assignment] = set()
+        self._sweep_at = math.inf
+        self._sweep_timer: asyncio.TimerHandle | None = None
+        self._outbox: deque[_Report] = deque()
+        self._unanswered: deque[_Report] = deque()
+        self._postponed: list[_Report] = []
+        self._resume_at = math.inf
+
+        self._hello_due = self._heartbeat_due = self._drained = False
+        self._heartbeat = 0
+        self._heartbeat_at = 0.0
+        self._drain_heartbeat: int | None = None
+
+    def stage(self, name: str) -> Callable[[H], H]:
+        """Returns a decorator that makes a function the handler of a stage.
+
+        The handler takes an Assignment. It returns None to complete the stage, bytes or str to replace the payload, or
+        an Outcome. An exception counts as a retry. A coroutine runs on the event loop, a plain function in a thread.
+        """
+        values.to_name("stage", name)
+
+        def register(handler: H) -> H:
+            if self._task is not None:
+                raise RuntimeError(f"stage {name!r}: stages must be added before the worker starts")
+            if name in self._stages:
+                raise ValueError(f"stage: {name!r} is registered twice")
+            if len(self._stages) >= _STAGES_MAX:
+                raise ValueError(f"stage: a worker has at most {_STAGES_MAX} stages")
+            self._stages[name] = Handler(handler)
+            return handler
+
+        return register
+
+    async def drain(self) -> None:
+        """Takes no more work, finishes and reports what it has, and stops. Raises the error that stopped it, if any."""
+        await self._finish(None)
+
+    def _start(self) -> asyncio.Task[None]:
+        if not self._stages:
+            raise ValueError("a worker needs at least one stage; add one with @worker.stage(NAME)")
+        return super()._start()
+
+    def _request_stop(self) -> None:
+        self._sendable.set()
+
+    async def _main(self) -> None:
+        self._loop = asyncio.get_running_loop()
+        give_up_at = math.inf
+        try:
+            while not (self._stopping and self._is_clear()):
+                if self._stopping:
+                    give_up_at = min(give_up_at, time.monotonic() + self._drain_max)
+                failure = await self._exchange()
+                if failure is None:
+                    return
+                if failure.final:
+                    raise failure.as_error(RefusedError, "refused")
+                if self._finder.failing_for() == 0:
+                    give_up_at = math.inf
+                elif time.monotonic() >= give_up_at and not self._is_clear():
+                    count = len(self._outbox) + len(self._running)
+                    context = f"drained, but no leader acknowledged {count} reports; last error"
+                    raise self._finder.cause(failure).as_error(OutcomeUnknownError, context)
+        finally:
+            if self._sweep_timer is not None:
+                self._sweep_timer.cancel()
+            running, self._running = self._running, {}
+            for work in running.values():
+                if work.task is not None:
+                    work.task.cancel()
+            self._threads.close()
+
+    def _is_clear(self) -> bool:
+        return not (self._running or self._outbox or self._unanswered or self._postponed)
+
+    def _begin(self, wire: pb.WorkAssignment, now: float) -> None:
+        self.stats.assigned += 1
+        assignment = Assignment(wire, self._extend_from_handler)
+        handler = self._stages.get(wire.stage)
+        if handler is None:
+            log.warning("ignoring %r: this worker has no such stage", assignment)
+            return
+        work = self._running[assignment] = _Running(math.inf, math.inf)
+        if self._extend_max:
+            work.extend_at, work.drop_at = now + wire.lease_ms / 3000, now + self._extend_max
+            self._sweep_by(min(work.extend_at, work.drop_at))
+        work.task = self._loop.create_task(self._work(handler, assignment))
+
+    async def _work(self, handler: Handler, assignment: Assignment) -> None:
+        error: BaseException | None = None
+        try:
+            if handler.is_async:
+                result = handler.function(assignment)
+            else:
+                result, error = await self._threads.call(handler.function, assignment)
+            if result is not None and inspect.isawaitable(result):
+                result = await result
+            if result is None:
+                outcome = _COMPLETE
+            elif isinstance(result, Outcome):
+                outcome = result
+            elif isinstance(result, Data):
+                outcome = Outcome.complete(result)
+            else:
+                outcome = Outcome.retry(describe_invalid(result, assignment, "None, bytes, str or ordo.Outcome"))
+        except (KeyboardInterrupt, GeneratorExit):
+            # The program is ending. A drain must not wait for this report.
+            self._running.pop(assignment, None)
+            raise
+        except BaseException as raised:
+            error = raised
+        if assignment in self._running:
+            if error is not None:
+                outcome = Outcome.retry(describe_failure(error, assignment, self._exception_text))
+            self._report(assignment, outcome)
+
+    def _report(self, assignment: Assignment, outcome: Outcome) -> None:
+        del self._running[assignment]
+        self._extends.discard(assignment)
+        if outcome._size > values.BODY_BYTES_MAX or outcome._parts > values.FRAME_PARTS_MAX:
+            # It would end every stream that it is sent on.
+            outcome = Outcome.retry(
+                f"{outcome._kind} refused: it has {outcome._size} bytes and {outcome._parts} headers and destinations;"
+                f" a frame allows {values.BODY_BYTES_MAX} and {values.FRAME_PARTS_MAX}"
+            )
+        elif outcome._kind == "unavailable":
+            unavailable = pb.WorkUnavailable(stage_generation=assignment._wire.stage_generation)
+            unavailable.MergeFromString(outcome._wire.SerializeToString())
+            outcome = Outcome("unavailable", unavailable)
+        self._outbox.append((_name(assignment), outcome))
+        self._sendable.set()
+
+    def _extend_from_handler(self, assignment: Assignment) -> None:
+        def extend() -> None:
+            if work := self._running.get(assignment):
+                work.drop_at = time.monotonic() + (self._extend_max or math.inf)
+                self._extends.add(assignment)
+                self._sendable.set()
+
+        with contextlib.suppress(RuntimeError):  # The loop is closed.
+            self._loop.call_soon_threadsafe(extend)
+
+    def _sweep_by(self, at: float) -> None:
+        if at < self._sweep_at:
+            self._sweep_at = at
+            if self._sweep_timer is not None:
+                self._sweep_timer.cancel()
+            self._sweep_timer = self._loop.call_later(max(at - time.monotonic(), _SWEEP_PAUSE_MIN), self._sweep)
+
+    def _sweep(self) -> None:
+        """Extends leases and drops handlers that hang. One timer serves all assignments."""
+        now = time.monotonic()
+        self._sweep_at = next_at = math.inf
+        for assignment, work in list(self._running.items()):
+            if now >= work.drop_at:
+                reason = f"the handler was dropped: it ran for longer than {self._extend_max:g} s"
+                log.warning("%s for %r", reason, assignment)
+                self._report(assignment, Outcome.retry(reason))
+                if work.task is not None:
+                    work.task.cancel()
+                continue
+            # Extending a little early groups the assignments, so that sweeps are rare.
+            if now >= work.extend_at - assignment.lease / 12:
+                work.extend_at = now + assignment.lease / 3
+                self._extends.add(assignment)
+            next_at = min(next_at, work.extend_at, work.drop_at)
+        self._sweep_by(next_at)
+        self._sendable.set()
+
+    def _stream_opened(self) -> None:
+        self._hello_due, self._heartbeat_due, self._drained = True, False, False
+        self._drain_heartbeat = None
+        # Workers that find a new leader together must not send their heartbeats together.
+        self._heartbeat_at = time.monotonic() + random.uniform(0, _HEARTBEAT_EVERY)
+
+    def _hello(self) -> pb.WorkHello:
+        names = [*map(_name, self._running), *(name for name, _ in self._outbox)]
+        return pb.WorkHello(
+            worker_id=self._id,
+            name=self._name,
+            stages=list(self._stages),
+            interface_prefix=self._prefix,
+            holds=map(_extension, names),
+            credits=0 if self._stopping else self._concurrency,
+        )
+
+    def _next_frame(self) -> pb.WorkRequest | None:
+        if self._hello_due:
+            self._hello_due = False
+            return pb.WorkRequest(hello=self._hello())
+        drain = self._stopping and self._drain_heartbeat is None
+        if not (self._outbox or self._extends or self._heartbeat_due or drain):
+            return None
+        frame = pb.WorkRequest(drain=drain)
+        if self._heartbeat_due or drain:
+            self._heartbeat_due = False
+            frame.heartbeat = self._heartbeat = self._heartbeat + 1
+        if drain:
+            self._drain_heartbeat = self._heartbeat
+        for _ in range(min(len(self._extends), values.FRAME_EXTENDS_MAX)):
+            frame.extends.append(_extension(_name(self._extends.pop())))
+        size = parts = 0
+        add: Callable[..., Any] = frame.reports.add
+        for count in range(min(len(self._outbox), values.FRAME_ITEMS_MAX)):
+            (interface_id, sequence, stage, turn), outcome = self._outbox[0]
+            size += outcome._size
+            parts += outcome._parts
+            if count and (size > values.FRAME_BYTES_TARGET or parts > values.FRAME_PARTS_MAX):
+                break
+            add(interface_id=interface_id, sequence=sequence, stage=stage, turn=turn, **{outcome._kind: outcome._wire})
+            self._unanswered.append(self._outbox.popleft())
+        return frame
+
+    def _on_response(self, response: pb.WorkResponse) -> None:
+        if response.welcome.unknown_stages:
+            log.warning("no interface has these stages yet: %s", ", ".join(response.welcome.unknown_stages))
+        for result in response.results:
+            if not self._unanswered:
+                raise Failure("the node sent more results than there were reports")
+            report = self._unanswered.popleft()
+            if result.reason:
+                self._on_refusal(report, Reason(result.reason), result.text)
+            else:
+                self.stats.recorded += 1
+        for assignment in response.assignments:
+            self._begin(assignment, self._heard_at)
+        if self._drain_heartbeat is not None:
+            # No assignment follows the echo of the heartbeat that was sent with the drain.
+            self._drained |= response.heartbeat >= self._drain_heartbeat
+            self._changed.set()
+
+    def _on_refusal(self, report: _Report, reason: Reason, text: str) -> None:
+        name, outcome = report
+        if reason in _SETTLED:
+            self.stats.stale += 1
+        elif reason in _POSTPONED:
+            self._postponed.append(report)
+            self._resume_at = min(self._resume_at, self._heard_at + _POSTPONED_PAUSE)
+            self._changed.set()
+        else:
+            self.stats.refused += 1
+            explanation = f"{outcome._kind} refused: {text} (REASON_{reason.name})"
+            log.warning("sequence %d in stage %s: %s", name[1], name[2], explanation)
+            # Otherwise the lease would expire again and again. A denial is not the message's fault.
+            if reason is not Reason.PERMISSION_DENIED and outcome._kind in ("complete", "defer"):
+                self._outbox.append((name, Outcome.retry(explanation)))
+                self._sendable.set()
+
+    def _supervise(self, now: float) -> float | None:
+        if self._drained and self._is_clear():
+            return None
+        if now >= self._heartbeat_at:
+            self._heartbeat_due, self._heartbeat_at = True, now + _HEARTBEAT_EVERY
+            self._sendable.set()
+        if now >= self._resume_at:
+            self._outbox.extend(self._postponed)
+            self._postponed, self._resume_at = [], math.inf
+            self._sendable.set()
+        return min(self._check_silence(self._heard_at, now), self._heartbeat_at, self._resume_at)
+
+    def _stream_ended(self) -> None:
+        # At worst, a repeated report is stale.
+        self._outbox = deque([*self._unanswered, *self._postponed, *self._outbox])
+        self._unanswered.clear()
+        self._postponed.clear()
+
+    def __repr__(self) -> str:
+        return f"<ordo.Worker name={self._name!r} stages={list(self._stages)}>"
+
+
+def _name(assignment: Assignment) -> _Name:
+    wire = assignment._wire
+    return wire.interface_id, wire.sequence, wire.stage, wire.turn
+
+
+def _extension(name: _Name) -> pb.WorkExtend:
+    return pb.WorkExtend(interface_id=name[0], sequence=name[1], stage=name[2], turn=name[3])

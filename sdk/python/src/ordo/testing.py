@@ -1,0 +1,95 @@
+"""A development server for tests. For pytest, the package has the fixtures `ordo_server` and `ordo_client`."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+import threading
+from pathlib import Path
+
+from . import blocking
+from ._client import Client
+from ._credentials import Credentials
+
+__all__ = ["DevServer"]
+
+_START_MAX = 120.0
+_CALL_MAX = 60.0
+
+
+class DevServer:
+    """Starts `ordo dev` on free loopback ports with a temporary directory. Close it, or use `with`.
+
+    Args:
+        program: The default is ORDO_PROGRAM, ORDO_TEST_PROGRAM, or else `ordo` on the PATH.
+    """
+
+    def __init__(self, program: str | os.PathLike[str] | None = None) -> None:
+        if program is None:
+            program = os.environ.get("ORDO_PROGRAM") or os.environ.get("ORDO_TEST_PROGRAM") or "ordo"
+        found = shutil.which(os.fspath(program))
+        if found is None:
+            raise FileNotFoundError(
+                f"the Ordo program {os.fspath(program)!r} was not found; add it to the PATH, or set ORDO_PROGRAM"
+            )
+        self.program = found
+        self._directory = tempfile.TemporaryDirectory(prefix="ordo-")
+        log = Path(self._directory.name, "log")
+        command = [found, "dev", "--output=json", f"--dir={self._directory.name}/data"]
+        command += [f"--{listener}=127.0.0.1:0" for listener in ("listen", "http", "web")]
+        with log.open("wb") as errors:
+            self._process = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=errors, env=_neutral_environment()
+            )
+        timer = threading.Timer(_START_MAX, self._process.kill)
+        timer.start()
+        try:
+            assert self._process.stdout is not None
+            line = self._process.stdout.readline()
+            if not line.startswith(b"{"):
+                raise RuntimeError(f"`{found} dev` did not start:\n{log.read_text(errors='replace')[-2000:]}")
+            ready = json.loads(line)
+        except BaseException:
+            self.close()
+            raise
+        finally:
+            timer.cancel()
+        self.address: str = ready["cluster"]
+        """The address for clients, as host:port."""
+        self.console_url: str = ready["url"]
+
+    def client(self) -> Client:
+        """Creates a client that ignores the ORDO_ variables of the environment."""
+        return Client(self.address, credentials=Credentials(), timeout=_CALL_MAX, min_incarnation=1)
+
+    def blocking_client(self) -> blocking.Client:
+        return blocking.Client(self.address, credentials=Credentials(), timeout=_CALL_MAX, min_incarnation=1)
+
+    def environment(self) -> dict[str, str]:
+        """The environment for a child process that is to use this server."""
+        return {**_neutral_environment(), "ORDO_CLUSTER": self.address}
+
+    def reset(self) -> None:
+        """Deletes all interfaces with their messages."""
+        with self.blocking_client() as client:
+            for interface in client.admin.list_interfaces():
+                client.admin.delete_interface(interface.name, discard=True)
+
+    def close(self) -> None:
+        """Stops the server and deletes its data."""
+        with self._process:
+            self._process.kill()
+        self._directory.cleanup()
+
+    def __enter__(self) -> DevServer:
+        return self
+
+    def __exit__(self, *exception: object) -> None:
+        self.close()
+
+
+def _neutral_environment() -> dict[str, str]:
+    return {name: value for name, value in os.environ.items() if not name.startswith("ORDO_")}
