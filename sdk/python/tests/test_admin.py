@@ -1,0 +1,127 @@
+"""Administrative calls, orders and watches."""
+
+import asyncio
+import dataclasses
+from uuid import uuid4
+
+import pytest
+
+import ordo
+from ordo import _admin
+
+from support import SECRET, dead_letter, receive, send, until
+
+
+async def test_an_interface_is_created_changed_and_deleted(client):
+    admin = client.admin.on_behalf_of("tester", "a test")
+    config = ordo.InterfaceConfig(
+        window=7, on_failure=ordo.FailurePolicy(ordo.FailureAction.HOLD, hold_ms=60_000), indexed_headers=["mrn"]
+    )
+    created = await admin.create_interface("a", config, stages=[ordo.StageConfig("s", max_attempts=9)])
+    assert (created.config.on_failure, created.config.stages[0].max_attempts) == (config.on_failure, 9)
+    with pytest.raises(ordo.RefusedError) as raised:
+        await admin.create_interface("a")
+    assert raised.value.reason is ordo.Reason.INTERFACE_EXISTS
+    assert (await admin.create_interface("a", exist_ok=True)).interface_id == created.interface_id
+
+    assert (await admin.pause_interface("a")).config.paused
+    assert (await admin.drain_interface("a")).config.draining
+    resumed = await admin.resume_interface("a")
+    assert resumed.config == created.config
+    assert (await admin.resume_interface("a")).config_version == resumed.config_version
+
+    wider = dataclasses.replace(resumed.config, window=8)
+    with pytest.raises(ordo.RefusedError) as raised:
+        await admin.update_interface("a", wider, config_version=created.config_version)
+    assert raised.value.reason is ordo.Reason.CONFIG_VERSION
+    assert (await admin.update_interface("a", wider, config_version=resumed.config_version)).config == wider
+
+    await admin.delete_interface("a")
+    with pytest.raises(ordo.RefusedError) as raised:
+        await admin.get_interface("a")
+    assert raised.value.reason is ordo.Reason.UNKNOWN_INTERFACE
+
+
+async def test_lists_continue_over_pages(client, monkeypatch):
+    monkeypatch.setattr(_admin, "_PAGE", 2)
+    names = [f"in/{number}" for number in range(5)]
+    await asyncio.gather(*(client.admin.create_interface(name) for name in [*names, "out"]))
+    assert [it.name for it in await client.admin.list_interfaces("in/")] == names
+    assert [it.name for it in await client.admin.list_interfaces(after="in/0", limit=3)] == names[1:4]
+
+
+async def test_dead_letters_are_found_explained_redriven_and_discarded(client, monkeypatch):
+    admin = client.admin
+    await admin.create_interface("a", stages="s")
+    accepted = await client.producer().send("a", SECRET, key=SECRET, headers={"name": SECRET})
+    await send(client, "a", "23")
+    why = await admin.why("a")
+    assert (why.head.sequence, why.workers) == (1, 0)
+    assert why.sentences
+    assert (await admin.get_message("a", accepted.message_id)).status is ordo.MessageStatus.PENDING
+
+    worker = client.worker()
+    worker.stage("s")(lambda work: ordo.Outcome.reject("bad"))
+    async with worker:
+        await receive(client, "a", 3)
+    details = await admin.get_dead_letter("a", 1)
+    assert (details.payload, details.headers) == (SECRET.encode(), {"name": SECRET})
+    assert details.dead_letter == await dead_letter(client, "a")
+    assert SECRET not in f"{details}{why}"
+
+    async def reported():
+        return ordo.ProblemKind.DEAD_LETTERS in [problem.kind for problem in await admin.problems()]
+
+    await until(reported)
+    monkeypatch.setattr(_admin, "_PAGE", 2)
+    assert [letter.sequence for letter in await admin.list_dead_letters("a", stage="s")] == [1, 2, 3]
+    await admin.discard_dead_letter("a", 2)
+    redrive = await admin.redrive_dead_letter("a", 3)
+    assert (redrive.sequence, redrive.in_place) == (4, False)
+    assert (await admin.get_message("a", 4)).origin == 3
+    with pytest.raises(ordo.RefusedError) as raised:
+        await admin.get_dead_letter("a", 2)
+    assert raised.value.reason is ordo.Reason.UNKNOWN_DEAD_LETTER
+
+
+async def test_the_cluster_status_names_the_leader(client, ordo_server):
+    status = await client.admin.cluster_status()
+    assert [(node.role, node.public_address) for node in status.nodes] == [(ordo.NodeRole.LEADER, ordo_server.address)]
+
+
+async def test_an_order_can_be_continued_and_arrives_as_one_message(client):
+    await client.admin.create_interface("a")
+    orders, order_id, abandoned = client.orders, uuid4(), uuid4()
+    await orders.begin("a", abandoned)
+    assert await orders.abandon("a", abandoned) is None
+    await orders.begin("a", order_id, key="k")
+    await orders.add("a", order_id, {"z": "1"})
+    assert (await orders.add("a", order_id, {"z": "1", "y": b"\xff"})).items == 2
+    assert await orders.item_keys("a", order_id) == ["z", "y"]
+    assert [(it.order_id, it.items) for it in await orders.list_open("a")] == [(order_id, 2)]
+    with pytest.raises(ordo.RefusedError):
+        await orders.finish("a", order_id, 3)
+    assert [await orders.finish("a", order_id, 2), await orders.finish("a", order_id, 2)] == [1, 1]
+    await send(client, "a", ["not an order"])
+    order, other = await receive(client, "a", 2)
+    assert list(order.items().items()) == [("z", b"1"), ("y", b"\xff")]
+    with pytest.raises(ValueError, match="not an order"):
+        other.items()
+
+
+async def test_a_watch_survives_canceled_waits_and_reconnects_and_resumes_from_a_cursor(client, proxy):
+    await client.admin.create_interface("a")
+    async with proxy.client() as proxied, proxied.watch("a") as watch:
+        waiting = asyncio.ensure_future(anext(watch))
+        await asyncio.sleep(0)
+        waiting.cancel()
+        proxy.cut()
+        accepted = await send(client, "a", "123")
+        await receive(client, "a", 3)
+        events = [await anext(watch) for _ in accepted]
+    assert [event.message_id for event in events] == [each.message_id for each in accepted]
+    assert {event.kind for event in events} == {ordo.WatchEventKind.DELIVERED}
+    assert [event async for event in watch] == []
+    assert await anext(client.watch("a", cursor=events[1].cursor)) == events[2]
+    with pytest.raises(ordo.RefusedError, match="cursor"):
+        await anext(client.watch("a", cursor="nonsense"))

@@ -1,0 +1,94 @@
+"""Leader discovery, retries and the incarnation fence, against nodes whose responses are scripted."""
+
+import contextlib
+from collections import deque
+
+import grpc
+import pytest
+
+import ordo
+from ordo import _pb as pb
+
+from support import PATIENCE
+
+
+class Node(grpc.GenericRpcHandler):
+    """Responds to each call about an interface with its next scripted error, or else with success."""
+
+    def __init__(self):
+        self.errors = deque()
+        self.calls = []
+        self.incarnation = 1
+
+    def fail(self, code, reason=None, **metadata):
+        self.errors.append((code, reason, metadata))
+
+    def service(self, details):
+        return grpc.unary_unary_rpc_method_handler(self._respond) if details.method.endswith("Interface") else None
+
+    async def _respond(self, request, context):
+        self.calls.append(dict(context.invocation_metadata()))
+        await context.send_initial_metadata([("ordo-incarnation", str(self.incarnation))])
+        if self.errors:
+            code, reason, metadata = self.errors.popleft()
+            status = pb.RpcStatus()
+            if reason:
+                info = pb.RpcErrorInfo(reason=reason, domain="ordo", metadata=metadata)
+                status.details.add(type_url="/google.rpc.ErrorInfo", value=info.SerializeToString())
+            await context.abort(code, "scripted", (("grpc-status-details-bin", status.SerializeToString()),))
+        return b""
+
+
+@pytest.fixture
+async def nodes():
+    """Two nodes, and a client that knows only the first."""
+    async with contextlib.AsyncExitStack() as stack:
+        first, second = Node(), Node()
+        for node in (first, second):
+            server = grpc.aio.server(handlers=[node])
+            node.address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
+            await server.start()
+            stack.push_async_callback(server.stop, None)
+        credentials = ordo.Credentials(token="secret")
+        async with ordo.Client(first.address, credentials=credentials, timeout=PATIENCE, min_incarnation=1) as client:
+            yield first, second, client
+
+
+async def test_a_hint_is_followed_and_remembered(nodes):
+    follower, leader, client = nodes
+    follower.fail(grpc.StatusCode.UNAVAILABLE, "REASON_NOT_LEADER", leader=leader.address)
+    await client.admin.delete_interface("a")
+    await client.admin.delete_interface("b")
+    assert (len(follower.calls), len(leader.calls)) == (1, 2)
+    assert leader.calls[0]["authorization"] == "Bearer secret"
+
+
+@pytest.mark.parametrize("reason", [None, "REASON_OUTCOME_UNKNOWN"])
+async def test_after_an_unknown_outcome_a_read_is_repeated_and_a_change_is_not(nodes, reason):
+    node, _, client = nodes
+    node.fail(grpc.StatusCode.UNAVAILABLE, reason)
+    with pytest.raises(ordo.OutcomeUnknownError):
+        await client.admin.delete_interface("a")
+    assert len(node.calls) == 1
+    node.fail(grpc.StatusCode.UNAVAILABLE, reason)
+    await client.admin.get_interface("a")
+    assert len(node.calls) == 3
+
+
+async def test_a_reason_of_a_newer_server_is_a_refusal(nodes):
+    node, _, client = nodes
+    node.fail(grpc.StatusCode.FAILED_PRECONDITION, "REASON_FROM_THE_FUTURE")
+    with pytest.raises(ordo.RefusedError, match="scripted"):
+        await client.admin.delete_interface("a")
+
+
+async def test_a_node_from_before_a_restore_is_not_believed(nodes):
+    old, restored, client = nodes
+    restored.incarnation = 5
+    old.fail(grpc.StatusCode.UNAVAILABLE, "REASON_NOT_LEADER", leader=restored.address)
+    await client.admin.get_interface("a")
+    assert client.incarnation == 5
+    restored.fail(grpc.StatusCode.UNAVAILABLE, "REASON_NOT_LEADER", leader=old.address)
+    await client.admin.get_interface("a")
+    assert old.calls[-1]["ordo-incarnation"] == "5"
+    assert len(restored.calls) == 3

@@ -1,0 +1,220 @@
+import asyncio
+import threading
+
+import pytest
+
+import ordo
+from ordo import _lease, _subscription
+
+from support import PATIENCE, SECRET, checkpoint_reaches, dead_letter, receive, send, until
+
+
+@pytest.fixture
+def suspend(monkeypatch):
+    """Returns a function that advances the clock of the grant deadlines by a minute, as a system suspend would."""
+
+    def advance():
+        before = _lease.now
+        monkeypatch.setattr(_lease, "now", lambda: before() + 60)
+
+    return advance
+
+
+async def test_a_blocked_subscription_delays_only_itself(client):
+    for name in ("slow", "fast"):
+        await client.admin.create_interface(name)
+        await send(client, name, "123")
+    consumer, calls, release = client.consumer(), [], threading.Event()
+
+    @consumer.on("slow", "fast")
+    def handle(delivery):
+        calls.append((delivery.interface, delivery.text))
+        if delivery.interface == "slow":
+            release.wait(PATIENCE)
+
+    async with consumer:
+        await checkpoint_reaches(client, "fast", 3)
+        await until(lambda: ("slow", "1") in calls)
+        early = ("slow", "2") in calls
+        release.set()
+        await checkpoint_reaches(client, "slow", 3)
+    assert not early
+    assert [text for name, text in calls if name == "slow"] == ["1", "2", "3"]
+
+
+class Fatal(BaseException):
+    pass
+
+
+@pytest.mark.parametrize("failure", [KeyError(SECRET), Fatal(SECRET), SystemExit(SECRET), SECRET])
+async def test_a_failed_delivery_is_repeated_before_the_next(client, caplog, monkeypatch, failure):
+    monkeypatch.setattr(_subscription, "_BACKOFF_MAX", 0.01)
+    await client.admin.create_interface("a")
+    await send(client, "a", "123")
+    consumer, calls = client.consumer(), []
+
+    @consumer.on("a")
+    async def handle(delivery):
+        calls.append(delivery.sequence)
+        if delivery.sequence == 2 and delivery.attempts == 0:
+            if isinstance(failure, str):
+                return failure
+            raise failure
+
+    async with consumer:
+        await checkpoint_reaches(client, "a", 3)
+    assert calls == sorted(calls)
+    assert calls.count(2) >= 2
+    history = (await client.admin.get_message("a", 2)).events
+    assert ordo.MessageEventKind.DELIVERY_RETRIED in [event.kind for event in history]
+    assert SECRET not in f"{history}{caplog.text}"
+
+
+async def test_a_rejected_delivery_becomes_a_dead_letter_and_a_held_one_waits(client):
+    await client.admin.create_interface("a")
+    await send(client, "a", "12")
+    consumer, answers = client.consumer(), {1: ordo.Answer.reject("bad"), 2: ordo.Answer.unavailable("down", hold=True)}
+    consumer.subscribe("a", lambda delivery: answers.get(delivery.sequence))
+
+    async def held():
+        return (await client.admin.get_interface("a")).destinations[0].held
+
+    async with consumer:
+        await until(held)
+        letter = await dead_letter(client, "a")
+        assert (letter.sequence, letter.destination, letter.reason) == (1, "default", "bad")
+        answers.clear()
+        await client.admin.resume_delivery("a")
+        await checkpoint_reaches(client, "a", 2)
+
+
+async def test_skip_markers_reach_only_their_own_handler(client):
+    await client.admin.create_interface("a", stages="s", destinations=["plain", "informed"])
+    await send(client, "a", ["", "x"])
+    worker, consumer, plain, informed = client.worker(), client.consumer(), [], []
+    worker.stage("s")(lambda work: None if work.payload else ordo.Outcome.reject("empty"))
+
+    def on_skip(marker):
+        informed.append(marker.reason)
+        return ordo.Answer.retry("again", after=0) if len(informed) == 1 else None
+
+    consumer.subscribe("a", lambda it: plain.append(it.text), destination="plain")
+    consumer.subscribe("a", lambda it: informed.append(it.text), destination="informed", on_skip=on_skip)
+    async with worker, consumer:
+        await until(lambda: "x" in plain and "x" in informed)
+    assert plain == ["x"]
+    assert informed == [ordo.SkipReason.REJECTED, ordo.SkipReason.REJECTED, "x"]
+
+
+async def test_a_handled_delivery_is_not_repeated_after_a_reconnect(client, proxy):
+    await client.admin.create_interface("a")
+    await send(client, "a", "123")
+    async with proxy.client() as proxied:
+        consumer, calls = proxied.consumer(), []
+
+        @consumer.on("a")
+        async def handle(delivery):
+            calls.append(delivery.sequence)
+            if delivery.sequence == 2:
+                proxy.cut()
+
+        consumer.start()
+        await checkpoint_reaches(client, "a", 3)
+    assert calls == [1, 2, 3]
+
+
+async def test_a_coroutine_is_canceled_at_the_deadline_without_an_attempt(client, suspend):
+    await client.admin.create_interface("a")
+    await send(client, "a", "1")
+    consumer, calls = client.consumer(), []
+
+    @consumer.on("a")
+    async def handle(delivery):
+        calls.append(delivery)
+        if len(calls) == 1:
+            suspend()
+            await asyncio.Event().wait()
+
+    async with consumer:
+        await checkpoint_reaches(client, "a", 1)
+    assert calls[0].revoked
+    assert [(call.sequence, call.attempts) for call in calls] == [(1, 0), (1, 0)]
+
+
+async def test_a_plain_function_is_told_of_the_deadline_and_never_runs_twice_at_once(client, suspend):
+    await client.admin.create_interface("a")
+    await send(client, "a", "1")
+    consumer, steps, revoked, release = client.consumer(), [], threading.Event(), threading.Event()
+
+    @consumer.on("a")
+    def handle(delivery):
+        steps.append(f"attempts={delivery.attempts}")
+        if len(steps) == 1:
+            delivery.on_revoked(revoked.set)
+            suspend()
+            steps.append(f"may_begin={delivery.may_begin()}")
+            release.wait(PATIENCE)
+            steps.append("aborted")
+            raise ConnectionAbortedError
+
+    async with consumer:
+        await until(revoked.is_set)
+        await until(consumer._lease.may_begin)
+        release.set()
+        await checkpoint_reaches(client, "a", 1)
+    assert steps == ["attempts=0", "may_begin=False", "aborted", "attempts=0"]
+
+
+async def test_a_standby_continues_where_a_closed_subscription_ended(client):
+    await client.admin.create_interface("a")
+    await send(client, "a", "1")
+    first, second = [], []
+    async with client.consumer() as active, client.consumer() as standby:
+        holder = active.subscribe("a", first.append)
+        with pytest.raises(ValueError, match="already subscribes"):
+            active.subscribe("a", first.append)
+        await until(lambda: holder.checkpoint == 1)
+        waiting = standby.subscribe("a", second.append)
+        await until(lambda: waiting.state == "waiting")
+        holder.close()
+        await send(client, "a", "2")
+        await until(lambda: second and holder.state == "ended")
+    assert [delivery.text for delivery in first + second] == ["1", "2"]
+    assert second[0].epoch > first[0].epoch
+
+
+async def test_a_handler_can_stop_its_consumer(client):
+    await client.admin.create_interface("a")
+    await send(client, "a", "123")
+    consumer = client.consumer()
+    consumer.subscribe("a", lambda delivery: consumer.stop())
+    await consumer.run()
+    assert [it.text for it in await receive(client, "a", 2)] == ["2", "3"]
+    with pytest.raises(ordo.ClosedError):
+        consumer.subscribe("b", print)
+
+
+async def test_an_unknown_interface_stops_the_consumer_unless_it_handles_errors(client):
+    consumer = client.consumer()
+    consumer.subscribe("missing", print)
+    with pytest.raises(ordo.RefusedError) as raised:
+        await consumer.run()
+    assert raised.value.reason is ordo.Reason.UNKNOWN_INTERFACE
+
+    await client.admin.create_interface("a")
+    errors, received = [], []
+    async with client.consumer(on_error=lambda it, error: errors.append((it.interface, error.reason))) as consumer:
+        consumer.on("missing", "a")(received.append)
+        await until(lambda: errors)
+        await send(client, "a", "1")
+        await until(lambda: received)
+    assert errors == [("missing", ordo.Reason.UNKNOWN_INTERFACE)]
+
+
+async def test_closing_the_client_raises_an_error_that_nobody_saw(client):
+    consumer = client.consumer()
+    consumer.subscribe("missing", print)
+    consumer.start()
+    await until(lambda: not consumer.running)
+    with pytest.raises(ordo.RefusedError, match="missing"):
+        await client.close()

@@ -1,0 +1,94 @@
+"""Runs the examples as programs."""
+
+import contextlib
+import re
+import signal
+import sqlite3
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from support import PATIENCE, checkpoint_reaches, send
+
+ROOT = Path(__file__).parents[1]
+
+
+@pytest.fixture
+def start(ordo_server, tmp_path):
+    with contextlib.ExitStack() as stack:
+
+        def start(name):
+            command = [sys.executable, ROOT / f"examples/{name}.py"]
+            process = subprocess.Popen(
+                command, env=ordo_server.environment(), cwd=tmp_path, stdout=subprocess.PIPE, text=True
+            )
+            stack.enter_context(process)
+            stack.callback(process.kill)
+            return process
+
+        yield start
+
+
+def finish(process, stop=None):
+    if stop:
+        process.send_signal(stop)
+    output = process.communicate(timeout=PATIENCE)[0]
+    assert process.returncode == 0
+    return output.splitlines()
+
+
+def test_shipping_books_each_order_once_and_keeps_the_order(start):
+    *orders, total = finish(start("shipping"))
+    assert [line.split(" shipped as ")[0] for line in orders] == [f"order {n}: gloves, masks" for n in range(1, 6)]
+    assert len({line.split()[-1] for line in orders}) == 5
+    assert total == "5 bookings"
+    assert len((ROOT / "examples/shipping.py").read_text().splitlines()) < 60
+
+
+def test_producer_worker_consumer_and_watch_form_a_pipeline(start, ordo_client):
+    ordo_client.admin.create_interface("orders", stages="validate")
+    worker, consumer, watch = start("worker"), start("consumer"), start("watch")
+    assert finish(start("producer")) == ["accepted as 1", "accepted as 2", "accepted as 3"]
+    assert [consumer.stdout.readline() for _ in range(3)] == ["1 FIRST\n", "2 SECOND\n", "3 THIRD\n"]
+    expected = ["1 DELIVERED\n", "2 DELIVERED\n", "3 DELIVERED\n"]
+    # The shared server also retains the events of earlier tests.
+    while expected:
+        line = watch.stdout.readline()
+        assert line
+        if line == expected[0]:
+            del expected[0]
+    finish(worker, signal.SIGTERM)
+    assert finish(consumer, signal.SIGINT) == []
+    destination = ordo_client.admin.get_interface("orders").destinations[0]
+    assert (destination.checkpoint, destination.holder) == (3, "")
+
+
+def test_an_order_in_parts_is_accepted(start, ordo_client):
+    ordo_client.admin.create_interface("orders")
+    assert finish(start("order_in_parts")) == ["accepted as 1"]
+
+
+async def test_a_stored_position_prevents_duplicates(start, client, tmp_path):
+    interface = await client.admin.create_interface("orders")
+    await send(client, "orders", "123")
+    with contextlib.closing(sqlite3.connect(tmp_path / "orders.db")) as db:
+        # The state after a crash between the commit of the first message and its acknowledgment.
+        db.executescript(f"""
+            CREATE TABLE orders AS SELECT x'31' AS payload;
+            CREATE TABLE progress (id INTEGER PRIMARY KEY, position TEXT);
+            INSERT INTO progress VALUES (1, '{interface.interface_id}/1/1');
+        """)
+        process = start("exactly_once")
+        await checkpoint_reaches(client, "orders", 3)
+        finish(process, signal.SIGTERM)
+        assert db.execute("SELECT payload FROM orders").fetchall() == [(b"1",), (b"2",), (b"3",)]
+
+
+def test_the_guide_quotes_the_examples_as_they_are():
+    guide = (ROOT.parents[1] / "docs/guides/python.md").read_text(encoding="utf-8")
+    quotes = re.findall(r"examples/(\w+\.py)\):\n\n```python\n(.*?)```", guide, re.DOTALL)
+    assert quotes
+    for name, code in quotes:
+        assert (ROOT / "examples" / name).read_text(encoding="utf-8").endswith(f'"""\n\n{code}'), name
