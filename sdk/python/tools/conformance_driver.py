@@ -4,6 +4,7 @@ import asyncio
 import itertools
 import json
 import os
+import queue
 import sys
 import threading
 import time
@@ -16,10 +17,14 @@ import ordo
 
 Json = dict[str, Any]
 
+# A thread writes the lines. A full pipe would otherwise block the event loop, and with it the heartbeats.
+output: queue.SimpleQueue[Json] = queue.SimpleQueue()
+write = output.put
 
-def write(line: Json) -> None:
-    sys.stdout.write(json.dumps(line, default=str) + "\n")
-    sys.stdout.flush()
+
+def print_output() -> None:
+    while True:
+        print(json.dumps(output.get(), default=str), flush=True)
 
 
 def describe(error: Exception) -> Json:
@@ -236,7 +241,8 @@ async def main() -> None:
             loop.call_soon_threadsafe(driver.start, json.loads(line))
         os._exit(0)
 
-    threading.Thread(target=read, daemon=True).start()
+    for target in (read, print_output):
+        threading.Thread(target=target, daemon=True).start()
     await asyncio.Event().wait()
 
 
