@@ -7,10 +7,11 @@ import sqlite3
 import subprocess
 import sys
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 
-from support import PATIENCE, checkpoint_reaches, send
+from support import PATIENCE, checkpoint_reaches, receive, send
 
 ROOT = Path(__file__).parents[1]
 
@@ -68,6 +69,21 @@ def test_producer_worker_consumer_and_watch_form_a_pipeline(start, ordo_client):
 def test_an_order_in_parts_is_accepted(start, ordo_client):
     ordo_client.admin.create_interface("orders")
     assert finish(start("order_in_parts")) == ["accepted as 1"]
+
+
+async def test_the_recipes_keep_the_order_and_read_items(start, client):
+    await client.admin.create_interface("FIFO", stages=["check", "enrich"])
+    await client.admin.create_interface("PARTS", destinations=["kitchen"])
+    await send(client, "FIFO", ["12", "13", "14"])
+    order_id = uuid4()
+    await client.orders.begin("PARTS", order_id)
+    await client.orders.add("PARTS", order_id, {"first": "soup", "second": "bread"})
+    await client.orders.finish("PARTS", order_id, count=2)
+    process = start("recipes")
+    first, skipped, last = await receive(client, "FIFO", 3)
+    assert (first.text, skipped.dead_letter, last.text) == ("12, enriched", True, "14, enriched")
+    await checkpoint_reaches(client, "PARTS", 1)
+    assert finish(process, signal.SIGTERM) == ["first: soup", "second: bread"]
 
 
 async def test_a_stored_position_prevents_duplicates(start, client, tmp_path):

@@ -1,4 +1,4 @@
-//! The manual's shell examples run, and its links lead somewhere.
+//! The manual's shell examples run, its code is that of the example programs, and its links lead somewhere.
 
 use crate::shell::with_ordo;
 use ordo_tests::{Nodes, PATIENCE, ordo};
@@ -14,13 +14,20 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 struct Page {
     links: Vec<String>,
     anchors: Vec<String>,
-    /// The blocks that are fenced as `sh`.
-    script: String,
+    /// The language and the text of each fenced block.
+    blocks: Vec<(String, String)>,
+}
+
+impl Page {
+    fn code(&self, language: &str) -> Vec<&str> {
+        let blocks = self.blocks.iter().filter(|(kind, _)| kind == language);
+        blocks.map(|(_, code)| code.as_str()).collect()
+    }
 }
 
 fn read(path: &Path) -> Page {
     let text = fs::read_to_string(path).unwrap();
-    let (mut page, mut heading, mut is_script) = (Page::default(), None::<String>, false);
+    let (mut page, mut heading, mut in_block) = (Page::default(), None::<String>, false);
     for event in Parser::new_ext(&text, Options::ENABLE_TABLES) {
         match event {
             Event::Start(Tag::Link { dest_url, .. } | Tag::Image { dest_url, .. }) => {
@@ -28,9 +35,12 @@ fn read(path: &Path) -> Page {
             }
             Event::Start(Tag::Heading { .. }) => heading = Some(String::new()),
             Event::End(TagEnd::Heading(_)) => page.anchors.push(anchor(&heading.take().unwrap())),
-            Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(kind))) => is_script = &*kind == "sh",
-            Event::End(TagEnd::CodeBlock) => is_script = false,
-            Event::Text(text) if is_script => page.script.push_str(&text),
+            Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(kind))) => {
+                page.blocks.push((kind.into_string(), String::new()));
+                in_block = true;
+            }
+            Event::End(TagEnd::CodeBlock) => in_block = false,
+            Event::Text(text) if in_block => page.blocks.last_mut().unwrap().1.push_str(&text),
             Event::Text(text) | Event::Code(text) => {
                 if let Some(heading) = &mut heading {
                     heading.push_str(&text);
@@ -87,9 +97,46 @@ fn every_link_leads_to_a_file_and_heading_and_the_readme_lists_every_page() {
     assert!(pages.len() > 1 && problems.is_empty(), "{problems:#?}");
 }
 
+/// Whether the lines of `code` are consecutive lines of a file in `directory`, apart from their indentation.
+fn is_excerpt(code: &str, directory: &Path) -> bool {
+    let excerpt: Vec<&str> = code.lines().map(str::trim).collect();
+    let paths = fs::read_dir(directory).unwrap();
+    let paths = paths.map(|entry| entry.unwrap().path());
+    paths.filter(|path| path.is_file()).any(|path| {
+        let source = fs::read_to_string(path).unwrap();
+        let lines: Vec<&str> = source.lines().map(str::trim).collect();
+        !excerpt.is_empty() && lines.windows(excerpt.len()).any(|it| it == excerpt)
+    })
+}
+
+#[test]
+fn the_guides_quote_every_example_from_a_program_in_each_language() {
+    let languages = [
+        ("rust", "crates/client/examples"),
+        ("java", "sdk/java/examples/src/main/java/io/ordo/examples"),
+        ("python", "sdk/python/examples"),
+    ];
+    let root = Path::new(ROOT);
+    for guide in ["producers", "workers", "consumers", "recipes"] {
+        let page = read(&root.join(format!("docs/guides/{guide}.md")));
+        let examples = page.code("rust").len();
+        assert!(examples > 0, "{guide}.md has no examples");
+        for (language, directory) in languages {
+            let blocks = page.code(language);
+            assert_eq!(blocks.len(), examples, "{language} blocks in {guide}.md");
+            for code in blocks {
+                assert!(
+                    is_excerpt(code, &root.join(directory)),
+                    "{guide}.md has code that is in no file of {directory}:\n{code}"
+                );
+            }
+        }
+    }
+}
+
 /// Runs a page's `sh` blocks as one script, in an empty directory and on a new cluster.
 async fn run_examples(page: &str) {
-    let script = read(&Path::new(ROOT).join(page)).script;
+    let script = read(&Path::new(ROOT).join(page)).code("sh").concat();
     assert!(script.contains("ordo "), "{page} has no examples");
     let nodes = Nodes::three().await.unwrap();
     let (directory, log) = (tempfile::tempdir().unwrap(), nodes.folder().join("log"));

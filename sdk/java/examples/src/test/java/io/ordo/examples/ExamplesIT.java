@@ -5,6 +5,7 @@ import static org.assertj.core.api.Assertions.assertThat;
 import static org.awaitility.Awaitility.await;
 
 import io.ordo.Admin;
+import io.ordo.Order;
 import io.ordo.OrdoClient;
 import io.ordo.junit.OrdoServer;
 import java.io.IOException;
@@ -16,6 +17,7 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.UUID;
 import java.util.concurrent.Callable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
@@ -101,6 +103,32 @@ class ExamplesIT {
       worker.terminate();
       assertThat(start("OrderInParts", "").finish(0)).isEqualTo("accepted as 6\n");
       assertThat(start("OrderInParts", "").finish(0)).isEqualTo("accepted as 6\n");
+    }
+  }
+
+  @Test
+  void theRecipesKeepTheOrderOutlastAnOutageAndReadItems() throws Exception {
+    try (OrdoServer ordo = OrdoServer.start();
+        OrdoClient client = OrdoClient.connect(ordo.address())) {
+      environment.put("ORDO_CLUSTER", ordo.address());
+      ordo.run("interface", "create", "FIFO", "--stage", "check", "--stage", "enrich");
+      ordo.run("interface", "create", "SHIP", "--stage", "book,max_attempts=1", "--stage", "track");
+      ordo.run("interface", "create", "PARTS", "--destination", "kitchen");
+      ordo.run("produce", "FIFO", "--file", Files.writeString(file(), "12\n13\n14\n").toString());
+      ordo.run("produce", "SHIP", "--file", Files.writeString(file(), "a parcel\n").toString());
+      Order order = client.orders().timeout(Duration.ofMinutes(2)).begin("PARTS", new UUID(1, 1));
+      order.add("first", "soup");
+      order.add("second", "bread");
+      order.finish(2);
+
+      Program recipes = start("Recipes", "");
+
+      eventually(() -> recipes.output().contains("bread"));
+      assertThat(ordo.run("consume", "FIFO", "--count", "3").lines())
+          .containsExactly("12, enriched", "14, enriched");
+      assertThat(ordo.run("consume", "SHIP", "--count", "1")).startsWith("shipped as TRACK-");
+      assertThat(recipes.terminate().lines().distinct())
+          .containsExactly("first: soup", "second: bread");
     }
   }
 

@@ -1,0 +1,75 @@
+//! Counts each message of "orders" exactly once, by keeping the count and the position in one file.
+//!
+//! The file is not locked, so run only one of these at a time.
+use anyhow::{Result, bail};
+use ordo_client::{Answer, Cluster, Delivery, Position, SubscribeTo};
+use std::fs::{self, File};
+use std::io::Write;
+use std::time::Duration;
+
+fn load() -> Result<(u64, Option<Position>)> {
+    if !fs::exists("count")? {
+        return Ok((0, None));
+    }
+    let text = fs::read_to_string("count")?;
+    let fields: Vec<&str> = text.split_whitespace().collect();
+    let [count, interface_id, incarnation, sequence] = fields[..] else {
+        bail!("the file `count` does not have four fields");
+    };
+    let position = Position {
+        interface_id: interface_id.parse()?,
+        incarnation: incarnation.parse()?,
+        sequence: sequence.parse()?,
+    };
+    Ok((count.parse()?, Some(position)))
+}
+
+/// Replaces the file atomically.
+fn save(count: u64, position: Position) -> Result<()> {
+    let Position {
+        interface_id,
+        incarnation,
+        sequence,
+    } = position;
+    let mut file = File::create("count.new")?;
+    writeln!(file, "{count} {interface_id} {incarnation} {sequence}")?;
+    file.sync_all()?;
+    fs::rename("count.new", "count")?;
+    File::open(".")?.sync_all()?;
+    Ok(())
+}
+
+fn count_once(delivery: &Delivery) -> Result<()> {
+    let (count, stored) = load()?;
+    let new = delivery.position();
+    let is_repeat = stored.is_some_and(|old| {
+        (old.interface_id, old.incarnation) == (new.interface_id, new.incarnation)
+            && new.sequence <= old.sequence
+    });
+    if !is_repeat && delivery.message().is_some() {
+        save(count + 1, new)?; // The effect and the position, in one atomic write.
+    }
+    Ok(())
+}
+
+async fn receive(delivery: &Delivery) -> Answer {
+    match tokio::task::block_in_place(|| count_once(delivery)) {
+        Ok(()) => Answer::Ack,
+        Err(_) => Answer::unavailable(Duration::from_secs(1), "cannot update the file `count`"),
+    }
+}
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    let consumer = Cluster::connect(["127.0.0.1:7400"])?.consumer().start()?;
+    let mut to = SubscribeTo::interface("orders");
+    if let (_, Some(position)) = load()? {
+        to = to.position(position);
+    }
+    tokio::select! {
+        ended = consumer.run([to], receive) => ended?,
+        _ = tokio::signal::ctrl_c() => {}
+    }
+    consumer.close().await;
+    Ok(())
+}
