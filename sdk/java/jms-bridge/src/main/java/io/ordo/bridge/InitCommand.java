@@ -13,12 +13,13 @@ import jakarta.jms.Session;
 import java.io.PrintStream;
 import java.time.Duration;
 import java.util.List;
-import java.util.concurrent.TimeUnit;
 
 /** Creates what routes need before their first start: lock interfaces and positions. */
 final class InitCommand {
   /** Bridges that find no position have the client id for a moment at each try. */
-  private static final long CLIENT_ID_WAIT_NANOS = TimeUnit.SECONDS.toNanos(10);
+  private static final Duration CLIENT_ID_WAIT = Duration.ofSeconds(10);
+
+  private static final Duration CLIENT_ID_PAUSE = Duration.ofMillis(200);
 
   /** Long enough for a cluster that is still starting, as it may be in a deployment script. */
   private static final Duration ORDO_TIMEOUT = Duration.ofMinutes(1);
@@ -93,16 +94,17 @@ final class InitCommand {
   /** With the route's client id, no bridge can be hiding the position in an open transaction. */
   private Connection connect(String clientId)
       throws JMSException, RouteException, InterruptedException {
-    long started = System.nanoTime();
+    // Tries are counted, because one slow connection could use up the whole time.
+    long tries = CLIENT_ID_WAIT.plus(config.timing().settle()).dividedBy(CLIENT_ID_PAUSE);
     while (true) {
       try {
         return broker.connect(clientId);
       } catch (InvalidClientIDException e) {
-        if (System.nanoTime() - started > CLIENT_ID_WAIT_NANOS) {
+        if (--tries == 0) {
           throw new RouteException(
               "a running bridge has the client id " + clientId + " and may be using the position");
         }
-        Thread.sleep(Activation.POLL_MS);
+        Thread.sleep(CLIENT_ID_PAUSE.toMillis());
       }
     }
   }

@@ -128,10 +128,10 @@ final class ReceiveRoute implements RouteWork {
         duplicates++;
       }
     }
+    status.add(Counter.DUPLICATES, duplicates);
     session.commit();
     status.add(Counter.TRANSACTIONS, 1);
     status.add(Counter.MESSAGES, transaction.size());
-    status.add(Counter.DUPLICATES, duplicates);
     if (!refusals.isEmpty()) {
       refusals.values().forEach(count -> status.add(Counter.REFUSALS, count));
       Log.warn("route " + route.name() + ": moved to " + route.errorQueue() + ": " + refusals);
