@@ -75,6 +75,8 @@ class OutageIT {
       rig.cluster.apply("interface = [{ name = 'in' }, { name = 'jms-bridge/in' }]");
       rig.cluster.run("token", "create", "bridge", "--out=own.token");
       rig.cluster.run("access", "grant", "token:bridge", "consumer", "--prefix=jms-bridge/");
+      // With this role, the bridge can read the interface but not send to it.
+      rig.cluster.run("access", "grant", "token:bridge", "consumer", "--prefix=in");
       String token = Files.readString(rig.workspace.path("own.token")).strip();
       String wrongToken = UUID.randomUUID().toString();
       rig.workspace.write("bridge.token", wrongToken);
@@ -87,7 +89,7 @@ class OutageIT {
       rig.workspace.write("bridge.token", token);
       bridge.awaitState("in", "waiting: .*(?i:JMSSecurityException|password).*");
       rig.workspace.write("broker.password", Broker.PASSWORD);
-      bridge.awaitState("in", "waiting: .*(?i:denied|role).*");
+      bridge.awaitState("in", "waiting: cannot send to in: .*(?i:denied|role).*");
       rig.cluster.run("access", "grant", "token:bridge", "producer", "--prefix=in");
 
       assertThat(rig.cluster.consumePayloads("in", 3)).isEqualTo(numbers(1, 3));
