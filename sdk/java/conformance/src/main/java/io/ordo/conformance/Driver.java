@@ -2,7 +2,6 @@ package io.ordo.conformance;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import io.ordo.Admin;
 import io.ordo.Consumer;
 import io.ordo.Message;
 import io.ordo.Order;
@@ -48,6 +47,9 @@ public final class Driver {
 
   /** Reads commands until the end of the input. */
   public static void main(String[] arguments) throws IOException {
+    // This JVM stands for some twenty applications. With one network thread per core, the
+    // handshakes and large messages of some cases would stall all others on a busy machine.
+    System.setProperty("io.ordo.shaded.netty.eventLoopThreads", "32");
     int status = 1;
     try {
       Driver driver = new Driver();
@@ -114,7 +116,9 @@ public final class Driver {
       case "finish_order" -> reply.with("sequence", order(command).finish(command.count("count")));
       case "abandon_order" -> order(command).abandon();
       case "create_interface" ->
-          admin(command)
+          client(command)
+              .admin()
+              .timeout(CALL_MAX)
               .createInterface(
                   command.text("interface"),
                   InterfaceConfig.builder()
@@ -123,7 +127,7 @@ public final class Driver {
       case "get_interface" ->
           reply.with(
               "last_sequence",
-              admin(command).getInterface(command.text("interface")).lastSequence());
+              client(command).admin().getInterface(command.text("interface")).lastSequence());
       case "bench" -> reply.with("seconds", Bench.seconds(client(command), command));
       default -> throw new IllegalArgumentException("unknown op " + command.text("op"));
     }
@@ -132,10 +136,6 @@ public final class Driver {
 
   private OrdoClient client(Fields command) {
     return clients.get(command.text("client"));
-  }
-
-  private Admin admin(Fields command) {
-    return client(command).admin().timeout(CALL_MAX);
   }
 
   private Orders orders(Fields command) {
