@@ -50,6 +50,8 @@ def _clean_environment(monkeypatch):
         (lambda: ordo.Outcome.complete({"name": SECRET}), "payload: expected bytes or str, got dict"),
         (lambda: ordo.Outcome.complete(f"{SECRET}\ud800"), "payload: contains a surrogate"),
         (lambda: ordo.Outcome.complete(headers={"a": SECRET.encode()}), "header value: expected str"),
+        (lambda: ordo.Outcome.complete(destinations=[]), "destinations: give at least one"),
+        (lambda: ordo.Outcome.complete(destinations=iter(())), "destinations: give at least one"),
         (lambda: ordo.Outcome.defer(-1), "after: -1 s is out of range"),
         (lambda: ordo.Position.parse(""), "allowed: UUID/INCARNATION/SEQUENCE"),
     ],

@@ -111,7 +111,7 @@ class Driver:
             d = await self.ask(c["name"], event)
             match d["outcome"]:
                 case "complete":
-                    key, destinations = d.get("key") or "", d.get("destinations") or ()
+                    key, destinations = d.get("key") or "", d.get("destinations") or None
                     return ordo.Outcome.complete(
                         d.get("payload"), headers=d.get("headers"), key=key, destinations=destinations
                     )

@@ -143,19 +143,23 @@ class Outcome:
         *,
         headers: Mapping[str, str] | None = None,
         key: Data = b"",
-        destinations: Iterable[str] = (),
+        destinations: Iterable[str] | None = None,
     ) -> Outcome:
         """The stage is done. What is not given stays as it is.
 
         Args:
             headers: Headers to set. An empty value removes one.
-            destinations: The only destinations that get the message.
+            destinations: The only destinations that get the message, at least one. For none, use `filter`.
         """
+        names = None if destinations is None else values.to_names("destinations", destinations)
+        if names == []:
+            # In the protocol, an empty list keeps the routing, which by default is to every destination.
+            raise ValueError("destinations: give at least one, or None to keep them; Outcome.filter() delivers to none")
         wire = pb.WorkComplete(
             payload=None if payload is None else values.to_bytes("payload", payload),
             headers=values.to_headers(headers),
             key=values.to_bytes("key", key),
-            destinations=values.to_names("destinations", destinations),
+            destinations=names,
         )
         return cls("complete", wire, len(wire.headers) + len(wire.destinations))
 
