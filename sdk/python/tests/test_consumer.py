@@ -165,6 +165,32 @@ async def test_a_plain_function_is_told_of_the_deadline_and_never_runs_twice_at_
     assert steps == ["attempts=0", "may_begin=False", "aborted", "attempts=0"]
 
 
+async def test_a_plain_function_waits_while_its_grant_is_in_doubt_and_gives_up_without_an_attempt(client, suspend):
+    await client.admin.create_interface("a")
+    await send(client, "a", "1")
+    consumer, calls, sent = client.consumer(), [], []
+
+    @consumer.on("a")
+    def handle(delivery):
+        calls.append(delivery)
+        if len(calls) == 1:
+            delivery.on_revoked(revoked.set)
+            suspend()
+            revoked.wait(PATIENCE)
+        elif len(calls) == 2:
+            # Too late to begin, too early to abort.
+            consumer._lease.heartbeat_sent_at = _lease.now() - 3
+        delivery.begin_blocking()
+        sent.append(delivery)
+
+    revoked = threading.Event()
+    async with consumer:
+        await checkpoint_reaches(client, "a", 1)
+    assert sent == calls[-1:]
+    assert len(calls) >= 2
+    assert {call.attempts for call in calls} == {0}
+
+
 async def test_a_standby_continues_where_a_closed_subscription_ended(client):
     await client.admin.create_interface("a")
     await send(client, "a", "1")

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
+import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timezone
@@ -20,6 +21,8 @@ from ._lease import Lease
 from ._values import Duration
 
 log = logging.getLogger("ordo")
+
+_BEGIN_POLL = 0.02
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +104,10 @@ class _Received:
         return self._wire.repeats
 
     def may_begin(self) -> bool:
-        """True while the handler may start to send to the receiver. Check it again after waiting for something."""
+        """True while the handler may start to send to the receiver.
+
+        If it is false, do not return, which would acknowledge the delivery. Use `begin` or `begin_blocking` to wait.
+        """
         return not self._revoked and self._lease.may_begin()
 
     async def begin(self) -> None:
@@ -109,7 +115,14 @@ class _Received:
         while not self.may_begin():
             if self._revoked:
                 raise asyncio.CancelledError
-            await asyncio.sleep(0.02)
+            await asyncio.sleep(_BEGIN_POLL)
+
+    def begin_blocking(self) -> None:
+        """`begin` for a plain function. Let its `asyncio.CancelledError` end the handler: it counts no attempt."""
+        while not self.may_begin():
+            if self.revoked:
+                raise asyncio.CancelledError
+            time.sleep(_BEGIN_POLL)
 
     @property
     def revoked(self) -> bool:
