@@ -152,3 +152,13 @@ async def test_canceling_run_drains(client):
     assert not worker.running
     assert (await client.admin.get_interface("a")).watermark == 1
     await worker.drain()
+
+
+async def test_a_stopped_worker_does_not_pretend_to_start_again(client):
+    worker = client.worker()
+    worker.stage("s")(print)
+    async with worker:
+        worker.start()
+    with pytest.raises(ordo.ClosedError, match="create a new one"):
+        await worker.__aenter__()
+    await worker.run()

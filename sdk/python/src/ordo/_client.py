@@ -200,6 +200,7 @@ async def serve(services: tuple[Worker | Consumer, ...]) -> None:
     with on_termination(lambda: loop.call_soon_threadsafe(stop.set)):
         try:
             for service in services:
+                service.start()
                 service._start().add_done_callback(lambda _: stop.set())
             await stop.wait()
         finally:

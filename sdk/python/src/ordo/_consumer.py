@@ -164,7 +164,8 @@ class Consumer(Session[pb.DeliverResponse], Service):
     async def close(self) -> None:
         """Finishes the deliveries in flight, and returns the grants. Raises the error that stopped it, if any.
 
-        Without it, the next consumer waits 6 s, and a message in flight counts as a repeat.
+        Without it, the next consumer waits 6 s, and a message in flight counts as a repeat. A handler must use `stop`
+        instead, or it would wait for itself.
         """
         await self._finish(None)
 

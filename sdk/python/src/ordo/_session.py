@@ -136,14 +136,21 @@ class Service(abc.ABC):
     def _request_stop(self) -> None: ...
 
     def start(self) -> None:
-        """Starts it in the background of the running event loop. Does nothing if it is running."""
-        self._start()
+        """Starts it in the background of the running event loop. Does nothing if it is running.
+
+        Raises ClosedError if it has stopped: it runs only once.
+        """
+        if self._start().done():
+            raise self._stopped()
+
+    def _stopped(self) -> ClosedError:
+        return ClosedError(f"the {type(self).__name__.lower()} is stopped; create a new one")
 
     def _start(self) -> asyncio.Task[None]:
         if self._task is None:
             self._cluster.check_open()
             if self._stopping:
-                raise ClosedError(f"the {type(self).__name__.lower()} is stopped; create a new one")
+                raise self._stopped()
             self._task = asyncio.get_running_loop().create_task(self._main())
             self._task.add_done_callback(self._ended)
             self._cluster.receivers.add(self)

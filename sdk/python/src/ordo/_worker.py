@@ -126,7 +126,10 @@ class Worker(Session[pb.WorkResponse], Service):
         return register
 
     async def drain(self) -> None:
-        """Takes no more work, finishes and reports what it has, and stops. Raises the error that stopped it, if any."""
+        """Takes no more work, finishes and reports what it has, and stops. Raises the error that stopped it, if any.
+
+        A handler must use `stop` instead, or it would wait for itself.
+        """
         await self._finish(None)
 
     def _start(self) -> asyncio.Task[None]:

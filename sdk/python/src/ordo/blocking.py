@@ -204,7 +204,7 @@ class _Service(_Wrapper[ServiceType]):
 
         In the main thread, SIGINT or SIGTERM stops it gracefully, and a second signal ends the process.
         """
-        self.start()
+        self._loop.call(self._inner._start)
         with on_termination(self.stop):
             self._loop.wait(self._inner.run)
 
