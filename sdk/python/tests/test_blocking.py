@@ -88,6 +88,8 @@ def test_closing_sends_the_queue_ends_the_thread_and_can_be_repeated(ordo_server
         (thread,) = (it for it in set(threading.enumerate()) - before if it.name == "ordo-client")
         producer = client.producer()
         receipts = [producer.enqueue("a", "x") for _ in range(20)]
+        with pytest.raises(ValueError, match="timeout"):
+            client.close(-1)
     assert [receipt.result(0).sequence for receipt in receipts] == list(range(1, 21))
     assert not thread.is_alive()
     client.close()

@@ -41,6 +41,8 @@ def _clean_environment(monkeypatch):
         (lambda: ordo.Client().consumer().subscribe("a", None), "handler: expected a function"),
         (lambda: ordo.Client().consumer(on_error=ordo.Client.close), "on_error: expected a plain function"),
         (lambda: ordo.run(), "services: give at least one"),
+        (lambda: ordo.run([ordo.Client().worker()]), "services: expected workers or consumers"),
+        (lambda: ordo.Client(credentials=SECRET), "credentials: expected ordo.Credentials, got str"),
         (lambda: ordo.Credentials(cert="a.crt"), "give both or neither"),
         (lambda: ordo.Credentials(cert="a.crt", key_file="a.key"), "ca: is required"),
         (lambda: ordo.Credentials(token="a", token_file="b"), "give only one"),

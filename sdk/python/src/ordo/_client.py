@@ -51,6 +51,8 @@ class Client:
         nodes = [values.to_text("addresses", address).strip() for address in listed]
         if not nodes:
             raise ValueError("addresses: give at least one, as HOST:PORT")
+        if not isinstance(credentials, Credentials | None):
+            raise TypeError(f"credentials: expected ordo.Credentials, got {type(credentials).__name__}")
         if min_incarnation is None:
             text = variable("ORDO_MIN_INCARNATION") or "1"
             if not text.isdecimal():
@@ -191,6 +193,12 @@ def run(*services: Worker | Consumer) -> None:
     """
     if not services:
         raise ValueError("services: give at least one worker or consumer")
+    for service in services:
+        if not isinstance(service, Worker | Consumer):
+            raise TypeError(
+                f"services: expected workers or consumers of ordo.Client, got {type(service).__name__}; those of"
+                " ordo.blocking.Client have their own `run` method"
+            )
     asyncio.run(serve(services))
 
 

@@ -381,8 +381,10 @@ class Client(_Wrapper[ordo.Client]):
 
     def close(self, timeout: Duration | None = None) -> None:
         """Stops workers, consumers and watches, then waits for the producers' messages, for at most `timeout`."""
+        # Checked here, because an error below stops the loop with the messages still queued.
+        seconds = None if timeout is None else to_seconds("timeout", timeout)
         if not self._loop.closed:
-            closing = self._loop.submit(lambda: self._inner.close(timeout), awaits=True)
+            closing = self._loop.submit(lambda: self._inner.close(seconds), awaits=True)
             try:
                 _result(closing)
             finally:
