@@ -1,7 +1,9 @@
 """Leader discovery, retries and the incarnation fence, against nodes whose responses are scripted."""
 
+import asyncio
 import contextlib
 from collections import deque
+from uuid import uuid4
 
 import grpc
 import pytest
@@ -9,11 +11,11 @@ import pytest
 import ordo
 from ordo import _pb as pb
 
-from support import PATIENCE
+from support import PATIENCE, until
 
 
 class Node(grpc.GenericRpcHandler):
-    """Responds to each call about an interface with its next scripted error, or else with success."""
+    """Responds to each call about an interface or an order with its next scripted error, or else with success."""
 
     def __init__(self):
         self.errors = deque()
@@ -24,7 +26,8 @@ class Node(grpc.GenericRpcHandler):
         self.errors.append((code, reason, metadata))
 
     def service(self, details):
-        return grpc.unary_unary_rpc_method_handler(self._respond) if details.method.endswith("Interface") else None
+        is_scripted = details.method.endswith(("Interface", "Order"))
+        return grpc.unary_unary_rpc_method_handler(self._respond) if is_scripted else None
 
     async def _respond(self, request, context):
         self.calls.append(dict(context.invocation_metadata()))
@@ -73,6 +76,17 @@ async def test_after_an_unknown_outcome_a_read_is_repeated_and_a_change_is_not(n
     node.fail(grpc.StatusCode.UNAVAILABLE, reason)
     await client.admin.get_interface("a")
     assert len(node.calls) == 3
+
+
+async def test_closing_the_client_leaves_an_unknown_outcome_unknown(nodes):
+    node, _, client = nodes
+    for _ in range(10_000):
+        node.fail(grpc.StatusCode.UNAVAILABLE, "REASON_OUTCOME_UNKNOWN")
+    finishing = asyncio.create_task(client.orders.finish("a", uuid4(), 1))
+    await until(lambda: node.calls)
+    await client.close()
+    with pytest.raises(ordo.OutcomeUnknownError):
+        await finishing
 
 
 async def test_a_reason_of_a_newer_server_is_a_refusal(nodes):

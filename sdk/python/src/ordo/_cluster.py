@@ -102,6 +102,8 @@ class Cluster:
         in_doubt = False
         while True:
             address = await finder.next(deadline)
+            if self._closed and in_doubt:
+                raise last.as_error(OutcomeUnknownError, "outcome unknown, and the client is closed; last error")
             self.check_open()
             left = deadline - time.monotonic()
             if left <= 0:
