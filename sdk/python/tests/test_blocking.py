@@ -42,6 +42,18 @@ def test_threads_share_a_producer_and_handlers_call_the_client(ordo_client):
         assert [text for text in texts if text[0] == thread] == [f"{thread}{number}" for number in range(5)]
 
 
+def test_clients_in_several_threads_log_no_errors(ordo_server, ordo_client, caplog):
+    ordo_client.admin.create_interface("a")
+
+    def send(_):
+        with ordo_server.blocking_client() as client, client.producer() as producer:
+            return [producer.send("a", "x").sequence for _ in range(20)]
+
+    with ThreadPoolExecutor(3) as pool:
+        assert sorted(sequence for sent in pool.map(send, range(3)) for sequence in sent) == list(range(1, 61))
+    assert "BlockingIOError" not in caplog.text
+
+
 def test_errors_keep_their_types(ordo_client):
     producer = ordo_client.producer()
     assert producer.enqueue("missing", "x").exception(PATIENCE).reason is ordo.Reason.UNKNOWN_INTERFACE

@@ -37,9 +37,16 @@ ServiceType = TypeVar("ServiceType", ordo.Worker, ordo.Consumer)
 _SIGNAL_POLL = 0.2
 
 
+def _log_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    # gRPC wakes all event loops of a process through one socket. Those that find it empty raise this, without harm.
+    if not (isinstance(context.get("exception"), BlockingIOError) and "PollerCompletionQueue" in context["message"]):
+        loop.default_exception_handler(context)
+
+
 class _Loop:
     def __init__(self) -> None:
         self._loop = asyncio.new_event_loop()
+        self._loop.set_exception_handler(_log_exception)
         self._lock = threading.Lock()
         self.closed = False
         self._thread = threading.Thread(target=self._loop.run_forever, name="ordo-client", daemon=True)
