@@ -37,9 +37,16 @@ ServiceType = TypeVar("ServiceType", ordo.Worker, ordo.Consumer)
 _SIGNAL_POLL = 0.2
 
 
+def _log_exception(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    # gRPC wakes all event loops of a process through one socket. Those that find it empty raise this, without harm.
+    if not (isinstance(context.get("exception"), BlockingIOError) and "PollerCompletionQueue" in context["message"]):
+        loop.default_exception_handler(context)
+
+
 class _Loop:
     def __init__(self) -> None:
         self._loop = asyncio.new_event_loop()
+        self._loop.set_exception_handler(_log_exception)
         self._lock = threading.Lock()
         self.closed = False
         self._thread = threading.Thread(target=self._loop.run_forever, name="ordo-client", daemon=True)
@@ -204,7 +211,7 @@ class _Service(_Wrapper[ServiceType]):
 
         In the main thread, SIGINT or SIGTERM stops it gracefully, and a second signal ends the process.
         """
-        self.start()
+        self._loop.call(self._inner._start)
         with on_termination(self.stop):
             self._loop.wait(self._inner.run)
 
@@ -381,8 +388,10 @@ class Client(_Wrapper[ordo.Client]):
 
     def close(self, timeout: Duration | None = None) -> None:
         """Stops workers, consumers and watches, then waits for the producers' messages, for at most `timeout`."""
+        # Checked here, because an error below stops the loop with the messages still queued.
+        seconds = None if timeout is None else to_seconds("timeout", timeout)
         if not self._loop.closed:
-            closing = self._loop.submit(lambda: self._inner.close(timeout), awaits=True)
+            closing = self._loop.submit(lambda: self._inner.close(seconds), awaits=True)
             try:
                 _result(closing)
             finally:
