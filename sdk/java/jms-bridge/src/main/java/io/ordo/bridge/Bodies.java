@@ -13,7 +13,6 @@ import java.nio.ByteBuffer;
 import java.nio.CharBuffer;
 import java.nio.charset.CharacterCodingException;
 import java.nio.charset.Charset;
-import java.util.Arrays;
 import java.util.Map;
 
 /** Converts between JMS bodies and payloads, without ever replacing a character. */
@@ -79,7 +78,9 @@ final class Bodies {
     try {
       ByteBuffer bytes = charset.newEncoder().encode(CharBuffer.wrap(chars(text)));
       checkSize(bytes.limit());
-      return Arrays.copyOf(bytes.array(), bytes.limit());
+      byte[] payload = new byte[bytes.limit()];
+      bytes.get(payload);
+      return payload;
     } catch (CharacterCodingException e) {
       throw new UnusableMessageException(
           "ENCODING", "the text has a character that " + charset + " cannot represent");

@@ -119,6 +119,7 @@ final class Broker {
     return text.substring(0, Math.min(text.length(), DESCRIPTION_MAX));
   }
 
+  @SuppressWarnings("BanJNDI") // The names and the environment come from the configuration.
   private <T> T lookUp(String name, Class<T> type) throws RouteException {
     try {
       Context context = new InitialContext(environment());

@@ -240,7 +240,7 @@ final class ConfigReader {
         table.choice("body", Body.AUTO),
         table.choice("reply_body", ReplyBody.REPLACE),
         charset(table),
-        table.string("outcome_property", "OrdoOutcome"),
+        table.string("outcome_property", Replies.OUTCOME_PROPERTY),
         table.string("reason_property", "OrdoReason"),
         Map.copyOf(outcomes));
   }

@@ -54,6 +54,7 @@ final class JavaxAdapter {
     return types.length == 0 ? value : Proxy.newProxyInstance(loader, types, new Forwarder(value));
   }
 
+  @SuppressWarnings("JdkObsolete") // JMS prescribes the type.
   private Enumeration<Object> convertEach(Enumeration<?> items) {
     return new Enumeration<>() {
       @Override

@@ -16,6 +16,10 @@ final class OpenRequests {
     final String correlationId = UUID.randomUUID().toString();
     final CompletableFuture<Outcome> outcome = new CompletableFuture<>();
     final Assignment assignment;
+
+    /** Whether the broker has taken the request. */
+    volatile boolean committed;
+
     private final long openedNanos;
     private String messageId;
 
@@ -63,7 +67,7 @@ final class OpenRequests {
   }
 
   /** Finishes the requests that were opened before a time, and returns their number. */
-  int expire(long beforeNanos, Outcome outcome) {
+  int expire(long beforeNanos, Outcome unanswered, Outcome unsent) {
     List<Request> expired = new ArrayList<>();
     synchronized (this) {
       for (Request request : byCorrelationId.values()) {
@@ -73,7 +77,7 @@ final class OpenRequests {
         expired.add(request);
       }
     }
-    expired.forEach(request -> finish(request, outcome));
+    expired.forEach(request -> finish(request, request.committed ? unanswered : unsent));
     return expired.size();
   }
 

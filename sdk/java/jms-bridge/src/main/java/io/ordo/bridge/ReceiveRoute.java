@@ -76,6 +76,7 @@ final class ReceiveRoute implements RouteWork {
         List<Received> transaction = collect(consumer, ingest, activation);
         if (!transaction.isEmpty()) {
           ingest.settle();
+          status.setBackPressure();
           commit(session, errors, transaction);
           status.setActive();
         }

@@ -13,6 +13,7 @@ import java.util.TreeMap;
 
 /** Reads the outcome of a stage from a reply. */
 final class Replies {
+  static final String OUTCOME_PROPERTY = "OrdoOutcome";
   static final Duration UNAVAILABLE_PAUSE = Duration.ofSeconds(1);
 
   private Replies() {}
@@ -20,6 +21,10 @@ final class Replies {
   static Outcome outcome(Message reply, Map<String, String> requestHeaders, Stage route)
       throws JMSException {
     Object value = reply.getObjectProperty(route.outcomeProperty());
+    if (value == null && !route.outcomeProperty().equals(OUTCOME_PROPERTY)) {
+      // A misspelled name, or an application's error reply, must not pass a validation.
+      return Outcome.retry("the reply has no property " + route.outcomeProperty());
+    }
     Verdict verdict = value == null ? Verdict.COMPLETE : route.outcomes().get(value.toString());
     if (verdict == null) {
       return Outcome.retry(

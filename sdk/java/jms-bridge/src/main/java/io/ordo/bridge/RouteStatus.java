@@ -68,7 +68,7 @@ final class RouteStatus {
     set("waiting: " + why, true, false);
   }
 
-  /** The route waits for capacity in Ordo, which is normal and leaves it ready. */
+  /** The route waits for Ordo or the broker to take messages, which is normal and leaves it ready. */
   synchronized void setBackPressure() {
     startWaiting();
   }
@@ -86,7 +86,7 @@ final class RouteStatus {
   }
 
   synchronized double waitingSeconds() {
-    return waiting ? (System.nanoTime() - waitingSinceNanos) / 1_000_000 / 1000.0 : 0;
+    return waiting ? Math.round((System.nanoTime() - waitingSinceNanos) / 1e6) / 1e3 : 0;
   }
 
   private void set(String state, boolean active, boolean ready) {

@@ -63,6 +63,8 @@ final class SendRoute implements RouteWork {
         subscriptions.problem().ifPresentOrElse(status::setBlocked, status::setActive);
         try (Batch batch = consumer.poll(route.batch(), Duration.ofMillis(Activation.POLL_MS))) {
           if (!batch.deliveries().isEmpty() && batch.mayBegin()) {
+            // A broker blocks the sender without an error while the queue is full.
+            status.setBackPressure();
             transfer(batch.deliveries(), subscriptions.names());
             batch.ackAll();
           }

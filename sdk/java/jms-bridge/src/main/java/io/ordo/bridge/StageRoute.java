@@ -107,7 +107,9 @@ final class StageRoute implements RouteWork {
       throws JMSException, RouteException, InterruptedException {
     boolean draining = false;
     long healthyAt = System.nanoTime();
-    while (!worker.whenEnded().isDone()) {
+    // Each call of whenEnded() leaves a dependent future behind until the worker ends.
+    var ended = worker.whenEnded();
+    while (!ended.isDone()) {
       activation.check();
       if (activation.isStopping() && !draining) {
         draining = true;
@@ -118,7 +120,8 @@ final class StageRoute implements RouteWork {
         handle(reply);
       }
       long now = System.nanoTime();
-      status.add(Counter.TIMEOUTS, requests.expire(now - route.timeout().toNanos(), timedOut));
+      long before = now - route.timeout().toNanos();
+      status.add(Counter.TIMEOUTS, requests.expire(before, timedOut, brokerUnavailable));
       if (worker.health().isHealthy()) {
         healthyAt = now;
         status.setActive();
@@ -159,6 +162,7 @@ final class StageRoute implements RouteWork {
           }
         }
         session.commit();
+        batch.forEach(request -> request.committed = true);
         status.add(Counter.TRANSACTIONS, 1);
       }
     } catch (JMSException | InterruptedException | RuntimeException e) {

@@ -28,6 +28,9 @@ final class Subscriptions implements AutoCloseable {
 
   private static final int CREDITS_MIN = 8;
 
+  /** Longer than a takeover, in which subscriptions wait for the grants of the last bridge. */
+  private static final long GRANT_WAIT_NANOS = TimeUnit.SECONDS.toNanos(30);
+
   private final Config config;
   private final Send route;
   private final OrdoClient client;
@@ -38,6 +41,7 @@ final class Subscriptions implements AutoCloseable {
   private volatile Set<String> names = Set.of();
   private volatile String problem;
   private volatile String failure;
+  private Map<String, Long> waitingSince = Map.of();
 
   Subscriptions(
       Config config,
@@ -93,10 +97,28 @@ final class Subscriptions implements AutoCloseable {
           found.isEmpty() && !route.hasPrefix()
               ? "the interface %s or its destination %s does not exist"
                   .formatted(route.stem(), route.destination())
-              : null;
+              : longWait();
     } catch (RuntimeException e) {
       problem = "cannot read the route's interfaces: " + e.getMessage();
     }
+  }
+
+  /** Describes a subscription that has long been without its grant, or returns null. */
+  private String longWait() {
+    long now = System.nanoTime();
+    Map<String, Long> waiting = new HashMap<>();
+    byName.forEach(
+        (name, subscription) -> {
+          if (subscription.state() == Subscription.State.WAITING) {
+            waiting.put(name, waitingSince.getOrDefault(name, now));
+          }
+        });
+    waitingSince = waiting;
+    return waiting.keySet().stream()
+        .filter(name -> now - waiting.get(name) > GRANT_WAIT_NANOS)
+        .min(String::compareTo)
+        .map(name -> "no grant for " + name + "; it has another consumer, or is quarantined")
+        .orElse(null);
   }
 
   private List<InterfaceInfo> list() {

@@ -137,12 +137,14 @@ class MappingTest {
     sent.setInt("dose", 5);
     sent.setIntProperty("count", 7);
     sent.setStringProperty("JMSXGroupID", "patient");
+    sent.setStringProperty("OrdoInterface", "RAD");
     Queue errors = jms.newQueue();
     new ErrorQueue(session.createProducer(errors), "in")
         .forward(jms.deliver(sent), new UnusableMessageException("CODE", "text"));
     MapMessage got = (MapMessage) jms.take(errors, "OrdoError = 'CODE' AND count = 7");
     assertThat(got.getInt("dose")).isEqualTo(5);
     assertThat(got.getStringProperty("JMSXGroupID")).isEqualTo("patient");
+    assertThat(got.getStringProperty("OrdoInterface")).isEqualTo("RAD");
     assertThat(got.getStringProperty("OrdoOriginalMessageId")).isEqualTo(sent.getJMSMessageID());
   }
 

@@ -93,6 +93,8 @@ class StageIT {
         TextMessage request = service.take();
         service.reply(request, "ignored", Map.of("verdict", request.getText()));
       }
+      // A reply without the property is a retry too.
+      service.reply(service.take(), "ignored", Map.of());
       service.reply(service.take(), "ignored", Map.of("verdict", "OK"));
     }
 
