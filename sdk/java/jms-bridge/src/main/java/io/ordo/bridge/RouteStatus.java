@@ -68,7 +68,9 @@ final class RouteStatus {
     set("waiting: " + why, true, false);
   }
 
-  /** The route waits for Ordo or the broker to take messages, which is normal and leaves it ready. */
+  /**
+   * The route waits for Ordo or the broker to take messages, which is normal and leaves it ready.
+   */
   synchronized void setBackPressure() {
     startWaiting();
   }

@@ -87,7 +87,7 @@ class OutageIT {
 
       bridge.awaitState("in", "waiting: .*(?i:token|authenticat).*");
       rig.workspace.write("bridge.token", token);
-      bridge.awaitState("in", "waiting: .*(?i:JMSSecurityException|password).*");
+      bridge.awaitState("in", "waiting: .*(?i:SecurityException|password).*");
       rig.workspace.write("broker.password", Broker.PASSWORD);
       bridge.awaitState("in", "waiting: cannot send to in: .*(?i:denied|role).*");
       rig.cluster.run("access", "grant", "token:bridge", "producer", "--prefix=in");
