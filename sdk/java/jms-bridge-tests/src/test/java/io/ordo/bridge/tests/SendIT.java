@@ -40,14 +40,14 @@ class SendIT {
     rig.cluster.produce("skips", numbers(1, 3));
     rig.cluster.run("cancel", "skips", "2", "--destination=omitted");
     rig.cluster.run("cancel", "skips", "2", "--destination=marked");
-    return         route("properties", "interface = 'properties'")
-            + ReceiveIT.route("entry", "interface = 'through'")
-            + route("exit", "interface = 'through'")
-            + route("doubt", "interface = 'doubt'")
-            + route("lost", "interface = 'lost'")
-            + route("omitted", "interface = 'skips'\ndestination = 'omitted'")
-            + route("marked", "interface = 'skips'\ndestination = 'marked'\nskip_markers = 'send'")
-            + route("wards", "interface = 'ward/*'\ndiscover_ms = 500");
+    return route("properties", "interface = 'properties'")
+        + ReceiveIT.route("entry", "interface = 'through'")
+        + route("exit", "interface = 'through'")
+        + route("doubt", "interface = 'doubt'")
+        + route("lost", "interface = 'lost'")
+        + route("omitted", "interface = 'skips'\ndestination = 'omitted'")
+        + route("marked", "interface = 'skips'\ndestination = 'marked'\nskip_markers = 'send'")
+        + route("wards", "interface = 'ward/*'\ndiscover_ms = 500");
   }
 
   static void losePosition(Rig rig) throws Exception {

@@ -29,17 +29,17 @@ class StageIT {
           { name = 'silent', stages = [{ name = 'silent', max_attempts = 1, pause_ms_max = 100 }] },
         ]
         """);
-    return         route("enrich", "timeout_ms = 600000")
-            + route("fixed", "timeout_ms = 600000\nreply_queue = 'fixed.replies'")
-            + route(
-                "validate",
-                """
+    return route("enrich", "timeout_ms = 600000")
+        + route("fixed", "timeout_ms = 600000\nreply_queue = 'fixed.replies'")
+        + route(
+            "validate",
+            """
                 timeout_ms = 600000
                 reply_body = 'ignore'
                 outcome_property = 'verdict'
                 outcomes = { INVALID = 'reject', TEST = 'filter', BUSY = 'retry', OK = 'complete' }
                 """)
-            + route("silent", "timeout_ms = 1000");
+        + route("silent", "timeout_ms = 1000");
   }
 
   static String route(String name, String settings) {

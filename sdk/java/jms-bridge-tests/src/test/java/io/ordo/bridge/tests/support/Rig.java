@@ -77,7 +77,7 @@ public final class Rig implements AutoCloseable {
         """
             .formatted(
                 String.join("', '", cluster.addresses()),
- settle,
+                settle,
                 Broker.USER,
                 spy ? SpyContextFactory.class.getName() : provider.contextFactory(),
                 provider.bridgeUrl(broker.address(), reconnect),
