@@ -47,9 +47,6 @@ public final class Driver {
 
   /** Reads commands until the end of the input. */
   public static void main(String[] arguments) throws IOException {
-    // This JVM stands for some twenty applications. With one network thread per core, the
-    // handshakes and large messages of some cases would stall all others on a busy machine.
-    System.setProperty("io.ordo.shaded.netty.eventLoopThreads", "32");
     int status = 1;
     try {
       Driver driver = new Driver();
