@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import tempfile
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from . import blocking
@@ -18,6 +19,7 @@ __all__ = ["DevServer"]
 
 _START_MAX = 120.0
 _CALL_MAX = 60.0
+_DELETIONS_MAX = 128
 
 
 class DevServer:
@@ -74,9 +76,10 @@ class DevServer:
 
     def reset(self) -> None:
         """Deletes all interfaces with their messages."""
-        with self.blocking_client() as client:
-            for interface in client.admin.list_interfaces():
-                client.admin.delete_interface(interface.name, discard=True)
+        # Concurrent deletions share their disk writes.
+        with self.blocking_client() as client, ThreadPoolExecutor(_DELETIONS_MAX) as pool:
+            names = [interface.name for interface in client.admin.list_interfaces()]
+            list(pool.map(lambda name: client.admin.delete_interface(name, discard=True), names))
 
     def close(self) -> None:
         """Stops the server and deletes its data."""
