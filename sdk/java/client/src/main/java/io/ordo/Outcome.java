@@ -125,17 +125,18 @@ public final class Outcome {
     return new Outcome(completion().setKey(ByteString.copyFrom(key)));
   }
 
-  /**
-   * Makes a completion route the message to these destinations only. An empty list changes nothing.
-   */
+  /** Makes a completion route the message to these destinations only, at least one. */
   public Outcome forDestinations(String... destinations) {
     return forDestinations(List.of(destinations));
   }
 
-  /**
-   * Makes a completion route the message to these destinations only. An empty list changes nothing.
-   */
+  /** Makes a completion route the message to these destinations only, at least one. */
   public Outcome forDestinations(Collection<String> destinations) {
+    if (destinations.isEmpty()) {
+      // The protocol reads an empty list as all destinations.
+      throw new IllegalArgumentException(
+          "destinations is empty; name at least 1, or use Outcome.filter to deliver to none");
+    }
     return new Outcome(completion().addAllDestinations(destinations));
   }
 

@@ -59,6 +59,12 @@ class WorkerTest extends SharedServerTest {
   }
 
   @Test
+  void routingToNoDestinationIsAFailedAttempt() {
+    builder.stage("s", assignment -> Outcome.complete().forDestinations()).start();
+    assertThat(failure()).contains("IllegalArgumentException");
+  }
+
+  @Test
   void nullIsAFailedAttempt() {
     builder.stage("s", assignment -> null).start();
     assertThat(failure()).contains("returned null");

@@ -107,10 +107,9 @@ final class Handlers {
   private static Outcome completion(Fields result) {
     Outcome outcome =
         result.has("payload") ? Outcome.complete(result.text("payload")) : Outcome.complete();
-    return outcome
-        .withKey(result.optional("key").orElse(""))
-        .withHeaders(result.headers())
-        .forDestinations(result.texts("destinations"));
+    outcome = outcome.withKey(result.optional("key").orElse("")).withHeaders(result.headers());
+    var destinations = result.texts("destinations");
+    return destinations.isEmpty() ? outcome : outcome.forDestinations(destinations);
   }
 
   private Fields ask(String name, Fields event) throws InterruptedException {
