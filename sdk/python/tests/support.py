@@ -81,6 +81,8 @@ class Proxy:
         self._tasks.append(asyncio.current_task())
         from_server, to_server = await asyncio.open_connection(*self._target)
         self._writers += writer, to_server
+        if not self._server.is_serving():  # The proxy was closed while this connection was being set up.
+            self.cut()
         await asyncio.gather(self._copy(reader, to_server, False), self._copy(from_server, writer, True))
 
     async def __aenter__(self) -> "Proxy":
