@@ -63,6 +63,7 @@ pub struct SubscribeTo {
     interface: String,
     destination: String,
     credits: u32,
+    credit_bytes: u32,
     position: Option<Position>,
 }
 
@@ -74,6 +75,7 @@ impl SubscribeTo {
             interface: name.into(),
             destination: String::new(),
             credits: 0,
+            credit_bytes: 0,
             position: None,
         }
     }
@@ -89,6 +91,14 @@ impl SubscribeTo {
     #[must_use]
     pub fn credits(mut self, credits: u32) -> Self {
         self.credits = credits;
+        self
+    }
+
+    /// Limits memory: no further delivery is sent while the payloads of the unacknowledged ones have this many bytes or
+    /// more. Default: no limit.
+    #[must_use]
+    pub fn credit_bytes(mut self, bytes: u32) -> Self {
+        self.credit_bytes = bytes;
         self
     }
 

@@ -42,6 +42,20 @@ async def test_a_blocked_subscription_delays_only_itself(client):
     assert [text for name, text in calls if name == "slow"] == ["1", "2", "3"]
 
 
+async def test_credit_bytes_limit_the_unacknowledged_deliveries(client):
+    await client.admin.create_interface("a")
+    await send(client, "a", ["x" * 40] * 10)
+    consumer, in_flight = client.consumer(), []
+
+    @consumer.on("a", credit_bytes=100)
+    async def handle(delivery):
+        in_flight.append((await client.admin.get_interface("a")).destinations[0].in_flight)
+
+    async with consumer:
+        await checkpoint_reaches(client, "a", 10)
+    assert in_flight[0] == max(in_flight) == 3
+
+
 class Fatal(BaseException):
     pass
 

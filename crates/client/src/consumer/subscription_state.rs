@@ -137,6 +137,7 @@ impl SubscriptionState {
             consumer_id: consumer_id.clone(),
             name: name.to_owned(),
             credits: self.to.credits,
+            credit_bytes: self.to.credit_bytes,
             position: self.state().handled.map(Position::to_wire),
         }
     }

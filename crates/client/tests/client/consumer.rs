@@ -556,6 +556,7 @@ async fn an_ended_subscription_tells_why_and_the_others_go_on() {
     let mut orders = consumer.subscribe(
         SubscribeTo::interface("orders")
             .destination("lab")
+            .credit_bytes(100)
             .position(position),
     );
     let mut results = consumer.subscribe("results");
@@ -572,6 +573,7 @@ async fn an_ended_subscription_tells_why_and_the_others_go_on() {
         ),
         ("lab", 9)
     );
+    assert_eq!(subscribe.credit_bytes, 100);
     let ended = SubscriptionEnded {
         reason: Reason::Position.into(),
         text: "another interface".to_owned(),

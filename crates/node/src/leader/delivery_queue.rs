@@ -59,6 +59,7 @@ pub(crate) struct Subscriber {
     pub(super) consumer: ConsumerId,
     pub(super) name: String,
     pub(super) credits: u32,
+    credit_bytes: u32,
     pub(super) position: Option<(Incarnation, Sequence)>,
     pub(super) last_seen: Arc<LastSeen>,
     pub(super) push: UnboundedSender<DeliverPush>,
@@ -83,8 +84,10 @@ pub(super) struct Active {
     pub(super) epoch: Epoch,
     /// The highest sequence sent or passed over.
     sent: Sequence,
-    /// Sequences sent and not acknowledged.
-    unacknowledged: VecDeque<Sequence>,
+    /// Sequences sent and not acknowledged, with the lengths of their payloads.
+    unacknowledged: VecDeque<(Sequence, u32)>,
+    /// The sum of those lengths.
+    unacknowledged_bytes: u64,
     /// Until the checkpoint moves beyond this sequence, only the head is sent, as a probe.
     probe: Option<Sequence>,
 }
@@ -229,6 +232,7 @@ impl DeliveryQueue {
             epoch: destination.epoch,
             sent: destination.checkpoint,
             unacknowledged: VecDeque::new(),
+            unacknowledged_bytes: 0,
             probe: tried.then_some(destination.checkpoint),
         });
     }
@@ -285,6 +289,10 @@ impl DeliveryQueue {
             capacity = 1;
         }
         let capacity = capacity as usize;
+        let bytes_max = match subscriber.credit_bytes {
+            0 => u64::MAX,
+            bytes => u64::from(bytes),
+        };
         let room = capacity.saturating_sub(active.unacknowledged.len());
         let number = self.key.destination;
         let head = || interface.slot(destination.checkpoint.next());
@@ -296,7 +304,10 @@ impl DeliveryQueue {
         let last = interface.sendable_through(number);
         let waiting = last.0.saturating_sub(active.sent.0);
         let mut deliveries = Vec::with_capacity(room.min(PUSH_MAX).min(waiting as usize));
-        while active.unacknowledged.len() < capacity && active.sent < last {
+        while active.unacknowledged.len() < capacity
+            && active.unacknowledged_bytes < bytes_max
+            && active.sent < last
+        {
             let ahead = active.sent.0.saturating_sub(destination.checkpoint.0);
             if ahead >= PASSED_AT_ONCE + active.unacknowledged.len() as u64 {
                 break;
@@ -309,7 +320,9 @@ impl DeliveryQueue {
             if !slot.destinations.contains(self.key.destination) {
                 continue;
             }
-            active.unacknowledged.push_back(sequence);
+            let bytes = slot.payload_bytes;
+            active.unacknowledged.push_back((sequence, bytes));
+            active.unacknowledged_bytes += u64::from(bytes);
             deliveries.push(delivery(
                 interface,
                 destination,
@@ -337,12 +350,12 @@ impl DeliveryQueue {
 
 impl Active {
     fn acknowledge(&mut self, checkpoint: Sequence) {
-        while self
-            .unacknowledged
-            .front()
-            .is_some_and(|sequence| *sequence <= checkpoint)
-        {
+        while let Some(&(sequence, bytes)) = self.unacknowledged.front() {
+            if sequence > checkpoint {
+                break;
+            }
             self.unacknowledged.pop_front();
+            self.unacknowledged_bytes -= u64::from(bytes);
         }
         if self.unacknowledged.is_empty() {
             // Most destinations are idle most of the time, whatever was sent at once before.
@@ -370,6 +383,7 @@ impl Subscriber {
             consumer: event.consumer,
             name: event.name,
             credits: event.credits,
+            credit_bytes: event.credit_bytes,
             position: event
                 .position
                 .map(|(_, incarnation, sequence)| (incarnation, sequence)),
@@ -467,6 +481,7 @@ mod tests {
             consumer: ConsumerId(Uuid::nil()),
             name: String::new(),
             credits: 0,
+            credit_bytes: 0,
             position: None,
             last_seen: LastSeen::now(),
             push,
@@ -479,11 +494,12 @@ mod tests {
             subscription,
             epoch: Epoch(1),
             sent: Sequence(1_000),
-            unacknowledged: (1..=1_000).map(Sequence).collect(),
+            unacknowledged: (1..=1_000).map(|n| (Sequence(n), 0)).collect(),
+            unacknowledged_bytes: 0,
             probe: None,
         };
         active.acknowledge(Sequence(999));
-        assert_eq!(active.unacknowledged, [Sequence(1_000)]);
+        assert_eq!(active.unacknowledged, [(Sequence(1_000), 0)]);
         active.acknowledge(Sequence(1_000));
         assert!(active.unacknowledged.capacity() <= IDLE);
     }

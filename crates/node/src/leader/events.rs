@@ -172,6 +172,8 @@ pub struct SubscribeEvent {
     pub name: String,
     /// Deliveries it wants to have unacknowledged at once; 0: as many as the destination allows.
     pub credits: u32,
+    /// Payload bytes of unacknowledged deliveries at which no more is sent; 0: no limit.
+    pub credit_bytes: u32,
     /// The last position that its receiver has stored.
     pub position: Option<(InterfaceId, Incarnation, Sequence)>,
     /// Updated by its stream.

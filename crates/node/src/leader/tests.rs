@@ -419,6 +419,17 @@ impl World {
         consumer: u128,
         credits: u32,
     ) -> TestConsumer {
+        self.subscribe_with(interface, destination, consumer, credits, 0)
+    }
+
+    fn subscribe_with(
+        &mut self,
+        interface: &str,
+        destination: &str,
+        consumer: u128,
+        credits: u32,
+        credit_bytes: u32,
+    ) -> TestConsumer {
         let (push, pushes) = unbounded_channel();
         let key = SubscriptionKey {
             session: SessionId::next(),
@@ -434,6 +445,7 @@ impl World {
                 consumer: ConsumerId(Uuid::from_u128(consumer)),
                 name: format!("consumer-{consumer}"),
                 credits,
+                credit_bytes,
                 position: None,
                 last_seen: Arc::clone(&last_seen),
                 push,

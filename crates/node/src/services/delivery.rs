@@ -559,7 +559,7 @@ fn check_subscribe(
     last_seen: &Arc<LastSeen>,
     push: &mpsc::UnboundedSender<DeliverPush>,
 ) -> Result<SubscribeEvent, Failure> {
-    let credits = subscribe.credits;
+    let (credits, credit_bytes) = (subscribe.credits, subscribe.credit_bytes);
     let wanted = subscription_of(subscribe)?;
     caller.require(Role::Consumer, &wanted.interface, &wanted.destination)?;
     Ok(SubscribeEvent {
@@ -569,6 +569,7 @@ fn check_subscribe(
         consumer: ConsumerId(caller.own_id(wanted.consumer.0)),
         name: wanted.name,
         credits,
+        credit_bytes,
         position: wanted.position,
         last_seen: Arc::clone(last_seen),
         push: push.clone(),

@@ -109,6 +109,7 @@ pub async fn rogue_consume(
             consumer_id: Bytes::copy_from_slice(&consumer_id),
             name: event_log.actor().to_string(),
             credits: plan.credits,
+            credit_bytes: 0,
             position: None,
         };
         let first = DeliverRequest {

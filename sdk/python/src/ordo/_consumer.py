@@ -109,6 +109,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
         position: Position | None = None,
         on_skip: SkipHandler | None = None,
         credits: int = 0,
+        credit_bytes: int = 0,
     ) -> Callable[[H], H]:
         """Returns a decorator that subscribes a handler to each of the interfaces. See `subscribe`."""
         if not values.to_names("interfaces", interfaces):
@@ -119,7 +120,13 @@ class Consumer(Session[pb.DeliverResponse], Service):
         def register(handler: H) -> H:
             for interface in interfaces:
                 self.subscribe(
-                    interface, handler, destination=destination, position=position, on_skip=on_skip, credits=credits
+                    interface,
+                    handler,
+                    destination=destination,
+                    position=position,
+                    on_skip=on_skip,
+                    credits=credits,
+                    credit_bytes=credit_bytes,
                 )
             return handler
 
@@ -134,6 +141,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
         position: Position | None = None,
         on_skip: SkipHandler | None = None,
         credits: int = 0,
+        credit_bytes: int = 0,
     ) -> Subscription:
         """Adds a subscription, before or after the start. While another consumer has the grant, it waits in line.
 
@@ -143,12 +151,14 @@ class Consumer(Session[pb.DeliverResponse], Service):
             position: The last delivery that the receiver has stored. It counts as an acknowledgment.
             on_skip: Takes each SkipMarker, in its place in the order. Without it, they are acknowledged.
             credits: The most unacknowledged deliveries. 0 is as many as the destination allows.
+            credit_bytes: No further delivery is sent while the payloads of the unacknowledged ones have this many
+                bytes or more. 0 is no limit.
         """
         if self._stopping:
             raise ClosedError("the consumer is closed")
         skips = None if on_skip is None else Handler(on_skip)
         new = Subscription(
-            self, next(self._numbers), interface, destination, Handler(handler), skips, position, credits
+            self, next(self._numbers), interface, destination, Handler(handler), skips, position, credits, credit_bytes
         )
         earlier = self._latest.get((interface, destination))
         if earlier is not None and not earlier._closing:

@@ -41,6 +41,7 @@ class Subscription:
         on_skip: Handler | None,
         position: Position | None,
         credits: int,
+        credit_bytes: int,
     ) -> None:
         self.interface = values.to_name("interface", interface)
         self.destination = values.to_name("destination", destination)
@@ -56,6 +57,7 @@ class Subscription:
         self._handler = handler
         self._on_skip = on_skip
         self._credits = values.to_int("credits", credits, 0, values.UINT32_MAX)
+        self._credit_bytes = values.to_int("credit_bytes", credit_bytes, 0, values.UINT32_MAX)
         self._has_own_position = position is not None
         # The last delivery that was handled, in this process or before.
         self._history: tuple[bytes, int] | None = None
@@ -98,6 +100,7 @@ class Subscription:
             consumer_id=consumer_id,
             name=name,
             credits=self._credits,
+            credit_bytes=self._credit_bytes,
             position=position,
         )
 

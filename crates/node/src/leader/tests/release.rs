@@ -76,6 +76,23 @@ fn no_more_is_sent_than_may_be_unacknowledged() {
 }
 
 #[test]
+fn sending_stops_once_the_unacknowledged_payloads_reach_the_byte_credits() {
+    let mut world = direct();
+    let mut consumer = world.subscribe_with("a", "default", 1, 0, 100);
+    for bytes in [60, 39, 1, 500, 10, 10] {
+        world.ingest(1, bytes);
+    }
+    assert_eq!(consumer.sequences(), [1, 2, 3]);
+    // A payload larger than the limit is sent too.
+    answer(&mut world, Epoch(1), 1, AnswerKind::Ack);
+    assert_eq!(consumer.sequences(), [4]);
+    answer(&mut world, Epoch(1), 3, AnswerKind::Ack);
+    assert!(consumer.sequences().is_empty());
+    answer(&mut world, Epoch(1), 4, AnswerKind::Ack);
+    assert_eq!(consumer.sequences(), [5, 6]);
+}
+
+#[test]
 fn an_ack_is_no_reason_to_look_for_more_where_everything_is_sent() {
     let mut world = direct();
     let mut consumer = world.subscribe("a", 1, 1);

@@ -24,7 +24,7 @@ import java.util.function.LongSupplier;
  * message comes again. Delivery is at least once; see {@link Delivery#position}.
  *
  * <p>Each subscription keeps its unacknowledged deliveries in memory, by default up to 1,000. With
- * many subscriptions or large payloads, lower {@link SubscribeTo#credits}.
+ * many subscriptions or large payloads, set {@link SubscribeTo#creditBytes}.
  */
 public final class Consumer implements AutoCloseable {
   /** A waiting poll notices a close or a failure within this time. */

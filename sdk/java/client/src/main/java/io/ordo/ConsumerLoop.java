@@ -387,7 +387,8 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
             .setDestination(subscription.destination())
             .setConsumerId(consumerId)
             .setName(name)
-            .setCredits(subscription.to.credits);
+            .setCredits(subscription.to.credits)
+            .setCreditBytes(subscription.to.creditBytes);
     Position position = subscription.position(slot.stored);
     if (position != null) {
       request.setPosition(

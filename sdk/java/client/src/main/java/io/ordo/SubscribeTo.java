@@ -9,6 +9,7 @@ public final class SubscribeTo {
   private final String interfaceName;
   private String destination = "default";
   int credits;
+  int creditBytes;
   boolean skipMarkers;
   Position position;
   PositionSource positionSource;
@@ -48,6 +49,16 @@ public final class SubscribeTo {
   public SubscribeTo credits(int credits) {
     SubscribeTo copy = copy();
     copy.credits = Settings.range("credits", credits, 1, Integer.MAX_VALUE);
+    return copy;
+  }
+
+  /**
+   * Limits that memory by size: no further delivery is sent while the payloads of the
+   * unacknowledged ones have this many bytes or more. Default: no limit.
+   */
+  public SubscribeTo creditBytes(int bytes) {
+    SubscribeTo copy = copy();
+    copy.creditBytes = Settings.range("creditBytes", bytes, 1, Integer.MAX_VALUE);
     return copy;
   }
 
@@ -109,6 +120,7 @@ public final class SubscribeTo {
     SubscribeTo copy = new SubscribeTo(interfaceName);
     copy.destination = destination;
     copy.credits = credits;
+    copy.creditBytes = creditBytes;
     copy.skipMarkers = skipMarkers;
     copy.position = position;
     copy.positionSource = positionSource;

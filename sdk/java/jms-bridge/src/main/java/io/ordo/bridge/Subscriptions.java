@@ -28,6 +28,11 @@ final class Subscriptions implements AutoCloseable {
 
   private static final int CREDITS_MIN = 8;
 
+  /** The payload bytes that all send routes share, and the most for one interface. */
+  private static final long BYTES_TOTAL = Runtime.getRuntime().maxMemory() / 4;
+
+  private static final int BYTES_MAX = 32 << 20;
+
   /** Longer than a takeover, in which subscriptions wait for the grants of the last bridge. */
   private static final long GRANT_WAIT_NANOS = TimeUnit.SECONDS.toNanos(30);
 
@@ -87,10 +92,13 @@ final class Subscriptions implements AutoCloseable {
       Set<String> listed = new HashSet<>();
       found.forEach(info -> listed.add(info.name()));
       names = listed;
-      int share = Math.max(CREDITS_MIN, CREDITS_TOTAL / Math.max(1, found.size()));
+      int interfaces = Math.max(1, found.size());
+      int credits = Math.min(Math.max(CREDITS_MIN, CREDITS_TOTAL / interfaces), 2 * route.batch());
+      long routes = config.routes().stream().filter(Send.class::isInstance).count();
+      int bytes = (int) Math.min(Math.max(1, BYTES_TOTAL / routes / interfaces), BYTES_MAX);
       for (InterfaceInfo info : found) {
         if (!byName.containsKey(info.name())) {
-          byName.put(info.name(), subscribe(info, Math.min(share, 2 * route.batch())));
+          byName.put(info.name(), subscribe(info, credits, bytes));
         }
       }
       problem =
@@ -135,13 +143,14 @@ final class Subscriptions implements AutoCloseable {
     return info.destinations().stream().anyMatch(d -> d.name().equals(route.destination()));
   }
 
-  private Subscription subscribe(InterfaceInfo info, int credits) {
+  private Subscription subscribe(InterfaceInfo info, int credits, int bytes) {
     String name = info.name();
     UUID id = info.id();
     return consumer.subscribe(
         SubscribeTo.of(name)
             .destination(route.destination())
             .credits(credits)
+            .creditBytes(bytes)
             .skipMarkers(true)
             // A position with another id belongs to a deleted interface of the same name.
             .position(

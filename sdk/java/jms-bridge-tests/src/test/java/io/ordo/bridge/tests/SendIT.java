@@ -11,6 +11,7 @@ import io.ordo.bridge.tests.support.Provider;
 import io.ordo.bridge.tests.support.Rig;
 import io.ordo.bridge.tests.support.Spy;
 import io.ordo.bridge.tests.support.Spy.Point;
+import java.util.Collections;
 import java.util.List;
 import java.util.Random;
 import javax.jms.BytesMessage;
@@ -31,6 +32,7 @@ class SendIT {
         interface = [
           { name = 'properties' },
           { name = 'through' },
+          { name = 'large' },
           { name = 'doubt' },
           { name = 'lost' },
           { name = 'skips', destinations = ['omitted', 'marked'] },
@@ -43,6 +45,7 @@ class SendIT {
     return route("properties", "interface = 'properties'")
         + ReceiveIT.route("entry", "interface = 'through'")
         + route("exit", "interface = 'through'")
+        + route("large", "interface = 'large'")
         + route("doubt", "interface = 'doubt'")
         + route("lost", "interface = 'lost'")
         + route("omitted", "interface = 'skips'\ndestination = 'omitted'")
@@ -73,6 +76,18 @@ class SendIT {
     assertThat(message.getStringProperty("OrdoKey")).isEqualTo("patient-7");
     assertThat(message.getStringProperty("MSH_10")).isEqualTo("42");
     rig.cluster.awaitCheckpoint("properties", 1);
+  }
+
+  @EachProvider
+  void aBacklogOfLargePayloadsIsBufferedOnlyInPart(Provider provider) throws Exception {
+    Rig rig = SHARED.rig(provider);
+    Spy.Fault blocked = rig.spy("large").hold(Point.BEFORE_COMMIT);
+    rig.cluster.produce("large", Collections.nCopies(40, "x".repeat(1_000_000)));
+    blocked.await();
+
+    assertThat(rig.cluster.destination("large").required("in_flight").asInt()).isBetween(1, 34);
+    blocked.release();
+    rig.cluster.awaitCheckpoint("large", 40);
   }
 
   @EachProvider
