@@ -1,6 +1,5 @@
 package io.ordo.bridge.tests;
 
-import static io.ordo.bridge.tests.support.Broker.property;
 import static org.assertj.core.api.Assertions.assertThat;
 
 import io.ordo.bridge.tests.support.Bridge;
@@ -29,7 +28,7 @@ import org.junit.jupiter.api.parallel.Isolated;
 /**
  * The bridge's throughput in each direction, beside that of a plain JMS client that makes the same
  * transactions. Three Ordo nodes run on the same machine. The system properties {@code messages}
- * and {@code rounds} set the size.
+ * and {@code rounds} set the size; one more round comes first, to warm up.
  */
 @Tag("bench")
 @Isolated
@@ -56,15 +55,25 @@ class BenchmarkIT {
       String send = SendIT.route("out", "interface = 'ward/*'");
       rig.configure(receive + send);
       rig.command("init").succeed();
-      for (int round = 0; round < ROUNDS; round++) {
+      // Like the plain client, this bridge keeps its compiled code from round to round.
+      rig.configure(receive);
+      Bridge receiver = rig.startBridge();
+      rig.configure(send);
+      for (int round = 0; round <= ROUNDS; round++) {
+        String name = provider + (round == 0 ? ", warm-up" : ", round " + round);
+        rig.cluster.run("interface", "pause", "--prefix=ward/");
         fill(rig, "in");
-        Run received = runBridge(rig, "in", receive);
+        rig.cluster.run("interface", "resume", "--prefix=ward/");
+        Run received = measure(receiver, "in", (long) round * MESSAGES);
         fill(rig, "alone");
-        report(provider, "queue to interface", received, receiveAlone(rig, received.batch()));
+        report(name + ", queue to interface", received, receiveAlone(rig, received.batch()));
 
-        Run sent = runBridge(rig, "out", send);
+        // A destination cannot be paused, so each round needs a new bridge to find a backlog.
+        Bridge sender = rig.startBridge();
+        Run sent = measure(sender, "out", 0);
+        sender.process().stop();
         verify(rig, round);
-        report(provider, "destination to queue", sent, sendAlone(rig, sent.batch()));
+        report(name + ", destination to queue", sent, sendAlone(rig, sent.batch()));
         rig.broker.receive("alone", MESSAGES);
       }
     }
@@ -81,17 +90,14 @@ class BenchmarkIT {
         });
   }
 
-  private static Run runBridge(Rig rig, String name, String route) throws Exception {
-    rig.configure(route);
-    Bridge bridge = rig.startBridge();
-    long first = awaitMessages(bridge, name, WARM_UP);
+  private static Run measure(Bridge bridge, String name, long before) throws Exception {
+    long first = awaitMessages(bridge, name, before + WARM_UP);
     long start = System.nanoTime();
     long transactions = bridge.metric(name, "transactions_total");
-    long measured = awaitMessages(bridge, name, MESSAGES) - first;
+    long measured = awaitMessages(bridge, name, before + MESSAGES) - first;
     double perSecond = perSecond(measured, start);
     transactions = bridge.metric(name, "transactions_total") - transactions;
     assertThat(transactions).as("transactions after the warm-up").isPositive();
-    bridge.process().stop();
     return new Run(perSecond, (int) Math.round((double) measured / transactions));
   }
 
@@ -177,12 +183,11 @@ class BenchmarkIT {
     return messages * 1e9 / (System.nanoTime() - startNanos);
   }
 
-  private static void report(Provider provider, String direction, Run bridge, double alone) {
+  private static void report(String name, Run bridge, double alone) {
     System.out.printf(
         Locale.ROOT,
-        "%s, %s: bridge %,.0f/s, broker alone %,.0f/s, ratio %.2f, %d messages per transaction%n",
-        provider,
-        direction,
+        "%s: bridge %,.0f/s, broker alone %,.0f/s, ratio %.2f, %d messages per transaction%n",
+        name,
         bridge.perSecond(),
         alone,
         bridge.perSecond() / alone,
