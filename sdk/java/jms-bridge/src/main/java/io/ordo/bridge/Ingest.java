@@ -89,17 +89,18 @@ final class Ingest implements AutoCloseable {
     startProducer();
   }
 
+  /** Sends nothing yet: the nodes need a third less CPU for messages that arrive together. */
   Item add(Inbound inbound) {
     Item item = new Item(inbound);
     open.add(item);
-    send(item);
     return item;
   }
 
-  /** Returns when every added message has its result. Throws only if the activation ends. */
+  /** Sends the added messages, and waits for their results. Throws only if the activation ends. */
   void settle() throws RouteException, InterruptedException {
     Duration pause = config.timing().pauseMin();
     while (!open.isEmpty()) {
+      open.forEach(this::send);
       for (Item item : open) {
         await(item);
       }
@@ -115,7 +116,6 @@ final class Ingest implements AutoCloseable {
         pause = doubled.compareTo(max) < 0 ? doubled : max;
         startProducer();
       }
-      open.forEach(this::send);
     }
   }
 

@@ -26,7 +26,7 @@ final class ReceiveRoute implements RouteWork {
   /** How long a transaction waits for each further message, and for all of them. */
   private static final long LINGER_MS = 5;
 
-  private static final long COLLECT_NANOS = TimeUnit.MILLISECONDS.toNanos(200);
+  private static final long COLLECT_NANOS = TimeUnit.MILLISECONDS.toNanos(50);
   private static final long TRANSACTION_BYTES = 16 << 20;
   private static final int INTERFACES_MAX = 250_000;
 
@@ -84,7 +84,7 @@ final class ReceiveRoute implements RouteWork {
     }
   }
 
-  /** Receives the messages of one transaction, and starts to send each as it arrives. */
+  /** Receives the messages of one transaction. */
   private List<Received> collect(MessageConsumer consumer, Ingest ingest, Activation activation)
       throws JMSException, RouteException, InterruptedException {
     List<Received> transaction = new ArrayList<>();

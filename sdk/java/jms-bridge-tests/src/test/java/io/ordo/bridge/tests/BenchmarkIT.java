@@ -55,12 +55,15 @@ class BenchmarkIT {
       String send = SendIT.route("out", "interface = 'ward/*'");
       rig.configure(receive + send);
       rig.command("init").succeed();
-      // Like the plain client, this bridge keeps its compiled code from round to round.
+      // Like the plain client, the bridges keep their compiled code from round to round.
       rig.configure(receive);
       Bridge receiver = rig.startBridge();
       rig.configure(send);
+      Bridge sender = rig.startBridge();
       for (int round = 0; round <= ROUNDS; round++) {
         String name = provider + (round == 0 ? ", warm-up" : ", round " + round);
+        // A destination cannot be paused, so its bridge is frozen until there is a backlog.
+        sender.process().freeze();
         rig.cluster.run("interface", "pause", "--prefix=ward/");
         fill(rig, "in");
         rig.cluster.run("interface", "resume", "--prefix=ward/");
@@ -68,10 +71,8 @@ class BenchmarkIT {
         fill(rig, "alone");
         report(name + ", queue to interface", received, receiveAlone(rig, received.batch()));
 
-        // A destination cannot be paused, so each round needs a new bridge to find a backlog.
-        Bridge sender = rig.startBridge();
-        Run sent = measure(sender, "out", 0);
-        sender.process().stop();
+        sender.process().thaw();
+        Run sent = measure(sender, "out", (long) round * MESSAGES);
         verify(rig, round);
         report(name + ", destination to queue", sent, sendAlone(rig, sent.batch()));
         rig.broker.receive("alone", MESSAGES);

@@ -22,6 +22,8 @@ public enum Provider {
    */
   private static final int CONNECTION_TTL_MS = 8_000;
 
+  private static final String ARTEMIS_PREFETCH = "consumerWindowSize=8388608";
+
   String contextFactory() {
     return switch (this) {
       case ARTEMIS -> "org.apache.activemq.artemis.jndi.ActiveMQInitialContextFactory";
@@ -33,10 +35,11 @@ public enum Provider {
   String bridgeUrl(String address, boolean reconnect) {
     return switch (this) {
       case ARTEMIS ->
-          "tcp://%s?connectionTTL=%d&clientFailureCheckPeriod=2000%s"
+          "tcp://%s?connectionTTL=%d&clientFailureCheckPeriod=2000&%s%s"
               .formatted(
                   address,
                   CONNECTION_TTL_MS,
+                  ARTEMIS_PREFETCH,
                   reconnect ? "&reconnectAttempts=-1&retryInterval=200" : "");
       case CLASSIC ->
           (reconnect
@@ -55,7 +58,9 @@ public enum Provider {
   ConnectionFactory connectionFactory(String address) {
     String url = "tcp://" + address;
     return switch (this) {
-      case ARTEMIS -> new org.apache.activemq.artemis.jms.client.ActiveMQConnectionFactory(url);
+      case ARTEMIS ->
+          new org.apache.activemq.artemis.jms.client.ActiveMQConnectionFactory(
+              url + "?" + ARTEMIS_PREFETCH);
       case CLASSIC ->
           new org.apache.activemq.ActiveMQConnectionFactory(url + "?jms.trustAllPackages=true");
     };
