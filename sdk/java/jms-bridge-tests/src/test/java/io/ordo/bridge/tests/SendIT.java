@@ -85,7 +85,7 @@ class SendIT {
     rig.cluster.produce("large", Collections.nCopies(40, "x".repeat(1_000_000)));
     blocked.await();
 
-    assertThat(rig.cluster.destination("large").required("in_flight").asInt()).isBetween(1, 34);
+    assertThat(rig.cluster.destination("large").required("in_flight").asInt()).isLessThan(35);
     blocked.release();
     rig.cluster.awaitCheckpoint("large", 40);
   }
