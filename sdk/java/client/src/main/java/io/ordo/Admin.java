@@ -11,6 +11,7 @@ import io.ordo.admin.MessageInfo;
 import io.ordo.admin.Ownerships;
 import io.ordo.admin.Problems;
 import io.ordo.admin.Redrive;
+import io.ordo.admin.StageConfig;
 import java.time.Duration;
 import java.util.Collection;
 import java.util.List;
@@ -60,6 +61,7 @@ public final class Admin {
   private static final int POLICIES_LEVEL = 3;
   private static final int MIGRATION_LEVEL = 4;
   private static final int KEPT_HEADERS_LEVEL = 4;
+  private static final int CHAINS_LEVEL = 4;
 
   private final Caller caller;
 
@@ -431,6 +433,9 @@ public final class Admin {
     ConfigMapping.settingOfLevel3(config).ifPresent(it -> requireLevel(it, POLICIES_LEVEL));
     if (!config.keptHeaders().isEmpty()) {
       requireLevel("keptHeaders", KEPT_HEADERS_LEVEL);
+    }
+    if (config.stages().stream().anyMatch(StageConfig::chained)) {
+      requireLevel("a stage's chained", CHAINS_LEVEL);
     }
     return converted;
   }

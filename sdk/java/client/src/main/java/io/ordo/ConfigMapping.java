@@ -53,6 +53,7 @@ final class ConfigMapping {
         .setWorkMsMax(shortMillis("workMax", stage.workMax()))
         .setDeadlineMs(millis("deadline", stage.deadline()))
         .setPauseMsMax(shortMillis("pauseMax", stage.pauseMax()))
+        .setChained(stage.chained())
         .build();
   }
 
@@ -120,6 +121,7 @@ final class ConfigMapping {
         .workMax(shortTime(stage.getWorkMsMax()))
         .deadline(Duration.ofMillis(stage.getDeadlineMs()))
         .pauseMax(shortTime(stage.getPauseMsMax()))
+        .chained(stage.getChained())
         .build();
   }
 

@@ -6,6 +6,8 @@ import java.util.ArrayList;
 import java.util.Deque;
 import java.util.List;
 import ordo.v1.Work.WorkAssignment;
+import ordo.v1.Work.WorkChainedOutcome;
+import ordo.v1.Work.WorkComplete;
 import ordo.v1.Work.WorkExtend;
 import ordo.v1.Work.WorkHello;
 import ordo.v1.Work.WorkReport;
@@ -15,12 +17,15 @@ import ordo.v1.Work.WorkRetry;
 
 /** A worker's reports until they have a result. They outlive every stream. */
 final class Reports {
-  private final Deque<WorkReport> outbox = new ArrayDeque<>();
+  /** {@code lastStage} is empty unless the assignment has a chain. */
+  private record Pending(WorkReport report, String lastStage, long lastBegan) {}
+
+  private final Deque<Pending> outbox = new ArrayDeque<>();
 
   /** Results come in this order. */
-  private final Deque<WorkReport> unanswered = new ArrayDeque<>();
+  private final Deque<Pending> unanswered = new ArrayDeque<>();
 
-  private final List<WorkReport> postponed = new ArrayList<>();
+  private final List<Pending> postponed = new ArrayList<>();
   private final Log refusals = new Log();
 
   /**
@@ -61,20 +66,38 @@ final class Reports {
   private static WorkReport asRetry(WorkReport report, String why) {
     String reason = (report.hasDefer() ? "deferral" : "completion") + " refused: " + why;
     return report.toBuilder()
+        .clearChain()
         .setRetry(WorkRetry.newBuilder().setReason(Wire.reason(reason)))
         .build();
   }
 
-  private static int parts(WorkReport report) {
-    return report.getComplete().getHeadersCount() + report.getComplete().getDestinationsCount();
+  /** Counts headers, destinations and chained outcomes. */
+  static int parts(WorkReport report) {
+    int parts = parts(report.getComplete());
+    for (WorkChainedOutcome chained : report.getChainList()) {
+      parts += 1 + parts(chained.getComplete());
+    }
+    return parts;
+  }
+
+  private static int parts(WorkComplete complete) {
+    return complete.getHeadersCount() + complete.getDestinationsCount();
+  }
+
+  /** Adds the running stage to an extension or hold, unless it is empty. */
+  static WorkExtend running(WorkExtend.Builder name, String stage, long began) {
+    if (!stage.isEmpty()) {
+      name.setRunningStage(stage).setRunningMs(Chain.millis(System.nanoTime() - began));
+    }
+    return name.build();
   }
 
   int size() {
     return outbox.size() + unanswered.size() + postponed.size();
   }
 
-  void add(WorkReport report) {
-    outbox.add(report);
+  void add(WorkReport report, String lastStage, long lastBegan) {
+    outbox.add(new Pending(report, lastStage, lastBegan));
   }
 
   boolean hasUnsent() {
@@ -87,30 +110,34 @@ final class Reports {
 
   void fill(WorkRequest.Builder frame) {
     FrameBudget budget = new FrameBudget();
-    while (!outbox.isEmpty()
-        && budget.take(outbox.getFirst().getSerializedSize(), parts(outbox.getFirst()))) {
-      frame.addReports(outbox.getFirst());
+    while (!outbox.isEmpty()) {
+      WorkReport report = outbox.getFirst().report();
+      if (!budget.take(report.getSerializedSize(), parts(report))) {
+        return;
+      }
+      frame.addReports(report);
       unanswered.add(outbox.removeFirst());
     }
   }
 
   /** Handles the result of the first report that has none. */
   void onResult(WorkResult result) throws Refusal {
-    WorkReport report = unanswered.poll();
-    if (report == null) {
+    Pending pending = unanswered.poll();
+    if (pending == null) {
       throw Refusal.local(
           Status.Code.INTERNAL, "the node sent more results than there were reports");
     }
     if (result.getReasonValue() == 0) {
       return;
     }
+    WorkReport report = pending.report();
     Refusal refusal = Refusal.ofItem(result.getReasonValue(), result.getText());
     switch (refusal.reason) {
       case STALE, UNKNOWN_MESSAGE, UNKNOWN_INTERFACE, QUARANTINED -> {
         // The message was settled otherwise, is gone, or will be assigned again.
       }
       case NOT_LEADER, SUPERSEDED, OUTCOME_UNKNOWN, NODE_FULL, RATE_LIMITED ->
-          postponed.add(report);
+          postponed.add(pending);
       default -> {
         refusals.warn(
             "the report for sequence "
@@ -123,7 +150,7 @@ final class Reports {
         // an attempt.
         if (refusal.reason != Reason.PERMISSION_DENIED
             && (report.hasComplete() || report.hasDefer())) {
-          outbox.add(asRetry(report, refusal.getMessage()));
+          add(asRetry(report, refusal.getMessage()), pending.lastStage(), pending.lastBegan());
         }
       }
     }
@@ -144,13 +171,15 @@ final class Reports {
 
   /** Names the assignments of all reports in the hello of a new stream. */
   void addHolds(WorkHello.Builder hello) {
-    for (WorkReport report : outbox) {
-      hello.addHolds(
+    for (Pending pending : outbox) {
+      WorkReport report = pending.report();
+      WorkExtend.Builder name =
           WorkExtend.newBuilder()
               .setInterfaceId(report.getInterfaceId())
               .setSequence(report.getSequence())
               .setStage(report.getStage())
-              .setTurn(report.getTurn()));
+              .setTurn(report.getTurn());
+      hello.addHolds(running(name, pending.lastStage(), pending.lastBegan()));
     }
   }
 }

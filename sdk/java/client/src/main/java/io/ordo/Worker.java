@@ -19,7 +19,9 @@ import java.util.concurrent.TimeUnit;
  *     .run();
  * }</pre>
  *
- * <p>A stage can run more than once for a message; see {@link Assignment#idempotencyKey}.
+ * <p>A stage can run more than once for a message; see {@link Assignment#idempotencyKey}. A
+ * {@linkplain io.ordo.admin.StageConfig#chained() chained} stage runs right after the one before it
+ * if this worker has both.
  */
 public final class Worker implements AutoCloseable {
   private final WorkerLoop loop;
@@ -61,8 +63,8 @@ public final class Worker implements AutoCloseable {
   }
 
   /**
-   * Drains the worker: it takes no more work, and finishes and reports what it has. Called by a
-   * handler, it does not wait.
+   * Drains the worker: it takes no more work, and finishes and reports what it has, without
+   * beginning another chained stage. Called by a handler, it does not wait.
    *
    * @throws OrdoException if reports were left without a result; their stages will run again
    */

@@ -46,7 +46,7 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
   private final Set<Job> toExtend = new LinkedHashSet<>();
 
   /** Handlers that were interrupted at the time limit, and still occupy their threads. */
-  private final List<Job> stuck = new ArrayList<>();
+  private final List<Call> stuck = new ArrayList<>();
 
   private final AtomicBoolean closeCalled = new AtomicBoolean();
   private final Log failures = new Log();
@@ -88,6 +88,7 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
             // Work is spread evenly among workers, unless the concurrency suggests that it takes
             // microseconds.
             .setBatch(settings.concurrency >= 1024 ? 32 : 1)
+            .setChains(true)
             .build();
   }
 
@@ -140,13 +141,14 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
   /** Extends the leases that are due or nearly so, which keeps these passes rare. */
   private void checkLeases(long now) {
     nextLeaseCheck = now + HEARTBEAT_EVERY;
-    stuck.removeIf(job -> job.returned);
+    stuck.removeIf(call -> call.returned);
     for (Job job : running) {
       if (extendMax == 0) {
         return;
       }
-      boolean overdue = now - job.since >= extendMax;
-      if (overdue && !job.started && stuck.size() >= hello.getCredits()) {
+      Call call = job.call;
+      boolean overdue = now - call.since >= extendMax;
+      if (overdue && !call.started && stuck.size() >= hello.getCredits()) {
         // Every later message would use up its attempts without ever reaching a handler.
         refusedForGood(
             Refusal.local(
@@ -156,23 +158,31 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
                     + " threads are in handlers that ignore their interrupt; give the handlers' calls timeouts"));
         return;
       }
-      if (overdue && job.started) {
-        if (job.signal.abort()) {
-          stuck.add(job);
+      if (overdue && call.started) {
+        if (call.signal.abort()) {
+          stuck.add(call);
           String reason =
               "the handler was interrupted after "
                   + TimeUnit.NANOSECONDS.toMillis(extendMax)
                   + " ms";
-          failures.warn(job.assignment + ": " + reason);
-          job.report(Outcome.retry(reason));
+          failures.warn(call.assignment + ": " + reason);
+          job.ended(call, Outcome.retry(reason));
+        } else {
+          // The handler has just finished, and a chained stage may need the lease.
+          checkLeasesBy(now + EXTEND_EVERY_MIN);
         }
         continue;
       }
       if (job.extendAt - now <= job.extendEvery / 4) {
+        job.extended = true;
         toExtend.add(job);
         job.extendAt = now + job.extendEvery;
       }
       checkLeasesBy(job.extendAt);
+      if (!overdue && job.hasChain()) {
+        // A chained stage's time limit is not in step with the extensions.
+        checkLeasesBy(call.since + extendMax);
+      }
     }
   }
 
@@ -252,7 +262,7 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
             reports.resumePostponed();
           });
     }
-    List<Job> jobs = new ArrayList<>(frame.getAssignmentsCount());
+    List<Call> calls = new ArrayList<>(frame.getAssignmentsCount());
     for (WorkAssignment assignment : frame.getAssignmentsList()) {
       if (!stages.containsKey(assignment.getStage())) {
         unknownStages.warn(
@@ -264,9 +274,9 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
       Job job = new Job(assignment, now);
       running.add(job);
       checkLeasesBy(job.extendAt);
-      jobs.add(job);
+      calls.add(job.call);
     }
-    handlers.executeAll(jobs);
+    handlers.executeAll(calls);
   }
 
   @Override
@@ -291,58 +301,150 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
   @Override
   void cleanUp(Refusal why) {
     closeCalled.set(true);
-    running.forEach(job -> job.signal.abort());
+    running.forEach(Job::abort);
     handlers.shutdown();
     cancellations.shutdown();
   }
 
-  /** One assignment until it has a report. */
-  private final class Job implements Runnable {
+  /** One assignment, with its chained stages, until it has a report. */
+  private final class Job {
     final WorkAssignment wire;
-    final Assignment assignment;
-    final AbortSignal signal = new AbortSignal(cancellations);
     final long extendEvery;
-    long since;
     long extendAt;
-    volatile boolean started;
-    volatile boolean returned;
-    private final AtomicReference<Observed> observed = new AtomicReference<>(Observed.NONE);
+
+    /** The stage that is running or ran last. */
+    volatile Call call;
+
+    volatile boolean extended;
+    private final Chain chain;
+
+    /** Ends a slow chain also where leases are not extended automatically. */
+    private final long chainUntil;
 
     Job(WorkAssignment wire, long now) {
       this.wire = wire;
-      assignment = new Assignment(wire, () -> post(this::extend));
-      extendEvery =
-          Math.max(Math.min(assignment.lease().toNanos() / 3, extendMax), EXTEND_EVERY_MIN);
-      since = now;
+      chain = new Chain(wire);
+      call = new Call(this, wire, now);
+      long third = call.assignment.lease().toNanos() / 3;
+      extendEvery = Math.max(Math.min(third, extendMax), EXTEND_EVERY_MIN);
       extendAt = now + extendEvery;
+      chainUntil = now + third;
+    }
+
+    boolean hasChain() {
+      return wire.getChainCount() > 0;
     }
 
     WorkExtend name() {
-      return WorkExtend.newBuilder()
-          .setInterfaceId(wire.getInterfaceId())
-          .setSequence(wire.getSequence())
-          .setStage(wire.getStage())
-          .setTurn(wire.getTurn())
-          .build();
+      Call current = call;
+      WorkExtend.Builder name =
+          WorkExtend.newBuilder()
+              .setInterfaceId(wire.getInterfaceId())
+              .setSequence(wire.getSequence())
+              .setStage(wire.getStage())
+              .setTurn(wire.getTurn());
+      return Reports.running(name, runningStage(current), current.began);
     }
 
-    private void extend() {
-      if (running.contains(this)) {
-        since = System.nanoTime();
-        toExtend.add(this);
+    private String runningStage(Call current) {
+      return hasChain() ? current.input.getStage() : "";
+    }
+
+    /** Any thread may call this. A handler that has finished extends nothing. */
+    void extend(Call caller) {
+      if (caller != call) {
+        return;
       }
+      extended = true;
+      post(
+          () -> {
+            if (running.contains(this)) {
+              caller.since = System.nanoTime();
+              toExtend.add(this);
+            }
+          });
+    }
+
+    /** Takes a call's outcome. Returns the next call to run, or reports and returns null. */
+    Call ended(Call last, Outcome outcome) {
+      long now = System.nanoTime();
+      chain.add(last.input, outcome, now - last.began);
+      WorkAssignment input = extended || now - chainUntil >= 0 ? null : chain.next(last.input);
+      if (input != null && stages.containsKey(input.getStage())) {
+        Call next = new Call(this, input, now);
+        if (advance(next)) {
+          return next;
+        }
+      }
+      WorkReport report = chain.report();
+      post(
+          () -> {
+            running.remove(this);
+            toExtend.remove(this);
+            reports.add(report, runningStage(last), last.began);
+          });
+      return null;
+    }
+
+    /** A closing worker begins no further stage. The lock keeps {@link #abort} from missing one. */
+    private synchronized boolean advance(Call next) {
+      if (closeCalled.get()) {
+        return false;
+      }
+      call = next;
+      return true;
+    }
+
+    synchronized void abort() {
+      call.signal.abort();
+    }
+  }
+
+  /** One call of a stage's handler. */
+  private final class Call implements Runnable {
+    final WorkAssignment input;
+    final Assignment assignment;
+    final AbortSignal signal = new AbortSignal(cancellations);
+    final long began;
+
+    /** The start of the time limit. */
+    long since;
+
+    volatile boolean started;
+    volatile boolean returned;
+    private final Job job;
+    private final AtomicReference<Observed> observed = new AtomicReference<>(Observed.NONE);
+
+    /** The thread that is in {@link #handle}, and the call that it runs afterwards. */
+    private volatile Thread thread;
+
+    private Call following;
+
+    Call(Job job, WorkAssignment input, long now) {
+      this.job = job;
+      this.input = input;
+      assignment = new Assignment(input, () -> job.extend(this));
+      began = now;
+      since = now;
     }
 
     @Override
     public void run() {
+      for (Call call = this; call != null; call = call.following) {
+        call.handle();
+      }
+    }
+
+    private void handle() {
       if (!signal.enter()) {
         return;
       }
       started = true;
-      observed.set(Observed.process(cluster.observers, wire));
+      thread = Thread.currentThread();
+      observed.set(Observed.process(cluster.observers, input));
       Runnable exit = observed.get().enter();
       try {
-        CompletionStage<Outcome> result = stages.get(wire.getStage()).handle(assignment);
+        CompletionStage<Outcome> result = stages.get(input.getStage()).handle(assignment);
         if (result == null) {
           finished(null, null);
           return;
@@ -354,6 +456,7 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
       } catch (Throwable e) {
         finished(null, e);
       } finally {
+        thread = null;
         signal.leave();
         exit.run();
         returned = true;
@@ -375,17 +478,13 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
         reported = Outcome.retry("the handler returned null instead of an Outcome");
       }
       ending.reported(reported, thrown);
-      report(reported);
-    }
-
-    void report(Outcome outcome) {
-      WorkReport report = Reports.of(wire, outcome);
-      post(
-          () -> {
-            running.remove(this);
-            toExtend.remove(this);
-            reports.add(report);
-          });
+      Call next = job.ended(this, reported);
+      if (Thread.currentThread() == thread) {
+        following = next;
+      } else if (next != null) {
+        // The thread that completed the future is the application's, and the next stage may block.
+        handlers.execute(next);
+      }
     }
   }
 }

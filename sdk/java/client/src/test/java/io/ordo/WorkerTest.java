@@ -143,6 +143,28 @@ class WorkerTest extends SharedServerTest {
   }
 
   @Test
+  void chainedStagesRunInOneAssignment() {
+    String chained = name + "/chained";
+    StageConfig first = StageConfig.named("a").lease(Duration.ofMinutes(20)).build();
+    StageConfig second = StageConfig.named("b").lease(Duration.ofMinutes(10)).chained(true).build();
+    admin.createInterface(
+        chained, InterfaceConfig.builder().stages(List.of(first, second)).build());
+    assertThat(admin.getInterface(chained).config().stages())
+        .extracting(StageConfig::chained)
+        .containsExactly(false, true);
+    client.producer().start().send(chained, Message.of("x"));
+    // Only an assignment with a chain has the shorter lease of the second stage.
+    builder
+        .stage("a", work -> Outcome.complete(work.lease().toMinutes() + " minutes"))
+        .stage("b", work -> Outcome.complete(work.decode(UTF_8) + "!"))
+        .start();
+
+    BlockingQueue<String> texts = new LinkedBlockingQueue<>();
+    client.consumer().start().subscribe(chained, delivery -> texts.add(delivery.decode(UTF_8)));
+    assertThat(take(texts)).isEqualTo("10 minutes!");
+  }
+
+  @Test
   void aHandlerCanCloseItsOwnWorker() throws InterruptedException {
     CompletableFuture<Worker> worker = new CompletableFuture<>();
     worker.complete(

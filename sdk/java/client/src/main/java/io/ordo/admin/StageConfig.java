@@ -15,6 +15,9 @@ import java.util.Objects;
  * @param workMax how long one worker may have a message despite extensions; default unlimited
  * @param deadline how long a message may be deferred; default and maximum 30 days
  * @param pauseMax the longest pause between probes of a suspended stage; default 5 minutes
+ * @param chained whether a worker that also has the stage before may run this one at once, on a
+ *     result that is not committed yet; not for the first stage or one with side effects; needs
+ *     feature level 4
  */
 public record StageConfig(
     String name,
@@ -25,7 +28,32 @@ public record StageConfig(
     Duration backoffMax,
     Duration workMax,
     Duration deadline,
-    Duration pauseMax) {
+    Duration pauseMax,
+    boolean chained) {
+  /** Creates the settings of a stage that is not chained. */
+  public StageConfig(
+      String name,
+      int maxAttempts,
+      int maxLosses,
+      Duration lease,
+      Duration backoff,
+      Duration backoffMax,
+      Duration workMax,
+      Duration deadline,
+      Duration pauseMax) {
+    this(
+        name,
+        maxAttempts,
+        maxLosses,
+        lease,
+        backoff,
+        backoffMax,
+        workMax,
+        deadline,
+        pauseMax,
+        false);
+  }
+
   /** Returns a builder for a stage with default settings. */
   public static Builder named(String name) {
     return new Builder(name);
@@ -42,6 +70,7 @@ public record StageConfig(
     builder.workMax = workMax;
     builder.deadline = deadline;
     builder.pauseMax = pauseMax;
+    builder.chained = chained;
     return builder;
   }
 
@@ -56,6 +85,7 @@ public record StageConfig(
     private Duration workMax = Duration.ZERO;
     private Duration deadline = Duration.ZERO;
     private Duration pauseMax = Duration.ZERO;
+    private boolean chained;
 
     private Builder(String name) {
       this.name = Objects.requireNonNull(name, "name");
@@ -109,10 +139,25 @@ public record StageConfig(
       return this;
     }
 
+    /** Sets {@link StageConfig#chained()}. */
+    public Builder chained(boolean chained) {
+      this.chained = chained;
+      return this;
+    }
+
     /** Returns the configuration. */
     public StageConfig build() {
       return new StageConfig(
-          name, maxAttempts, maxLosses, lease, backoff, backoffMax, workMax, deadline, pauseMax);
+          name,
+          maxAttempts,
+          maxLosses,
+          lease,
+          backoff,
+          backoffMax,
+          workMax,
+          deadline,
+          pauseMax,
+          chained);
     }
   }
 }
