@@ -3,12 +3,12 @@ package io.ordo.spring;
 import io.ordo.Health;
 import java.util.Optional;
 
-/** The worker or consumer of one annotated method. Only {@link #health} is thread-safe. */
+/** The worker or consumer of annotated methods. Only {@link #health} is thread-safe. */
 interface Endpoint {
   /** The health of an endpoint that is not started, which is not a fault. */
   Health STOPPED = new Health(Health.State.IDLE, Optional.empty());
 
-  /** Returns {@code bean.method}. */
+  /** Returns {@code bean.method}, or the name of a shared worker. */
   String name();
 
   void start();

@@ -44,6 +44,7 @@ final class EndpointScanner {
   private final EmbeddedValueResolver values;
   private final Map<String, Endpoint> endpoints = new TreeMap<>();
   private final List<Stage> stages = new ArrayList<>();
+  private final Map<String, WorkerEndpoint> sharedByPrefix = new HashMap<>();
   private final Map<Destination, String> destinationOwners = new HashMap<>();
 
   EndpointScanner(
@@ -54,8 +55,8 @@ final class EndpointScanner {
     values = new EmbeddedValueResolver(beans);
   }
 
-  /** Returns an endpoint for each annotated method, or throws an error that names the method. */
-  List<Endpoint> scan() {
+  /** Returns the endpoint of each {@code bean.method}, or throws an error that names the method. */
+  Map<String, Endpoint> scan() {
     for (String beanName : beans.getBeanNamesForType(Object.class)) {
       // A scoped proxy stands for its target, which is checked under its own name.
       if (beans.containsBean(ScopedProxyUtils.getTargetBeanName(beanName))) {
@@ -67,7 +68,7 @@ final class EndpointScanner {
         scan(beanName, type, OrdoConsumer.class, this::consumer);
       }
     }
-    return List.copyOf(endpoints.values());
+    return endpoints;
   }
 
   private Class<?> typeOf(String beanName) {
@@ -130,16 +131,28 @@ final class EndpointScanner {
       }
     }
     stages.add(stage);
+    HandlerMethod handler =
+        new HandlerMethod(bean, targetClass(bean), method, Assignment.class, this::resolve);
+    // A worker has one limit for all its stages, so a method with its own limit cannot share one.
+    String concurrency = annotation.concurrency();
+    WorkerEndpoint endpoint =
+        properties.worker().shared() && resolve(concurrency).isBlank()
+            ? sharedByPrefix.computeIfAbsent(
+                prefix, it -> newWorker(it.isEmpty() ? "shared" : "shared/" + it, it, ""))
+            : newWorker(name, prefix, concurrency);
+    endpoint.add(stage.name(), new WorkerMethod(name, handler));
+    return endpoint;
+  }
+
+  private WorkerEndpoint newWorker(String name, String prefix, String concurrency) {
     OrdoProperties.WorkerSettings settings = properties.worker();
     return new WorkerEndpoint(
         name,
-        stage.name(),
-        new HandlerMethod(bean, targetClass(bean), method, Assignment.class, this::resolve),
         client
             .worker()
             .name(clientName(name))
-            .interfacePrefix(stage.prefix())
-            .concurrency(concurrency(annotation.concurrency(), settings.concurrency()))
+            .interfacePrefix(prefix)
+            .concurrency(concurrency(concurrency, settings.concurrency()))
             .extendMax(settings.extendMax())
             .drainTimeout(settings.drainTimeout())
             .sendExceptionText(properties.sendExceptionText()));

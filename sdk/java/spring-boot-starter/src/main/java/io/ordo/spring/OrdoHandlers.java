@@ -25,6 +25,7 @@ public final class OrdoHandlers implements SmartInitializingSingleton, SmartLife
 
   private final EndpointScanner scanner;
   private final OrdoProperties properties;
+  private volatile Map<String, Endpoint> byMethod = Map.of();
   private volatile List<Endpoint> endpoints = List.of();
   private volatile ScheduledExecutorService supervisor;
 
@@ -35,7 +36,8 @@ public final class OrdoHandlers implements SmartInitializingSingleton, SmartLife
 
   @Override
   public void afterSingletonsInstantiated() {
-    endpoints = scanner.scan();
+    byMethod = scanner.scan();
+    endpoints = byMethod.values().stream().distinct().toList();
   }
 
   @Override
@@ -84,7 +86,7 @@ public final class OrdoHandlers implements SmartInitializingSingleton, SmartLife
   /** Returns the state of each method's worker or consumer, by {@code bean.method}. */
   public Map<String, Health> health() {
     Map<String, Health> health = new LinkedHashMap<>();
-    endpoints.forEach(endpoint -> health.put(endpoint.name(), endpoint.health()));
+    byMethod.forEach((method, endpoint) -> health.put(method, endpoint.health()));
     return health;
   }
 

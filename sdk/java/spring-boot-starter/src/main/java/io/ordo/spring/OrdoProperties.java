@@ -4,6 +4,7 @@ import io.ordo.Producer;
 import java.time.Duration;
 import java.util.List;
 import org.springframework.boot.context.properties.ConfigurationProperties;
+import org.springframework.boot.context.properties.bind.ConstructorBinding;
 import org.springframework.boot.context.properties.bind.DefaultValue;
 import org.springframework.util.unit.DataSize;
 
@@ -87,14 +88,26 @@ public record OrdoProperties(
   /**
    * The {@code ordo.worker.*} properties.
    *
-   * @param concurrency Number of messages that each worker method has in progress at once.
+   * @param concurrency Number of messages that each worker has in progress at once.
    * @param extendMax How long the lease of one message is extended before the attempt fails.
    * @param drainTimeout How long the shutdown waits for work in progress.
+   * @param shared Whether worker methods with the same interface prefix and no concurrency of their
+   *     own share one worker, which chained stages need. A slow stage can then delay the others.
    */
   public record WorkerSettings(
       @DefaultValue("64") int concurrency,
       @DefaultValue("10m") Duration extendMax,
-      @DefaultValue("30s") Duration drainTimeout) {}
+      @DefaultValue("30s") Duration drainTimeout,
+      @DefaultValue("false") boolean shared) {
+    /** Creates the settings from the properties. */
+    @ConstructorBinding
+    public WorkerSettings {}
+
+    /** Creates settings that give each method its own worker. */
+    public WorkerSettings(int concurrency, Duration extendMax, Duration drainTimeout) {
+      this(concurrency, extendMax, drainTimeout, false);
+    }
+  }
 
   /**
    * The {@code ordo.consumer.*} properties.

@@ -18,6 +18,9 @@ import java.lang.annotation.Target;
  * to replace the payload, an {@link io.ordo.Outcome}, or a {@code CompletionStage} of one of these.
  * An exception or a null result counts as a failed attempt.
  *
+ * <p>Each method has its own worker, so that it cannot starve other stages. Chained stages need one
+ * worker: set {@code ordo.worker.shared}, and leave out {@link #concurrency}.
+ *
  * <p>Attributes may contain {@code ${...}} placeholders and <code>#{...}</code> expressions.
  */
 @Documented

@@ -12,6 +12,8 @@ import io.ordo.Payloads;
 import io.ordo.Producer;
 import io.ordo.StageHandler;
 import io.ordo.Worker;
+import io.ordo.admin.InterfaceConfig;
+import io.ordo.admin.StageConfig;
 import io.ordo.jdbc.JdbcReceiver;
 import io.ordo.junit.OrdoExtension;
 import io.ordo.opentelemetry.OrdoTracing;
@@ -63,6 +65,12 @@ abstract class GuideSnippets {
             .keyStore(Path.of("lab.p12"), password)
             .build();
     OrdoClient withContext = OrdoClient.builder().environment().sslContext(context).build();
+  }
+
+  void chain(OrdoClient client) {
+    StageConfig enrich = StageConfig.named("enrich").chained(true).build();
+    InterfaceConfig config = InterfaceConfig.builder().stages("validate").stage(enrich).build();
+    client.admin().createInterface("orders", config);
   }
 
   void trace(OpenTelemetry openTelemetry) {

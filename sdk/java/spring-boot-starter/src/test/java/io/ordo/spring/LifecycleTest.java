@@ -18,6 +18,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardCopyOption;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
@@ -98,6 +99,33 @@ class LifecycleTest {
                 handlers.stop();
               }
               assertThat(received).containsExactly("first", "second");
+            });
+  }
+
+  @Test
+  void methodsShareAWorkerOnRequestUnlessTheyHaveTheirOwnLimitOrPrefix() {
+    application()
+        .withPropertyValues("ordo.worker.shared=true")
+        .withBean("app", Stages.class)
+        .run(
+            context -> {
+              Admin admin = context.getBean(Admin.class);
+              admin.createInterface(
+                  "sharing", InterfaceConfig.builder().stages("s1", "s2", "s3", "s4").build());
+              context.getBean(Producer.class).send("sharing", Message.of("x"));
+              eventually().until(() -> admin.getInterface("sharing").watermark() == 1);
+              assertThat(context.getBean(OrdoHandlers.class).health())
+                  .containsOnlyKeys("app.first", "app.second", "app.limited", "app.prefixed");
+
+              Map<String, Endpoint> endpoints =
+                  new EndpointScanner(
+                          context.getBeanFactory(),
+                          context.getBean(OrdoClient.class),
+                          context.getBean(OrdoProperties.class))
+                      .scan();
+              assertThat(endpoints.get("app.first")).isSameAs(endpoints.get("app.second"));
+              assertThat(endpoints.values().stream().distinct().map(Endpoint::name))
+                  .containsExactly("shared", "app.limited", "shared/shar");
             });
   }
 
@@ -228,6 +256,22 @@ class LifecycleTest {
       consumer.subscribe("never-created", delivery -> {});
       return consumer;
     }
+  }
+
+  static class Stages {
+    @OrdoWorker(stage = "s1")
+    void first() {}
+
+    @OrdoWorker(stage = "s2")
+    CompletableFuture<Outcome> second() {
+      return CompletableFuture.completedFuture(Outcome.complete());
+    }
+
+    @OrdoWorker(stage = "s3", concurrency = "1")
+    void limited() {}
+
+    @OrdoWorker(stage = "s4", interfacePrefix = "shar")
+    void prefixed() {}
   }
 
   interface Handlers {
