@@ -63,8 +63,8 @@ public final class Worker implements AutoCloseable {
   }
 
   /**
-   * Drains the worker: it takes no more work, and finishes and reports what it has, without
-   * beginning another chained stage. Called by a handler, it does not wait.
+   * Drains the worker: it takes no more work, and finishes and reports what it has, including
+   * chained stages. Called by a handler, it does not wait.
    *
    * @throws OrdoException if reports were left without a result; their stages will run again
    */

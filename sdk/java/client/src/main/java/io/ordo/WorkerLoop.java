@@ -317,6 +317,7 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
 
     volatile boolean extended;
     private final Chain chain;
+    private boolean aborted;
 
     /** Ends a slow chain also where leases are not extended automatically. */
     private final long chainUntil;
@@ -386,9 +387,9 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
       return null;
     }
 
-    /** A closing worker begins no further stage. The lock keeps {@link #abort} from missing one. */
+    /** Returns false after {@link #abort}, which the lock keeps from missing a stage. */
     private synchronized boolean advance(Call next) {
-      if (closeCalled.get()) {
+      if (aborted) {
         return false;
       }
       call = next;
@@ -396,6 +397,7 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
     }
 
     synchronized void abort() {
+      aborted = true;
       call.signal.abort();
     }
   }

@@ -156,7 +156,7 @@ class WorkerStreamTest {
   }
 
   @Test
-  void aDrainReportsTheRunningStageAndBeginsNoOther() {
+  void aDrainFinishesTheChain() {
     start(HOUR_MS);
     take(running).result().complete(Outcome.complete());
     Running b = take(running);
@@ -164,11 +164,11 @@ class WorkerStreamTest {
     long heartbeat = call.next(WorkRequest::getDrain).getHeartbeat();
     call.send(WorkResponse.newBuilder().setHeartbeat(heartbeat).build());
     b.result().complete(Outcome.complete());
+    take(running).result().complete(Outcome.complete());
 
-    assertThat(stages(report())).containsExactly("b");
+    assertThat(stages(report())).containsExactly("b", "c");
     answer(Common.Reason.REASON_UNSPECIFIED);
     closed.join();
-    assertThat(running).isEmpty();
   }
 
   @Test
