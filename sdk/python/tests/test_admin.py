@@ -76,10 +76,11 @@ async def test_options_that_an_older_leader_would_ignore_are_refused(client, mon
     admin = client.admin
     with pytest.raises(ValueError, match="first_sequence"):
         await admin.create_interface("a", first_sequence=0)
-    for level in "_MIGRATION_LEVEL", "_KEPT_HEADERS_LEVEL":
+    for level in "_MIGRATION_LEVEL", "_KEPT_HEADERS_LEVEL", "_CHAINED_LEVEL":
         monkeypatch.setattr(_admin, level, (await admin.cluster_status()).feature_level + 1)
     keeping = ordo.InterfaceConfig(kept_headers=["ward"])
-    for option in [{"held": True}, {"first_sequence": 2}, {"config": keeping}]:
+    chain = ["s", ordo.StageConfig("t", chained=True)]
+    for option in [{"held": True}, {"first_sequence": 2}, {"config": keeping}, {"stages": chain}]:
         with pytest.raises(ordo.RefusedError) as raised:
             await admin.create_interface("a", **option)
         assert raised.value.reason is ordo.Reason.FEATURE_LEVEL

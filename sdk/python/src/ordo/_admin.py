@@ -37,6 +37,7 @@ _UPDATE_TRIES = 5
 _FIRST_SEQUENCE_MAX = 10**14
 _MIGRATION_LEVEL = 4
 _KEPT_HEADERS_LEVEL = 4
+_CHAINED_LEVEL = 4
 
 
 class Admin:
@@ -103,6 +104,8 @@ class Admin:
     async def _check_config(self, config: pb.InterfaceConfig) -> None:
         if config.kept_headers.names:
             await self._require_level("kept_headers", _KEPT_HEADERS_LEVEL)
+        if any(stage.chained for stage in config.stages):
+            await self._require_level("chained", _CHAINED_LEVEL)
 
     async def _require_level(self, setting: str, level: int) -> None:
         """Refuses a setting that the cluster lacks, because an older leader would ignore it."""

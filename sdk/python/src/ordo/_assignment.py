@@ -124,7 +124,7 @@ class Assignment:
 
     @property
     def lease(self) -> float:
-        """The stage's lease in seconds. The worker extends it while the handler runs."""
+        """The stage's lease in seconds, or the shortest in its chain. The worker extends it while the handler runs."""
         return self._wire.lease_ms / 1000
 
     def extend(self) -> None:
@@ -133,6 +133,34 @@ class Assignment:
 
     def __repr__(self) -> str:
         return f"<ordo.Assignment interface={self.interface!r} sequence={self.sequence} stage={self.stage!r}>"
+
+
+def next_in_chain(wire: pb.WorkAssignment, complete: pb.WorkComplete) -> pb.WorkAssignment:
+    """Returns what the node would assign for the first stage of `wire.chain`, once it had recorded `complete`."""
+    stage = wire.chain[0]
+    following = pb.WorkAssignment()
+    following.CopyFrom(wire)
+    del following.chain[0]
+    following.stage = stage.stage
+    following.idempotency_key = stage.idempotency_key
+    following.stage_generation = stage.stage_generation
+    following.attempts = following.deferrals = 0
+    following.defer_state = b""
+    if complete.HasField("payload"):
+        following.payload = complete.payload
+    if complete.key:
+        following.key = complete.key
+    if complete.headers:
+        # See `merge_headers` in crates/core/src/mutation.rs.
+        headers = values.from_headers(wire.headers)
+        for header in complete.headers:
+            if header.value:
+                headers[header.name] = header.value
+            else:
+                headers.pop(header.name, None)
+        del following.headers[:]
+        following.headers.extend(pb.Header(name=name, value=value) for name, value in headers.items())
+    return following
 
 
 class Outcome:

@@ -50,6 +50,8 @@ class StageConfig:
     work_ms_max: int = 0
     deadline_ms: int = 0
     pause_ms_max: int = 0
+    chained: bool | None = None
+    """A worker may run it on the uncommitted result of the stage before it. With None, an update keeps the value."""
 
 
 @dataclass(frozen=True)

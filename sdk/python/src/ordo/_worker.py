@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import inspect
 import logging
 import math
@@ -12,15 +13,16 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from . import _pb as pb
 from . import _values as values
-from ._assignment import Assignment, Outcome
+from ._assignment import Assignment, Outcome, next_in_chain
 from ._cluster import Cluster
 from ._enums import Reason
 from ._errors import Failure, OutcomeUnknownError, RefusedError
 from ._handlers import Handler, Threads, describe_failure, describe_invalid
+from ._report import Report
 from ._session import Service, Session
 from ._values import Data, Duration
 
@@ -43,13 +45,14 @@ _POSTPONED = frozenset(
     {Reason.NOT_LEADER, Reason.SUPERSEDED, Reason.OUTCOME_UNKNOWN, Reason.NODE_FULL, Reason.RATE_LIMITED}
 )
 
-# An assignment's interface id, sequence, stage and turn. It does not keep the frame with the payload alive.
-_Name = tuple[bytes, int, str, int]
-_Report = tuple[_Name, Outcome]
-
 
 @dataclass(slots=True)
 class _Running:
+    """One call of a handler."""
+
+    report: Report
+    chain_until: float
+    """If the handler ends later, the next chained stage is left to another assignment."""
     extend_at: float
     drop_at: float
     task: asyncio.Task[None] | None = None
@@ -57,11 +60,13 @@ class _Running:
 
 @dataclass
 class WorkerStats:
+    """Each stage of a chain counts as an assignment, and its outcome as a report."""
+
     assigned: int = 0
     recorded: int = 0
     """Reports that the cluster has stored."""
     stale: int = 0
-    """Reports that came too late and changed nothing."""
+    """Reports that came too late and changed nothing, and chained outcomes that were not recorded."""
     refused: int = 0
     """Reports that were invalid or denied."""
 
@@ -93,12 +98,12 @@ class Worker(Session[pb.WorkResponse], Service):
         self._threads = Threads(2 * concurrency, with_context=cluster.tracing is not None)
 
         self._running: dict[Assignment, _Running] = {}
-        self._extends: set[Assignment] = set()
+        self._extends: set[Report] = set()
         self._sweep_at = math.inf
         self._sweep_timer: asyncio.TimerHandle | None = None
-        self._outbox: deque[_Report] = deque()
-        self._unanswered: deque[_Report] = deque()
-        self._postponed: list[_Report] = []
+        self._outbox: deque[Report] = deque()
+        self._unanswered: deque[Report] = deque()
+        self._postponed: list[Report] = []
         self._resume_at = math.inf
 
         self._hello_due = self._heartbeat_due = self._drained = False
@@ -143,6 +148,7 @@ class Worker(Session[pb.WorkResponse], Service):
 
     async def _main(self) -> None:
         self._loop = asyncio.get_running_loop()
+        self._context = contextvars.copy_context()
         give_up_at = math.inf
         try:
             while not (self._stopping and self._is_clear()):
@@ -171,16 +177,20 @@ class Worker(Session[pb.WorkResponse], Service):
     def _is_clear(self) -> bool:
         return not (self._running or self._outbox or self._unanswered or self._postponed)
 
-    def _begin(self, wire: pb.WorkAssignment, now: float) -> None:
+    def _take(self, wire: pb.WorkAssignment, now: float) -> None:
+        extend_at = now + wire.lease_ms / 3000
+        self._begin(wire, Report(wire, now), extend_at, now)
+
+    def _begin(self, wire: pb.WorkAssignment, report: Report, extend_at: float, now: float) -> None:
         self.stats.assigned += 1
         assignment = Assignment(wire, self._extend_from_handler)
         handler = self._stages.get(wire.stage)
         if handler is None:
             log.warning("ignoring %r: this worker has no such stage", assignment)
             return
-        work = self._running[assignment] = _Running(math.inf, math.inf)
+        work = self._running[assignment] = _Running(report, extend_at, math.inf, math.inf)
         if self._extend_max:
-            work.extend_at, work.drop_at = now + wire.lease_ms / 3000, now + self._extend_max
+            work.extend_at, work.drop_at = extend_at, now + self._extend_max
             self._sweep_by(min(work.extend_at, work.drop_at))
         tracing = self._cluster.tracing
         work.task = self._loop.create_task(
@@ -218,37 +228,65 @@ class Worker(Session[pb.WorkResponse], Service):
             span.failed(error)
         if isinstance(error, SystemExit):
             # As after a crash, there is no report: the cluster gives the message to another worker.
-            self._running.pop(assignment, None)
+            work = self._running.pop(assignment, None)
+            if work is not None and work.report.outcomes:
+                self._send(work.report)  # The stages before it in the chain are done.
             self._changed.set()
             self._stop_for(error)
         elif assignment in self._running:
             if error is not None:
                 outcome = Outcome.retry(describe_failure(error, assignment, self._exception_text))
-            self._report(assignment, outcome)
+            outcome = self._end(assignment, outcome)
             if span is not None:
-                span.outcome = self._outbox[-1][1]._kind
+                span.outcome = outcome._kind
 
-    def _report(self, assignment: Assignment, outcome: Outcome) -> None:
-        del self._running[assignment]
-        self._extends.discard(assignment)
-        if outcome._size > values.BODY_BYTES_MAX or outcome._parts > values.FRAME_PARTS_MAX:
-            # It would end every stream that it is sent on.
-            outcome = Outcome.retry(
-                f"{outcome._kind} refused: it has {outcome._size} bytes and {outcome._parts} headers and destinations;"
-                f" a frame allows {values.BODY_BYTES_MAX} and {values.FRAME_PARTS_MAX}"
-            )
-        elif outcome._kind == "unavailable":
-            unavailable = pb.WorkUnavailable(stage_generation=assignment._wire.stage_generation)
+    def _end(self, assignment: Assignment, outcome: Outcome) -> Outcome:
+        """Begins the next stage of the chain, or else sends the report. Returns the outcome as it is reported."""
+        work, wire, now = self._running.pop(assignment), assignment._wire, time.monotonic()
+        report = work.report
+        if outcome._kind == "unavailable":
+            unavailable = pb.WorkUnavailable(stage_generation=wire.stage_generation)
             unavailable.MergeFromString(outcome._wire.SerializeToString())
             outcome = Outcome("unavailable", unavailable)
-        self._outbox.append((_name(assignment), outcome))
+        if not report.outcomes:
+            if outcome._size > values.BODY_BYTES_MAX or outcome._parts > values.FRAME_PARTS_MAX:
+                # It would end every stream that it is sent on.
+                outcome = Outcome.retry(
+                    f"{outcome._kind} refused: it has {outcome._size} bytes and {outcome._parts} headers and"
+                    f" destinations; a frame allows {values.BODY_BYTES_MAX} and {values.FRAME_PARTS_MAX}"
+                )
+            report.set(outcome)
+        elif not report.add_chained(outcome, now):
+            self._send(report)
+            return outcome
+        if (
+            wire.chain
+            and isinstance(outcome._wire, pb.WorkComplete)
+            and now < work.chain_until
+            and wire.chain[0].stage in self._stages
+        ):
+            following = next_in_chain(wire, outcome._wire)
+            report.begin(following.stage, now)
+            # A task copies the current context, which here has the variables that the last handler set.
+            self._context.copy().run(self._begin, following, report, work.chain_until, now)
+        else:
+            self._send(report)
+        return outcome
+
+    def _send(self, report: Report) -> None:
+        self._extends.discard(report)
+        self._outbox.append(report)
         self._sendable.set()
+
+    def _extend(self, work: _Running) -> None:
+        work.chain_until = -math.inf
+        self._extends.add(work.report)
 
     def _extend_from_handler(self, assignment: Assignment) -> None:
         def extend() -> None:
             if work := self._running.get(assignment):
                 work.drop_at = time.monotonic() + (self._extend_max or math.inf)
-                self._extends.add(assignment)
+                self._extend(work)
                 self._sendable.set()
 
         with contextlib.suppress(RuntimeError):  # The loop is closed.
@@ -269,14 +307,14 @@ class Worker(Session[pb.WorkResponse], Service):
             if now >= work.drop_at:
                 reason = f"the handler was dropped: it ran for longer than {self._extend_max:g} s"
                 log.warning("%s for %r", reason, assignment)
-                self._report(assignment, Outcome.retry(reason))
+                self._end(assignment, Outcome.retry(reason))
                 if work.task is not None:
                     work.task.cancel()
                 continue
             # Extending a little early groups the assignments, so that sweeps are rare.
             if now >= work.extend_at - assignment.lease / 12:
                 work.extend_at = now + assignment.lease / 3
-                self._extends.add(assignment)
+                self._extend(work)
             next_at = min(next_at, work.extend_at, work.drop_at)
         self._sweep_by(next_at)
         self._sendable.set()
@@ -288,14 +326,16 @@ class Worker(Session[pb.WorkResponse], Service):
         self._heartbeat_at = time.monotonic() + random.uniform(0, _HEARTBEAT_EVERY)
 
     def _hello(self) -> pb.WorkHello:
-        names = [*map(_name, self._running), *(name for name, _ in self._outbox)]
+        now = time.monotonic()
+        held = [*(work.report for work in self._running.values()), *self._outbox]
         return pb.WorkHello(
             worker_id=self._id,
             name=self._name,
             stages=list(self._stages),
             interface_prefix=self._prefix,
-            holds=map(_extension, names),
+            holds=[report.extension(now) for report in held],
             credits=0 if self._stopping else self._concurrency,
+            chains=True,
         )
 
     def _next_frame(self) -> pb.WorkRequest | None:
@@ -312,16 +352,15 @@ class Worker(Session[pb.WorkResponse], Service):
         if drain:
             self._drain_heartbeat = self._heartbeat
         for _ in range(min(len(self._extends), values.FRAME_EXTENDS_MAX)):
-            frame.extends.append(_extension(_name(self._extends.pop())))
+            frame.extends.append(self._extends.pop().extension(time.monotonic()))
         size = parts = 0
-        add: Callable[..., Any] = frame.reports.add
         for count in range(min(len(self._outbox), values.FRAME_ITEMS_MAX)):
-            (interface_id, sequence, stage, turn), outcome = self._outbox[0]
-            size += outcome._size
-            parts += outcome._parts
+            report = self._outbox[0]
+            size += report.size
+            parts += report.parts
             if count and (size > values.FRAME_BYTES_TARGET or parts > values.FRAME_PARTS_MAX):
                 break
-            add(interface_id=interface_id, sequence=sequence, stage=stage, turn=turn, **{outcome._kind: outcome._wire})
+            report.add_to(frame)
             self._unanswered.append(self._outbox.popleft())
         return frame
 
@@ -335,30 +374,33 @@ class Worker(Session[pb.WorkResponse], Service):
             if result.reason:
                 self._on_refusal(report, Reason(result.reason), result.text)
             else:
-                self.stats.recorded += 1
+                recorded = min(1 + result.chain_recorded, len(report.outcomes))
+                self.stats.recorded += recorded
+                self.stats.stale += len(report.outcomes) - recorded
         for assignment in response.assignments:
-            self._begin(assignment, self._received_at)
+            self._take(assignment, self._received_at)
         if self._drain_heartbeat is not None:
             # No assignment follows the echo of the heartbeat that was sent with the drain.
             self._drained |= response.heartbeat >= self._drain_heartbeat
             self._changed.set()
 
-    def _on_refusal(self, report: _Report, reason: Reason, text: str) -> None:
-        name, outcome = report
+    def _on_refusal(self, report: Report, reason: Reason, text: str) -> None:
+        outcome = report.outcomes[0][0]
         if reason in _SETTLED:
-            self.stats.stale += 1
+            self.stats.stale += len(report.outcomes)
         elif reason in _POSTPONED:
             self._postponed.append(report)
             self._resume_at = min(self._resume_at, self._received_at + _POSTPONED_PAUSE)
             self._changed.set()
         else:
             self.stats.refused += 1
+            self.stats.stale += len(report.outcomes) - 1
             explanation = f"{outcome._kind} refused: {text} (REASON_{reason.name})"
-            log.warning("sequence %d in stage %s: %s", name[1], name[2], explanation)
+            log.warning("sequence %d in stage %s: %s", report.sequence, report.stage, explanation)
             # Otherwise the lease would expire again and again. A denial is not the message's fault.
             if reason is not Reason.PERMISSION_DENIED and outcome._kind in ("complete", "defer"):
-                self._outbox.append((name, Outcome.retry(explanation)))
-                self._sendable.set()
+                report.set(Outcome.retry(explanation))
+                self._send(report)
 
     def _supervise(self, now: float) -> float | None:
         if self._drained and self._is_clear():
@@ -380,12 +422,3 @@ class Worker(Session[pb.WorkResponse], Service):
 
     def __repr__(self) -> str:
         return f"<ordo.Worker name={self._name!r} stages={list(self._stages)}>"
-
-
-def _name(assignment: Assignment) -> _Name:
-    wire = assignment._wire
-    return wire.interface_id, wire.sequence, wire.stage, wire.turn
-
-
-def _extension(name: _Name) -> pb.WorkExtend:
-    return pb.WorkExtend(interface_id=name[0], sequence=name[1], stage=name[2], turn=name[3])
