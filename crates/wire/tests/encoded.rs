@@ -5,7 +5,8 @@ use ordo_core::{Epoch, Header};
 use ordo_wire::convert::header_from_proto;
 use ordo_wire::encoded::Encoded;
 use ordo_wire::encoded::delivery::{Content, Delivery, write_deliveries};
-use ordo_wire::encoded::work::{Assignment, Report};
+use ordo_wire::encoded::work::{Assignment, ChainedOutcome, ChainedStage, Report};
+use ordo_wire::v1::work_chained_outcome::Outcome as Chained;
 use ordo_wire::v1::work_report::Outcome;
 use ordo_wire::{entry, internal, v1};
 use proptest::collection::vec;
@@ -54,28 +55,44 @@ fn core_headers(headers: &[v1::Header]) -> Vec<Header> {
 fn assignment() -> impl Strategy<Value = v1::WorkAssignment> {
     let names = (id(), text(), text(), id(), id());
     let body = (headers(), data(), data(), data());
-    (names, body, vec(small(), 7), number(), number()).prop_map(
-        |(names, body, small, sequence, origin)| v1::WorkAssignment {
-            interface_id: names.0,
-            interface: names.1,
-            incarnation: small[0],
-            sequence,
-            stage: names.2,
-            turn: small[1],
-            attempts: small[2],
-            message_id: names.3,
-            headers: body.0,
-            payload: body.1,
-            lease_ms: small[3],
-            origin,
-            edits: small[4],
-            deferrals: small[5],
-            defer_state: body.2,
-            stage_generation: small[6],
-            key: body.3,
-            idempotency_key: names.4,
-        },
+    let chained = (text(), id(), small()).prop_map(|(stage, idempotency_key, stage_generation)| {
+        v1::WorkChainedStage {
+            stage,
+            idempotency_key,
+            stage_generation,
+        }
+    });
+    (
+        names,
+        body,
+        vec(small(), 7),
+        number(),
+        number(),
+        vec(chained, 0..3),
     )
+        .prop_map(
+            |(names, body, small, sequence, origin, chain)| v1::WorkAssignment {
+                interface_id: names.0,
+                interface: names.1,
+                incarnation: small[0],
+                sequence,
+                stage: names.2,
+                turn: small[1],
+                attempts: small[2],
+                message_id: names.3,
+                headers: body.0,
+                payload: body.1,
+                lease_ms: small[3],
+                origin,
+                edits: small[4],
+                deferrals: small[5],
+                defer_state: body.2,
+                stage_generation: small[6],
+                key: body.3,
+                idempotency_key: names.4,
+                chain,
+            },
+        )
 }
 
 fn outcome() -> impl Strategy<Value = Outcome> {
@@ -113,6 +130,26 @@ fn outcome() -> impl Strategy<Value = Outcome> {
     ]
 }
 
+/// What is sent for an outcome of a stage of this generation.
+fn sent(outcome: Option<Outcome>, stage_generation: u32) -> Outcome {
+    let mut outcome = outcome.unwrap_or(Outcome::Complete(v1::WorkComplete::default()));
+    if let Outcome::Unavailable(unavailable) = &mut outcome {
+        unavailable.stage_generation = stage_generation;
+    }
+    outcome
+}
+
+fn chained(outcome: Outcome) -> Chained {
+    match outcome {
+        Outcome::Complete(complete) => Chained::Complete(complete),
+        Outcome::Retry(retry) => Chained::Retry(retry),
+        Outcome::Reject(reject) => Chained::Reject(reject),
+        Outcome::Filter(filter) => Chained::Filter(filter),
+        Outcome::Defer(defer) => Chained::Defer(defer),
+        Outcome::Unavailable(unavailable) => Chained::Unavailable(unavailable),
+    }
+}
+
 fn delivery() -> impl Strategy<Value = v1::Delivery> {
     let message = (id(), headers(), data(), vec(number(), 5), small(), data());
     let message = message.prop_map(|(message_id, headers, payload, numbers, edits, key)| {
@@ -148,6 +185,11 @@ fn delivery() -> impl Strategy<Value = v1::Delivery> {
 }
 
 fn write_assignment(of: &v1::WorkAssignment, to: &mut Encoded) {
+    let chain = of.chain.iter().map(|next| ChainedStage {
+        stage: &next.stage,
+        idempotency_key: uuid(&next.idempotency_key),
+        stage_generation: next.stage_generation,
+    });
     Assignment {
         interface_id: uuid(&of.interface_id),
         interface: &of.interface,
@@ -168,7 +210,7 @@ fn write_assignment(of: &v1::WorkAssignment, to: &mut Encoded) {
         key: &of.key,
         idempotency_key: uuid(&of.idempotency_key),
     }
-    .write(to);
+    .write(to, chain);
 }
 
 fn write_delivery(of: &v1::Delivery, to: &mut Encoded) {
@@ -220,6 +262,7 @@ proptest! {
         (interface_id, sequence, stage, turn) in (id(), number(), text(), small()),
         outcome in proptest::option::of(outcome()),
         stage_generation in small(),
+        chain in vec((small(), text(), proptest::option::of(outcome()), small()), 0..3),
     ) {
         let mut encoded = Encoded::default();
         let report = Report {
@@ -230,13 +273,19 @@ proptest! {
             outcome: outcome.as_ref(),
             stage_generation,
         };
-        report.write(&mut encoded);
+        let outcomes = chain.iter().map(|(took_ms, stage, outcome, generation)| ChainedOutcome {
+            took_ms: *took_ms,
+            stage,
+            outcome: outcome.as_ref(),
+            stage_generation: *generation,
+        });
+        report.write(&mut encoded, outcomes);
 
-        let mut outcome = outcome.unwrap_or(Outcome::Complete(v1::WorkComplete::default()));
-        if let Outcome::Unavailable(unavailable) = &mut outcome {
-            unavailable.stage_generation = stage_generation;
-        }
-        let report = v1::WorkReport { interface_id, sequence, stage, turn, outcome: Some(outcome) };
+        let outcome = Some(sent(outcome, stage_generation));
+        let chain = chain.into_iter().map(|(took_ms, stage, outcome, generation)| {
+            v1::WorkChainedOutcome { took_ms, stage, outcome: Some(chained(sent(outcome, generation))) }
+        });
+        let report = v1::WorkReport { interface_id, sequence, stage, turn, outcome, chain: chain.collect() };
         let request = v1::WorkRequest { reports: vec![report], ..Default::default() };
         prop_assert_eq!(encoded.0, request.encode_to_vec());
     }

@@ -33,11 +33,24 @@ pub struct Assignment<'a> {
     pub idempotency_key: Uuid,
 }
 
+/// A [`WorkChainedStage`](crate::v1::WorkChainedStage) that borrows its fields.
+#[allow(missing_docs, reason = "the fields are documented in proto/")]
+pub struct ChainedStage<'a> {
+    pub stage: &'a str,
+    pub idempotency_key: Uuid,
+    pub stage_generation: u32,
+}
+
 impl Assignment<'_> {
-    /// Appends the assignment to a `WorkResponse`.
+    /// Appends the assignment, with the chained stages that follow it, to a `WorkResponse`.
     #[inline]
-    pub fn write(&self, response: &mut Encoded) {
+    pub fn write<'a>(
+        &self,
+        response: &mut Encoded,
+        chain: impl IntoIterator<Item = ChainedStage<'a>>,
+    ) {
         use tags::work_assignment as tag;
+        use tags::work_chained_stage as chained;
         response.message(tags::work_response::ASSIGNMENTS, self.payload.len(), |to| {
             to.bytes(tag::INTERFACE_ID, self.interface_id.as_bytes());
             to.bytes(tag::INTERFACE, self.interface.as_bytes());
@@ -57,6 +70,13 @@ impl Assignment<'_> {
             to.number(tag::STAGE_GENERATION, self.stage_generation);
             to.bytes(tag::KEY, self.key);
             to.bytes(tag::IDEMPOTENCY_KEY, self.idempotency_key.as_bytes());
+            for next in chain {
+                to.message(tag::CHAIN, 0, |to| {
+                    to.bytes(chained::STAGE, next.stage.as_bytes());
+                    to.bytes(chained::IDEMPOTENCY_KEY, next.idempotency_key.as_bytes());
+                    to.number(chained::STAGE_GENERATION, next.stage_generation);
+                });
+            }
         });
     }
 }
@@ -74,29 +94,60 @@ pub struct Report<'a> {
     pub stage_generation: u32,
 }
 
+/// A [`WorkChainedOutcome`](crate::v1::WorkChainedOutcome) that borrows its fields.
+#[allow(missing_docs, reason = "the fields are documented in proto/")]
+pub struct ChainedOutcome<'a> {
+    pub took_ms: u32,
+    pub stage: &'a str,
+    /// `None` is a completion that changes nothing.
+    pub outcome: Option<&'a Outcome>,
+    /// The generation of this stage. It replaces the one in an `unavailable` outcome.
+    pub stage_generation: u32,
+}
+
 impl Report<'_> {
-    /// Appends the report to a `WorkRequest`.
+    /// Appends the report, with the outcomes of the chained stages that ran, to a `WorkRequest`.
     #[inline]
-    pub fn write(&self, request: &mut Encoded) {
+    pub fn write<'a>(
+        &self,
+        request: &mut Encoded,
+        chain: impl Iterator<Item = ChainedOutcome<'a>> + Clone,
+    ) {
+        use tags::work_chained_outcome as chained;
         use tags::work_report as tag;
-        let body_bytes = self.outcome.map_or(0, body_bytes);
-        request.message(tags::work_request::REPORTS, body_bytes, |to| {
+        let bytes_of = |outcome: Option<&Outcome>| outcome.map_or(0, body_bytes);
+        let chain_bytes: usize = chain.clone().map(|next| bytes_of(next.outcome)).sum();
+        let bytes = bytes_of(self.outcome) + chain_bytes;
+        request.message(tags::work_request::REPORTS, bytes, |to| {
             to.bytes(tag::INTERFACE_ID, self.interface_id.as_bytes());
             to.number(tag::SEQUENCE, self.sequence);
             to.bytes(tag::STAGE, self.stage.as_bytes());
             to.number(tag::TURN, self.turn);
-            match self.outcome {
-                None => to.message(tag::COMPLETE, 0, |_| {}),
-                Some(Outcome::Unavailable(unavailable)) => {
-                    let unavailable = WorkUnavailable {
-                        stage_generation: self.stage_generation,
-                        ..unavailable.clone()
-                    };
-                    Outcome::Unavailable(unavailable).encode(&mut to.0);
-                }
-                Some(outcome) => outcome.encode(&mut to.0),
+            write_outcome(to, self.outcome, self.stage_generation);
+            for next in chain {
+                to.message(tag::CHAIN, bytes_of(next.outcome), |to| {
+                    to.number(chained::TOOK_MS, next.took_ms);
+                    to.bytes(chained::STAGE, next.stage.as_bytes());
+                    write_outcome(to, next.outcome, next.stage_generation);
+                });
             }
         });
+    }
+}
+
+/// Adds the outcome of a report or of a chained stage: both messages give its fields the same numbers.
+#[inline]
+fn write_outcome(to: &mut Encoded, outcome: Option<&Outcome>, stage_generation: u32) {
+    match outcome {
+        None => to.message(tags::work_report::COMPLETE, 0, |_| {}),
+        Some(Outcome::Unavailable(unavailable)) => {
+            let unavailable = WorkUnavailable {
+                stage_generation,
+                ..unavailable.clone()
+            };
+            Outcome::Unavailable(unavailable).encode(&mut to.0);
+        }
+        Some(outcome) => outcome.encode(&mut to.0),
     }
 }
 
