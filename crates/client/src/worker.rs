@@ -1,5 +1,6 @@
 //! Processes messages in stages: a handler per stage works on the assignments that are pushed, and reports go back.
 
+mod chain;
 mod in_flight;
 mod outcome;
 mod run;
@@ -8,11 +9,12 @@ use crate::cluster::Cluster;
 use crate::error::{ConfigError, WorkError};
 use crate::uuid_of;
 use bytes::Bytes;
+use chain::Changes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use ordo_wire::incarnation::KeyParts;
 use ordo_wire::limits::{BATCH_MAX, CREDITS_MAX, NAME_BYTES_MAX};
-use ordo_wire::v1::{Header, WorkAssignment};
+use ordo_wire::v1::{Header, WorkAssignment, WorkChainedStage};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -27,16 +29,25 @@ use uuid::Uuid;
 
 pub use outcome::Outcome;
 
+/// Shortest pause between two extensions of a lease.
+const EXTEND_EVERY_MIN: Duration = Duration::from_millis(10);
+
 /// A message handed to this worker for one stage.
 ///
 /// A stage may run twice for the same message, even at once: after a lost worker, a redrive, a leader change. What it does
 /// outside (book a shipment, say) must be done once all the same, so it names [`Assignment::idempotency_key`] there.
+///
+/// A chained stage may get the result of the stage before it while that is not yet committed. Its input under one
+/// idempotency key can then differ between runs.
 pub struct Assignment {
     frame: Arc<Frame>,
     /// Its place in the frame.
     index: usize,
     /// Identifies it among those of this worker.
     token: u64,
+    /// Place of its stage in the chain; `None` for the stage that was assigned.
+    link: Option<usize>,
+    changes: Option<Arc<Changes>>,
 }
 
 /// Assignments that came together. They are large, and a handler takes its own by value: so that refers to its place
@@ -44,19 +55,28 @@ pub struct Assignment {
 struct Frame {
     assignments: Vec<WorkAssignment>,
     extensions: Arc<Extensions>,
-    /// Places of those whose handlers have extended the lease themselves since the worker last looked.
-    extended: Mutex<BTreeSet<usize>>,
+    /// Tokens of those whose handlers have extended the lease themselves since the worker last looked.
+    extended: Mutex<BTreeSet<u64>>,
 }
 
 impl Frame {
-    fn extended(&self) -> MutexGuard<'_, BTreeSet<usize>> {
+    fn extended(&self) -> MutexGuard<'_, BTreeSet<u64>> {
         self.extended.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Pause between two extensions of a lease: so short that a late one, or a look for another leader, does not cost it.
+fn extend_every(assignment: &WorkAssignment) -> Duration {
+    (Duration::from_millis(assignment.lease_ms.into()) / 3).max(EXTEND_EVERY_MIN)
 }
 
 impl Assignment {
     fn wire(&self) -> &WorkAssignment {
         &self.frame.assignments[self.index]
+    }
+
+    fn chained(&self) -> Option<&WorkChainedStage> {
+        self.link.map(|link| &self.wire().chain[link])
     }
 
     /// Name of the interface.
@@ -101,8 +121,10 @@ impl Assignment {
     /// after a restore; other contents and another stage have another.
     #[must_use]
     pub fn idempotency_key(&self) -> Uuid {
+        let assigned = &self.wire().idempotency_key;
+        let key = self.chained().map_or(assigned, |it| &it.idempotency_key);
         // Nodes of version 0.1 send none.
-        Uuid::from_slice(&self.wire().idempotency_key).unwrap_or_else(|_| {
+        Uuid::from_slice(key).unwrap_or_else(|_| {
             let parts = KeyParts {
                 interface_id: self.interface_id(),
                 incarnation: self.incarnation(),
@@ -117,16 +139,18 @@ impl Assignment {
     /// What the message shares with others of one patient or one order; empty for nothing.
     #[must_use]
     pub fn key(&self) -> &Bytes {
-        &self.wire().key
+        let changed = self.changes.as_ref().and_then(|it| it.key.as_ref());
+        changed.unwrap_or(&self.wire().key)
     }
 
     /// Stage to work on.
     #[must_use]
     pub fn stage(&self) -> &str {
-        &self.wire().stage
+        self.chained()
+            .map_or(self.wire().stage.as_str(), |it| &it.stage)
     }
 
-    /// Turn of the message; changed by every decision about it, and by a restore.
+    /// Turn of the message; changed by every decision about it, and by a restore. The stages of one chain share it.
     #[must_use]
     pub fn turn(&self) -> u32 {
         self.wire().turn
@@ -135,19 +159,20 @@ impl Assignment {
     /// Number of failed attempts at this stage so far.
     #[must_use]
     pub fn attempts(&self) -> u32 {
-        self.wire().attempts
+        self.link.map_or(self.wire().attempts, |_| 0)
     }
 
     /// Number of times that this stage has deferred the message.
     #[must_use]
     pub fn deferrals(&self) -> u32 {
-        self.wire().deferrals
+        self.link.map_or(self.wire().deferrals, |_| 0)
     }
 
     /// What the last deferral in this stage left ([`Outcome::defer`]); empty where there was none.
     #[must_use]
     pub fn defer_state(&self) -> &Bytes {
-        &self.wire().defer_state
+        static NONE: Bytes = Bytes::new();
+        self.link.map_or(&self.wire().defer_state, |_| &NONE)
     }
 
     /// Identity of the message, as its producer chose it.
@@ -159,14 +184,14 @@ impl Assignment {
     /// Headers of the message.
     #[must_use]
     pub fn headers(&self) -> &[Header] {
-        &self.wire().headers
+        let changed = self.changes.as_ref().and_then(|it| it.headers.as_ref());
+        changed.unwrap_or(&self.wire().headers)
     }
 
     /// Value of a header.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
-        self.wire()
-            .headers
+        self.headers()
             .iter()
             .find(|header| header.name == name)
             .map(|header| header.value.as_str())
@@ -175,10 +200,12 @@ impl Assignment {
     /// Payload of the message.
     #[must_use]
     pub fn payload(&self) -> &Bytes {
-        &self.wire().payload
+        let changed = self.changes.as_ref().and_then(|it| it.payload.as_ref());
+        changed.unwrap_or(&self.wire().payload)
     }
 
-    /// Time in which the worker must report, counted from the sending of the assignment or its last extension.
+    /// Time in which the worker must report, counted from the sending of the assignment or its last extension. The
+    /// stages of one chain share it.
     #[must_use]
     pub fn lease(&self) -> Duration {
         Duration::from_millis(self.wire().lease_ms.into())
@@ -195,7 +222,6 @@ impl Assignment {
     pub fn extender(&self) -> Extender {
         Extender {
             frame: Arc::clone(&self.frame),
-            index: self.index,
             token: self.token,
         }
     }
@@ -205,14 +231,13 @@ impl Assignment {
 #[derive(Clone)]
 pub struct Extender {
     frame: Arc<Frame>,
-    index: usize,
     token: u64,
 }
 
 impl Extender {
     /// See [`Assignment::extend`].
     pub fn extend(&self) {
-        self.frame.extended().insert(self.index);
+        self.frame.extended().insert(self.token);
         self.frame.extensions.request(self.token);
     }
 }
@@ -230,10 +255,10 @@ impl fmt::Debug for Assignment {
         f.debug_struct("Assignment")
             .field("interface", &self.wire().interface)
             .field("sequence", &self.wire().sequence)
-            .field("stage", &self.wire().stage)
+            .field("stage", &self.stage())
             .field("turn", &self.wire().turn)
-            .field("attempts", &self.wire().attempts)
-            .field("payload_bytes", &self.wire().payload.len())
+            .field("attempts", &self.attempts())
+            .field("payload_bytes", &self.payload().len())
             .finish_non_exhaustive()
     }
 }
@@ -565,14 +590,14 @@ impl Drainer {
     }
 }
 
-/// Counts of a worker.
+/// Counts of a worker. Each stage of a chain counts as an assignment, and its outcome as a report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WorkerStats {
     /// Assignments taken.
     pub assigned: u64,
     /// Reports recorded.
     pub recorded: u64,
-    /// Reports that came too late and changed nothing.
+    /// Reports that came too late and changed nothing, and outcomes of chained stages that were not recorded.
     pub stale: u64,
     /// Reports refused for another reason.
     pub refused: u64,
@@ -598,6 +623,12 @@ impl Counters {
     }
 
     fn count(counter: &AtomicU64) {
-        counter.fetch_add(1, Ordering::Relaxed);
+        Self::add(counter, 1);
+    }
+
+    fn add(counter: &AtomicU64, count: usize) {
+        if count > 0 {
+            counter.fetch_add(count as u64, Ordering::Relaxed);
+        }
     }
 }

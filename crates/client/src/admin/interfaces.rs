@@ -2,7 +2,7 @@
 
 use super::Admin;
 use super::call::{Kind, present};
-use super::levels::{MIGRATION_LEVEL, field_of_level_4, setting_of_level_3, setting_of_level_4};
+use super::levels::{LEVEL_4, field_of_level_4, setting_of_level_3, setting_of_level_4};
 use crate::error::{CallError, Refusal};
 use ordo_wire::v1::interface_change::Change;
 use ordo_wire::v1::{
@@ -41,7 +41,7 @@ impl Admin {
         request: CreateInterfaceRequest,
     ) -> Result<Interface, CallError> {
         if let Some(field) = field_of_level_4(&request) {
-            self.require_level(MIGRATION_LEVEL, field).await?;
+            self.require_level(LEVEL_4, field).await?;
         } else if let Some(setting) = request.config.as_ref().and_then(setting_of_level_3) {
             self.check_level(setting).await?;
         }
@@ -83,7 +83,7 @@ impl Admin {
         request: UpdateInterfaceRequest,
     ) -> Result<Interface, CallError> {
         if let Some(setting) = request.config.as_ref().and_then(setting_of_level_4) {
-            self.require_level(MIGRATION_LEVEL, setting).await?;
+            self.require_level(LEVEL_4, setting).await?;
         } else if let Some(setting) = request.config.as_ref().and_then(setting_of_level_3) {
             self.check_level(setting).await?;
         }
@@ -144,7 +144,7 @@ impl Admin {
             _ => None,
         });
         if let Some(field) = field {
-            self.require_level(MIGRATION_LEVEL, field).await?;
+            self.require_level(LEVEL_4, field).await?;
         }
         let count = changes.len();
         let kind = if dry_run { Kind::Read } else { Kind::Change };

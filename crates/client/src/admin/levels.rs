@@ -11,8 +11,8 @@ use tonic::Code;
 
 /// Feature level that brings `hold key`, `max_losses` and `halt_after_failures` of destinations.
 const DESTINATION_POLICIES_LEVEL: u32 = 3;
-/// Feature level that brings operator holds, first sequences, switching back and kept headers.
-pub(super) const MIGRATION_LEVEL: u32 = 4;
+/// Feature level that brings operator holds, first sequences, switching back, kept headers and chained stages.
+pub(super) const LEVEL_4: u32 = 4;
 
 impl Admin {
     /// Raises the cluster's feature level to the highest that its leader supports. This cannot be undone; repeating it
@@ -56,15 +56,15 @@ fn needs_level(level: u32, feature: &str) -> CallError {
     CallError::Refused(Box::new(refusal))
 }
 
-/// Words the error of a node that lacks a call of [`MIGRATION_LEVEL`] like that of a cluster below that level.
+/// Words the error of a node that lacks a call of [`LEVEL_4`] like that of a cluster below that level.
 pub(super) fn on_older_nodes(feature: &str) -> impl FnOnce(CallError) -> CallError {
     move |error| match error.refusal().code {
-        Code::Unimplemented => needs_level(MIGRATION_LEVEL, feature),
+        Code::Unimplemented => needs_level(LEVEL_4, feature),
         _ => error,
     }
 }
 
-/// Names a field of the request that needs [`MIGRATION_LEVEL`]. Nodes before version 0.3 would ignore it.
+/// Names a field of the request that needs [`LEVEL_4`]. Nodes before version 0.3 would ignore it.
 pub(super) fn field_of_level_4(request: &CreateInterfaceRequest) -> Option<&'static str> {
     if request.held {
         return Some("creating an interface held");
@@ -75,8 +75,11 @@ pub(super) fn field_of_level_4(request: &CreateInterfaceRequest) -> Option<&'sta
     request.config.as_ref().and_then(setting_of_level_4)
 }
 
-/// Names a setting of the configuration that needs [`MIGRATION_LEVEL`].
+/// Names a setting of the configuration that needs [`LEVEL_4`].
 pub(super) fn setting_of_level_4(config: &InterfaceConfig) -> Option<&'static str> {
+    if config.stages.iter().any(|stage| stage.chained()) {
+        return Some("a chained stage");
+    }
     let kept = config.kept_headers.as_ref()?;
     (!kept.names.is_empty()).then_some("kept_headers")
 }

@@ -1,6 +1,9 @@
 //! A worker's work in progress, and its reports until they are answered. Outlives every stream.
 
-use super::{Assignment, Counters, Extensions, Frame, Handler, Outcome, Stage, Working};
+use super::chain::{Chain, CurrentStage, StageOutcome};
+use super::{
+    Assignment, Counters, Extensions, Frame, Handler, Outcome, Stage, Working, extend_every,
+};
 use crate::budget::poll_budget;
 use crate::{bytes_of, uuid_of};
 use futures_util::stream::FuturesUnordered;
@@ -20,9 +23,6 @@ use std::{iter, mem};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
-/// Shortest pause between two extensions of a lease.
-const EXTEND_EVERY_MIN: Duration = Duration::from_millis(10);
-
 /// Identifies an assignment to the node. Refers to nothing in the frame that it came with: the frame's memory is free
 /// for the next one as soon as the handlers are done, and does not wait for the answers to their reports.
 struct Held {
@@ -33,12 +33,36 @@ struct Held {
     turn: u32,
     /// Generation of the stage, which an `unavailable` names.
     stage_generation: u32,
+    /// Only for an assignment with a chain.
+    current: Option<CurrentStage>,
+}
+
+impl Held {
+    fn name(&self, stages: &[Stage]) -> WorkExtend {
+        let current = self.current.as_ref();
+        WorkExtend {
+            interface_id: bytes_of(self.interface_id),
+            sequence: self.sequence,
+            stage: stages[self.stage].name.clone(),
+            turn: self.turn,
+            running_stage: current.map_or_else(String::new, |it| stages[it.stage].name.clone()),
+            running_ms: current.map_or(0, |it| it.elapsed_ms(Instant::now())),
+        }
+    }
+}
+
+/// An assignment for which a handler is running.
+struct Running {
+    held: Held,
+    chain: Option<Chain>,
 }
 
 /// A finished assignment's report, kept until it is answered.
 struct Report {
     held: Held,
     outcome: Outcome,
+    /// The outcomes of the chained stages that followed.
+    chain: Vec<StageOutcome>,
 }
 
 impl Report {
@@ -52,13 +76,22 @@ impl Report {
                 "it has {parts} headers and destinations, past the {FRAME_PARTS_MAX} of a frame"
             )
         } else {
-            return Self { held, outcome };
+            return Self {
+                held,
+                outcome,
+                chain: Vec::new(),
+            };
         };
         let what = outcome.refusable().unwrap_or("report");
         Self {
             held,
             outcome: Outcome::retry(format!("{what} refused: {text}")),
+            chain: Vec::new(),
         }
+    }
+
+    fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
+        iter::once(&self.outcome).chain(self.chain.iter().map(|next| &next.outcome))
     }
 }
 
@@ -85,22 +118,25 @@ impl Future for Work {
 ///
 /// A handler that hangs is dropped after `extend_max`, which is a failed attempt. If it lost its lease instead, the
 /// message would go to a worker that gets nothing else meanwhile, and hang there for as long again.
+///
+/// In a chain, earlier stages have used a part of the lease, and the first extension is due at `extend_at`.
 async fn extended(
     mut working: Working,
     frame: Arc<Frame>,
     index: usize,
     token: u64,
+    extend_at: Option<Instant>,
     extend_max: Duration,
 ) -> Outcome {
-    let lease = Duration::from_millis(frame.assignments[index].lease_ms.into());
-    // So early that a late one, or a look for another leader, does not cost the lease.
-    let pause = (lease / 3).max(EXTEND_EVERY_MIN).min(extend_max);
+    let every = extend_every(&frame.assignments[index]).min(extend_max);
     let mut since = Instant::now();
+    let mut pause = extend_at.map_or(every, |at| every.min(at.saturating_duration_since(since)));
     loop {
         if let Ok(outcome) = timeout(pause, &mut working).await {
             return outcome;
         }
-        if frame.extended().remove(&index) {
+        pause = every;
+        if frame.extended().remove(&token) {
             since = Instant::now();
         }
         if since.elapsed() >= extend_max {
@@ -118,7 +154,7 @@ pub(super) struct InFlightWork {
     extend_max: Duration,
     next_token: u64,
     /// Assignments given to a handler and not finished.
-    held: BTreeMap<u64, Held>,
+    held: BTreeMap<u64, Running>,
     working: FuturesUnordered<Work>,
     /// Reports to send.
     outbox: VecDeque<Report>,
@@ -179,41 +215,94 @@ impl InFlightWork {
             );
             return;
         };
-        let token = self.next_token;
-        self.next_token += 1;
+        let token = self.new_token();
+        let chain = Chain::begin(frame, index, stage);
         let held = Held {
             interface_id: uuid_of(&assignment.interface_id),
             sequence: assignment.sequence,
             stage,
             turn: assignment.turn,
             stage_generation: assignment.stage_generation,
+            current: chain.as_ref().map(|chain| chain.current),
         };
         let assignment = Assignment {
             frame: Arc::clone(frame),
             index,
             token,
+            link: None,
+            changes: None,
         };
-        match &self.stages[stage].handler {
-            Handler::Call(handler) => {
-                let outcome = handler(assignment);
-                self.outbox.push_back(Report::new(held, outcome));
-            }
-            Handler::Future(handler) => {
-                let mut working = handler(assignment);
-                // If it is not ready, it is polled once more as part of the set, with a waker.
-                if let Some(outcome) = working.as_mut().now_or_never() {
-                    self.outbox.push_back(Report::new(held, outcome));
-                } else {
-                    self.held.insert(token, held);
-                    let extend_max = self.extend_max;
-                    if !extend_max.is_zero() {
-                        let frame = Arc::clone(frame);
-                        working = Box::pin(extended(working, frame, index, token, extend_max));
-                    }
-                    self.working.push(Work { token, working });
-                }
+        let extend_at = chain.as_ref().map(|chain| chain.extend_at);
+        let running = Running { held, chain };
+        match self.call(stage, assignment, frame, extend_at) {
+            Some(outcome) => self.on_outcome(running, outcome),
+            None => {
+                self.held.insert(token, running);
             }
         }
+    }
+
+    /// Each handler call has its own, so that the [`Extender`](super::Extender) of one stage has no effect on the next.
+    fn new_token(&mut self) -> u64 {
+        self.next_token += 1;
+        self.next_token
+    }
+
+    /// Calls the handler of a stage. Returns its outcome if that is ready; otherwise it joins the work in progress.
+    fn call(
+        &mut self,
+        stage: usize,
+        assignment: Assignment,
+        frame: &Arc<Frame>,
+        extend_at: Option<Instant>,
+    ) -> Option<Outcome> {
+        let (index, token) = (assignment.index, assignment.token);
+        let mut working = match &self.stages[stage].handler {
+            Handler::Call(handler) => return Some(handler(assignment)),
+            Handler::Future(handler) => handler(assignment),
+        };
+        // If it is not ready, it is polled once more as part of the set, with a waker.
+        if let Some(outcome) = working.as_mut().now_or_never() {
+            return Some(outcome);
+        }
+        let extend_max = self.extend_max;
+        if !extend_max.is_zero() {
+            let frame = Arc::clone(frame);
+            working = Box::pin(extended(
+                working, frame, index, token, extend_at, extend_max,
+            ));
+        }
+        self.working.push(Work { token, working });
+        None
+    }
+
+    /// Runs the chained stages that follow an outcome until one has to wait, or queues the report.
+    fn on_outcome(&mut self, running: Running, mut outcome: Outcome) {
+        let Running { mut held, chain } = running;
+        let Some(mut chain) = chain else {
+            self.outbox.push_back(Report::new(held, outcome));
+            return;
+        };
+        loop {
+            let token = self.new_token();
+            let Some(assignment) = chain.advance(outcome, &self.stages, token) else {
+                break;
+            };
+            Counters::count(&self.counters.assigned);
+            held.current = Some(chain.current);
+            let (stage, extend_at) = (chain.current.stage, Some(chain.extend_at));
+            let Some(next) = self.call(stage, assignment, &chain.frame, extend_at) else {
+                let chain = Some(chain);
+                self.held.insert(token, Running { held, chain });
+                return;
+            };
+            outcome = next;
+        }
+        let (outcome, chain) = chain.into_outcomes();
+        self.outbox.push_back(Report {
+            chain,
+            ..Report::new(held, outcome)
+        });
     }
 
     pub(super) fn is_working(&self) -> bool {
@@ -226,16 +315,16 @@ impl InFlightWork {
         let mut next = self.working.next().await;
         for _ in 0..FRAME_ITEMS_MAX {
             let Some((token, outcome)) = next else { return };
-            if let Some(held) = self.held.remove(&token) {
-                self.outbox.push_back(Report::new(held, outcome));
+            if let Some(running) = self.held.remove(&token) {
+                self.on_outcome(running, outcome);
             }
             next = self.working.next().now_or_never().flatten();
         }
         // The last one taken must not be lost.
         if let Some((token, outcome)) = next
-            && let Some(held) = self.held.remove(&token)
+            && let Some(running) = self.held.remove(&token)
         {
-            self.outbox.push_back(Report::new(held, outcome));
+            self.on_outcome(running, outcome);
         }
     }
 
@@ -261,14 +350,25 @@ impl InFlightWork {
     pub(super) fn next_reports(&mut self, frame: &mut Encoded) {
         let (mut reports, mut bytes, mut parts) = (0, 0, 0);
         while reports < FRAME_ITEMS_MAX
-            && let Some(Report { held, outcome }) = self.outbox.front()
+            && let Some(report) = self.outbox.front()
         {
-            bytes += outcome.body_bytes();
-            parts += outcome.parts();
+            let Report {
+                held,
+                outcome,
+                chain,
+            } = report;
+            bytes += report.outcomes().map(Outcome::body_bytes).sum::<usize>();
+            parts += report.outcomes().map(Outcome::parts).sum::<usize>() + chain.len();
             let full = bytes > FRAME_BYTES_TARGET || parts > FRAME_PARTS_MAX;
             if full && reports > 0 {
                 break;
             }
+            let chain = chain.iter().map(|next| encoded::work::ChainedOutcome {
+                took_ms: next.took_ms,
+                stage: &self.stages[next.stage].name,
+                outcome: next.outcome.kind(),
+                stage_generation: next.generation,
+            });
             encoded::work::Report {
                 interface_id: held.interface_id,
                 sequence: held.sequence,
@@ -277,7 +377,7 @@ impl InFlightWork {
                 outcome: outcome.kind(),
                 stage_generation: held.stage_generation,
             }
-            .write(frame);
+            .write(frame, chain);
             self.unanswered.extend(self.outbox.pop_front());
             reports += 1;
         }
@@ -288,12 +388,17 @@ impl InFlightWork {
         let Some(report) = self.unanswered.pop_front() else {
             return false;
         };
+        let chained = report.chain.len();
         match result.reason() {
-            Reason::Unspecified => Counters::count(&self.counters.recorded),
+            Reason::Unspecified => {
+                let recorded = chained.min(result.chain_recorded as usize);
+                Counters::add(&self.counters.recorded, 1 + recorded);
+                Counters::add(&self.counters.stale, chained - recorded);
+            }
             // A stale or unknown message was settled by another worker; a quarantined one is assigned again after a
             // repair.
             Reason::Stale | Reason::UnknownMessage | Reason::Quarantined => {
-                Counters::count(&self.counters.stale)
+                Counters::add(&self.counters.stale, 1 + chained)
             }
             Reason::NotLeader
             | Reason::Superseded
@@ -309,9 +414,11 @@ impl InFlightWork {
 
     /// Handles a report that will never be recorded. An invalid completion or deferral (too large, say) would otherwise
     /// stay with this worker until its lease is over, and then come back again and again: reported as a retry, it counts
-    /// as an attempt, with a reason that an operator can read.
+    /// as an attempt, with a reason that an operator can read. A refusal is about the first outcome, so the retry has no
+    /// chain.
     fn on_refused(&mut self, report: Report, reason: Reason, text: &str) {
         Counters::count(&self.counters.refused);
+        Counters::add(&self.counters.stale, report.chain.len());
         // A denial is no fault of the message, and must not cost it an attempt.
         let is_denied = reason == Reason::PermissionDenied;
         let reason = reason.as_str_name();
@@ -325,10 +432,7 @@ impl InFlightWork {
         );
         if !is_denied && let Some(what) = report.outcome.refusable() {
             let outcome = Outcome::retry(format!("{what} refused: {text} ({reason})"));
-            self.outbox.push_back(Report {
-                held: report.held,
-                outcome,
-            });
+            self.outbox.push_back(Report::new(report.held, outcome));
         }
     }
 
@@ -355,8 +459,9 @@ impl InFlightWork {
             .map(|report| &report.held);
         self.held
             .values()
+            .map(|running| &running.held)
             .chain(reports)
-            .map(|held| self.name(held))
+            .map(|held| held.name(&self.stages))
             .collect()
     }
 
@@ -370,24 +475,23 @@ impl InFlightWork {
             .unwrap_or_else(PoisonError::into_inner);
         let extends = iter::from_fn(|| wanted.pop_first())
             .take(FRAME_EXTENDS_MAX)
-            .filter_map(|token| self.held.get(&token))
-            .map(|held| self.name(held))
+            .filter_map(|token| {
+                let running = self.held.get_mut(&token)?;
+                if let Some(chain) = &mut running.chain {
+                    chain.is_extended = true;
+                }
+                Some(running.held.name(&self.stages))
+            })
             .collect();
         if !wanted.is_empty() {
             self.extensions.arrived.notify_one();
         }
         extends
     }
-
-    fn name(&self, held: &Held) -> WorkExtend {
-        WorkExtend {
-            interface_id: bytes_of(held.interface_id),
-            sequence: held.sequence,
-            stage: self.stages[held.stage].name.clone(),
-            turn: held.turn,
-        }
-    }
 }
+
+#[cfg(test)]
+mod chain_tests;
 
 #[cfg(test)]
 mod tests {
@@ -412,11 +516,12 @@ mod tests {
             stage: 0,
             turn: 1,
             stage_generation: 0,
+            current: None,
         }
     }
 
     /// The next reports, as a node reads them.
-    fn next_reports(in_flight: &mut InFlightWork) -> Vec<WorkReport> {
+    pub(super) fn next_reports(in_flight: &mut InFlightWork) -> Vec<WorkReport> {
         let mut frame = Encoded::default();
         in_flight.next_reports(&mut frame);
         let request: WorkRequest = decode(frame.0.into()).expect("it is a request");
@@ -454,6 +559,7 @@ mod tests {
                 stage: 0,
                 turn: 3,
                 stage_generation: 4,
+                current: None,
             };
             in_flight.outbox.push_back(Report::new(held, outcome));
             let report = WorkReport {
@@ -462,6 +568,7 @@ mod tests {
                 stage: "parse".to_owned(),
                 turn: 3,
                 outcome: Some(sent),
+                chain: Vec::new(),
             };
             assert_eq!(next_reports(&mut in_flight), [report]);
         }
@@ -482,7 +589,14 @@ mod tests {
         assert_eq!(next_reports(&mut in_flight).len(), 3);
         assert_eq!(next_reports(&mut in_flight).len(), 3);
         let tokens = 0..FRAME_EXTENDS_MAX as u64 + 1;
-        in_flight.held = tokens.clone().map(|token| (token, held(token))).collect();
+        let running = |token| Running {
+            held: held(token),
+            chain: None,
+        };
+        in_flight.held = tokens
+            .clone()
+            .map(|token| (token, running(token)))
+            .collect();
         in_flight
             .extensions
             .wanted

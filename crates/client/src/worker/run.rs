@@ -61,6 +61,7 @@ impl WorkerTask {
             holds: Vec::new(),
             credits: settings.concurrency,
             batch: settings.batch,
+            chains: true,
         };
         let leader_finder = LeaderFinder::new(settings.cluster.clone());
         Self {

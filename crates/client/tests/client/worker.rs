@@ -5,8 +5,8 @@ use ordo_test_support::waiting::until;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::work_report::Outcome as Reported;
 use ordo_wire::v1::{
-    Header, WorkAssignment, WorkComplete, WorkDefer, WorkReport, WorkRequest, WorkResponse,
-    WorkResult, WorkUnavailable, WorkWelcome,
+    Header, WorkAssignment, WorkChainedStage, WorkComplete, WorkDefer, WorkReport, WorkRequest,
+    WorkResponse, WorkResult, WorkUnavailable, WorkWelcome,
 };
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -46,7 +46,7 @@ fn assign_these(stream: &Work, assignments: impl IntoIterator<Item = WorkAssignm
 fn record(stream: &Work, reasons: impl IntoIterator<Item = Reason>) {
     let results = reasons.into_iter().map(|reason| WorkResult {
         reason: reason.into(),
-        text: String::new(),
+        ..WorkResult::default()
     });
     stream.send(WorkResponse {
         results: results.collect(),
@@ -308,6 +308,7 @@ async fn a_completion_that_is_refused_becomes_a_retry_and_one_refused_for_the_mo
     let result = WorkResult {
         reason: Reason::TooLarge.into(),
         text,
+        chain_recorded: 0,
     };
     stream.send(WorkResponse {
         results: vec![result],
@@ -555,4 +556,58 @@ async fn a_denied_report_is_dropped_without_costing_an_attempt_and_the_worker_go
     assign(&stream, [2]);
     assert_eq!(reports(&mut stream, 1).await[0].sequence, 2);
     assert_eq!(worker.stats().refused, 1);
+}
+
+#[tokio::test]
+async fn a_chain_passes_every_kind_of_handler_and_a_drain_waits_for_its_report() {
+    let append = |it: &Assignment| {
+        Outcome::complete_with([&it.payload()[..], it.stage().as_bytes()].concat())
+    };
+    let (entered, gate) = (Arc::new(Notify::new()), Arc::new(Notify::new()));
+    let signals = (Arc::clone(&entered), Arc::clone(&gate));
+    let mut node = Node::start().await;
+    let builder = node.cluster().worker();
+    let builder = builder
+        .stage("check", move |it| async move { append(&it) })
+        .stage_spawned("b", move |it| {
+            let (entered, gate) = signals.clone();
+            async move {
+                entered.notify_one();
+                gate.notified().await;
+                append(&it)
+            }
+        })
+        .stage_sync("c", move |it| append(&it));
+    let (worker, mut stream, hello) = greeted(&mut node, builder).await;
+    assert!(hello.hello.unwrap().chains);
+    let chain = ["b", "c"].map(|stage| WorkChainedStage {
+        stage: stage.to_owned(),
+        ..WorkChainedStage::default()
+    });
+    let chained = WorkAssignment {
+        chain: chain.into(),
+        lease_ms: 3_600_000,
+        ..assignment(1)
+    };
+    assign_these(&stream, [chained]);
+    within(entered.notified()).await;
+
+    worker.drainer().drain();
+    let heartbeat = loop {
+        let request = stream.next().await;
+        assert!(request.reports.is_empty());
+        if request.drain {
+            break request.heartbeat;
+        }
+    };
+    stream.send(WorkResponse {
+        heartbeat,
+        ..WorkResponse::default()
+    });
+    gate.notify_one();
+    let report = reports(&mut stream, 1).await.remove(0);
+    let last = format!("{:?}", report.chain[1]);
+    assert!(last.contains("1checkbc"), "{last}");
+    record(&stream, [Reason::Unspecified]);
+    within(worker.drain()).await.unwrap();
 }
