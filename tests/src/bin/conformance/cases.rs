@@ -1,6 +1,7 @@
 //! The cases. After each one, the oracle judges the history of the interfaces that it has declared.
 
 mod access;
+mod chains;
 mod consumer;
 mod failover;
 mod orders;
@@ -52,6 +53,8 @@ pub const ALL: &[Definition] = cases![
     Shared: worker::concurrency,
     Shared: worker::slow_worker,
     Shared: worker::drain_worker,
+    Shared: chains::chains,
+    Shared: chains::slow_chain,
     Shared: consumer::consumer_answers,
     Shared: consumer::position,
     Shared: consumer::slow_consumer,
@@ -63,6 +66,7 @@ pub const ALL: &[Definition] = cases![
     Shared: access::revoked_token,
     Shared: access::rotated_token,
     Heavy: producer::large_payload,
+    Heavy: chains::large_chain,
     Failover: failover::leader_kills,
     Failover: failover::frozen_leader,
     Disaster: failover::replay,

@@ -10,7 +10,7 @@ use ordo_client::proto::{DestinationConfig, MessageEventKind, MessageStatus};
 use std::collections::{BTreeSet, VecDeque};
 use std::pin::pin;
 
-fn headers(pairs: &[(&str, &str)]) -> Headers {
+pub(super) fn headers(pairs: &[(&str, &str)]) -> Headers {
     let pairs = pairs.iter();
     pairs
         .map(|(name, value)| ((*name).into(), (*value).into()))

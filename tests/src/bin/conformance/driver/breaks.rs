@@ -20,6 +20,8 @@ pub enum Break {
     NoExtension,
     /// Drop the work in progress when a worker stops.
     NoDrain,
+    /// Give the stages of a chain the idempotency key of the first.
+    ReuseKey,
     /// Send the text of an exception to the cluster.
     LeakException,
     /// Acknowledge the second delivery without calling the handler.
@@ -49,6 +51,7 @@ impl Break {
             Self::ExtraCredits => ("concurrency", "concurrency_equals_credits"),
             Self::NoExtension => ("slow_worker", "leases_are_extended"),
             Self::NoDrain => ("drain_worker", "drain_finishes_work"),
+            Self::ReuseKey => ("chains", "handlers_see_their_input"),
             Self::LeakException => ("exceptions", "exception_text_is_private"),
             Self::DropDelivery => ("consumer_answers", "effects_happen_once"),
             Self::AckEarly => ("slow_consumer", "checkpoints_are_earned"),

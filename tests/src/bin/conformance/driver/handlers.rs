@@ -6,14 +6,14 @@ use crate::protocol::{
 };
 use ordo_client::{
     Answer, Assignment, Cluster, ConsumeError, Content, Delivery, Header, Outcome, Position,
-    SubscribeTo, Subscription, proto,
+    SubscribeTo, Subscription, Uuid, proto,
 };
 use prost::Message as _;
 use serde::Serialize;
 use std::collections::HashMap;
 use std::io::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_local;
@@ -37,6 +37,8 @@ pub struct Handlers {
     pub broken: Option<Break>,
     numbers: Arc<AtomicU64>,
     waiting: Arc<Mutex<Waiting>>,
+    /// For [`Break::ReuseKey`].
+    first_key: Arc<OnceLock<Uuid>>,
 }
 
 /// Reports a call as aborted if its future is dropped.
@@ -165,7 +167,13 @@ impl Handlers {
 
     async fn work(&self, name: &str, assignment: &Assignment, has_items: bool) -> Outcome {
         use protocol::Outcome as Wanted;
-        let event = |call| Event::Work(describe_work(call, assignment, has_items));
+        let event = |call| {
+            let mut work = describe_work(call, assignment, has_items);
+            if self.breaks(Break::ReuseKey) {
+                work.idempotency_key = *self.first_key.get_or_init(|| work.idempotency_key);
+            }
+            Event::Work(work)
+        };
         match self.ask(name, event).await {
             Wanted::Complete(changes) => complete(changes),
             Wanted::Retry { reason, .. } => Outcome::retry(reason),
