@@ -5,6 +5,7 @@
 //! here awaits, reads a database or decides what goes into the log. A new leader derives everything from the state at
 //! the index of its term's first entry.
 
+mod chains;
 mod client_view;
 mod continuations;
 mod deadlines;
@@ -38,8 +39,8 @@ pub use crate::ids::{DestinationKey, MessageRef, SessionId, SubscriptionKey};
 pub(crate) use client_view::WorkerState;
 pub use events::{Event, Question};
 pub use frames::{
-    Assignment, Content, DeliverPush, Delivery, Freed, HeldAssignment, LastSeen, SubscribeEvent,
-    WorkPush, WorkerHello, WorkerId,
+    Assignment, ChainedStage, Content, DeliverPush, Delivery, Freed, HeldAssignment, LastSeen,
+    RunningStage, SubscribeEvent, WorkPush, WorkerHello, WorkerId,
 };
 pub use leader_view::{Assignee, LeaderView};
 pub use loops::{Loops, Timers};

@@ -355,18 +355,9 @@ fn encoded_bytes(command: &Command) -> usize {
     FIXED
         + match command {
             Command::Ingest(ingest) => ingest.payload.len() + headers_bytes(&ingest.headers),
-            Command::Report(report) => match &report.outcome {
-                Outcome::Complete {
-                    payload,
-                    headers: set,
-                    ..
-                } => payload.as_ref().map_or(0, bytes::Bytes::len) + headers_bytes(set),
-                Outcome::Retry { reason, .. }
-                | Outcome::Reject { reason }
-                | Outcome::Filter { reason }
-                | Outcome::Unavailable { reason, .. } => reason.len(),
-                Outcome::Defer { state, .. } => state.len(),
-            },
+            Command::Report(report) => {
+                report.chain.len() * FIXED + report.outcomes().map(outcome_bytes).sum::<usize>()
+            }
             Command::Loss(loss) => loss.reason.len(),
             Command::Resolve(Resolve {
                 decision: Decision::Edit(edit),
@@ -394,6 +385,20 @@ fn encoded_bytes(command: &Command) -> usize {
             Command::Resend(resend) => resend.messages.len() * 2 * FIXED,
             _ => FIXED,
         }
+}
+
+/// Approximate size of what an outcome carries, in bytes.
+fn outcome_bytes(outcome: &Outcome) -> usize {
+    match outcome {
+        Outcome::Complete {
+            payload, headers, ..
+        } => payload.as_ref().map_or(0, bytes::Bytes::len) + headers_bytes(headers),
+        Outcome::Retry { reason, .. }
+        | Outcome::Reject { reason }
+        | Outcome::Filter { reason }
+        | Outcome::Unavailable { reason, .. } => reason.len(),
+        Outcome::Defer { state, .. } => state.len(),
+    }
 }
 
 /// Approximate size of headers in an entry, in bytes.

@@ -113,6 +113,7 @@ impl TestState {
             stage: StageNumber(0),
             turn,
             outcome,
+            chain: Vec::new(),
         }));
     }
 

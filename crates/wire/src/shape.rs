@@ -41,6 +41,8 @@ enum Part {
     Header,
     /// A field that is not repeated, but contains repeated fields. It weighs 1.
     Nested,
+    /// The same within an element whose own weight includes it.
+    Included,
 }
 
 /// Has no repeated field worth counting, since the message is small.
@@ -64,7 +66,15 @@ const HELLO: Shape = Shape::of(&[
     (tags::work_hello::STAGES, Part::Lease, &FLAT),
     (tags::work_hello::HOLDS, Part::Lease, &FLAT),
 ]);
-const REPORT: Shape = Shape::of(&[(tags::work_report::COMPLETE, Part::Nested, &COMPLETE)]);
+const REPORT: Shape = Shape::of(&[
+    (tags::work_report::COMPLETE, Part::Nested, &COMPLETE),
+    (tags::work_report::CHAIN, Part::Header, &CHAINED),
+]);
+const CHAINED: Shape = Shape::of(&[(
+    tags::work_chained_outcome::COMPLETE,
+    Part::Included,
+    &COMPLETE,
+)]);
 const COMPLETE: Shape = Shape::of(&[
     (tags::work_complete::HEADERS, Part::Header, &FLAT),
     (tags::work_complete::DESTINATIONS, Part::Header, &FLAT),
@@ -124,7 +134,7 @@ pub struct Limits {
     pub item_weight: u32,
     /// Weight of a lease, or of a stage name in a hello.
     pub lease_weight: u32,
-    /// Weight of a header or a destination name.
+    /// Weight of a header, a destination name or a chained outcome.
     pub header_weight: u32,
     /// Highest total weight.
     pub weight_max: u32,
@@ -139,6 +149,7 @@ impl Limits {
             Part::Lease => self.lease_weight,
             Part::Header => self.header_weight,
             Part::Nested => 1,
+            Part::Included => 0,
         }
     }
 }

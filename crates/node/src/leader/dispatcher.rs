@@ -4,6 +4,7 @@
 //! still do. A loss is a command. Leases and graces count in cluster time, which a pause of the leader moves by a
 //! second at most: the reports that piled up meanwhile are received before any lease ends.
 
+use super::chains;
 use super::deadlines::Deadlines;
 use super::frames::{Assignment, WorkPush, WorkerId};
 use super::memory::release_memory;
@@ -43,6 +44,8 @@ pub(crate) struct Lost {
     pub(crate) timed_out: bool,
     /// True if the worker lost its access.
     pub(crate) excused: bool,
+    /// True if the assignment had a chain.
+    pub(crate) chain: bool,
 }
 
 /// Assigns messages to workers, and watches their leases.
@@ -443,6 +446,7 @@ impl Dispatcher {
             reason,
             timed_out,
             excused: worker.is_some_and(|worker| worker.excused),
+            chain: held.chain,
         });
     }
 
@@ -587,6 +591,8 @@ impl Dispatcher {
             };
             worker.isolated = slot.losses > 0;
             worker.was_isolated = worker.isolated;
+            let following = chains::following(interface, slot, worker, &self.stages);
+            let lease_ms = chains::lease_ms(stage, following);
             worker.frame.push(Assignment {
                 message,
                 interface: Arc::clone(&interface.name),
@@ -598,14 +604,15 @@ impl Dispatcher {
                 message_id: slot.message_id,
                 body: slot.body,
                 header_rows: slot.header_rows,
-                lease_ms: stage.lease_ms,
-                stage_generation: interface
-                    .stages
-                    .get(&slot.stage)
-                    .map_or(0, |stage| stage.generation),
+                lease_ms,
+                stage_generation: chains::generation(interface, slot.stage),
                 details: slot.details.clone(),
+                chain: self.queues[queue].chain_of(interface, slot, following),
             });
-            let held = Held::new(session, worker.id, slot, stage, now, None);
+            let mut held = Held::new(session, worker.id, slot, stage, now);
+            held.chain = !following.is_empty();
+            held.renew(now.cluster, lease_ms);
+            held.listed_at = held.lease_until;
             worker.holds.add(held.listed_at, message);
             self.held.insert(message, held);
             self.stage_timers.assigned(message, slot);

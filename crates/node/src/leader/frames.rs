@@ -30,6 +30,17 @@ pub struct HeldAssignment {
     pub stage: String,
     /// The turn it was assigned in.
     pub turn: Turn,
+    /// How far the worker is, if the assignment has a chain.
+    pub running: Option<RunningStage>,
+}
+
+/// The stage of a chain that a worker is running, or ran last.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunningStage {
+    /// The stage's name.
+    pub name: String,
+    /// Milliseconds since it began.
+    pub ms: u32,
 }
 
 /// An assignment that its worker no longer holds.
@@ -62,6 +73,8 @@ pub struct WorkerHello {
     pub credits: u32,
     /// Assignments that it is given at once though other workers are idle.
     pub batch: u32,
+    /// True if it runs chains.
+    pub chains: bool,
     /// Set when it loses a lease. Its stream clears it on the worker's next frame, with `Event::WorkerSpoke`.
     pub silent: Arc<AtomicBool>,
     /// Channel into its stream.
@@ -111,6 +124,17 @@ pub struct Assignment {
     pub stage_generation: u32,
     /// What only some messages have.
     pub details: Option<Box<Details>>,
+    /// The stages that the worker may run after this one without waiting for a commit, if there are any.
+    pub chain: Option<Arc<[ChainedStage]>>,
+}
+
+/// A stage that follows an assignment's own in its chain.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChainedStage {
+    /// Its name.
+    pub name: Box<str>,
+    /// Its generation.
+    pub generation: u32,
 }
 
 /// Time at which a consumer was last seen: written by its stream, read by the releaser.

@@ -150,8 +150,8 @@ impl Loops {
         let (delivered, skipped) = leading.releaser.take_acknowledged();
         self.metrics.delivered.inc_by(delivered);
         self.metrics.skipped.inc_by(skipped);
-        let counted = losses.iter().filter(|lost| !lost.excused).count();
-        self.metrics.losses.inc_by(counted as u64);
+        let counted = losses.iter().filter(|lost| !lost.excused && !lost.chain);
+        self.metrics.losses.inc_by(counted.count() as u64);
         self.metrics
             .assignments_outstanding
             .set(i64::try_from(leading.dispatcher.held.len()).unwrap_or(i64::MAX));
@@ -345,6 +345,7 @@ pub(super) fn command_of(lost: &Lost) -> Command {
         reason: lost.reason.clone(),
         timed_out: lost.timed_out,
         excused: lost.excused,
+        chain: lost.chain,
     })
 }
 

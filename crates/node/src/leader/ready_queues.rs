@@ -8,7 +8,7 @@
 //! order as well, but comparing them means to read each from memory. Workers with a prefix have a line of the
 //! interfaces that they serve, in the same order: those that they do not serve cost them nothing.
 
-use super::frames::WorkerId;
+use super::frames::{ChainedStage, WorkerId};
 use super::memory::release_memory;
 use super::sequence_set::SequenceSet;
 use super::stage_timers::{RETRY_MS, is_overdue};
@@ -48,6 +48,8 @@ pub(crate) struct ReadyQueues {
     count: usize,
     /// Workers connected for this stage, and the line of interfaces that have something ready, likewise.
     pub(crate) pools: WorkerPools,
+    /// The last chain that was offered with an assignment in this stage.
+    pub(super) last_chain: Option<Arc<[ChainedStage]>>,
 }
 
 /// A position among interfaces with isolated messages, which are ordered by name.
@@ -126,6 +128,7 @@ impl ReadyQueues {
             isolated: BTreeMap::new(),
             count: 0,
             pools: WorkerPools::default(),
+            last_chain: None,
         }
     }
 

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
 mod access;
+mod chains;
 mod dispatch;
 mod holds;
 mod level_3;
@@ -66,6 +67,7 @@ fn hold(held: &Assignment) -> HeldAssignment {
         message: held.message,
         stage: held.stage.to_string(),
         turn: held.turn,
+        running: None,
     }
 }
 
@@ -84,6 +86,7 @@ fn greeting(id: u128, stages: &[&str], credits: u32) -> (WorkerHello, TestWorker
         holds: Vec::new(),
         credits,
         batch: 0,
+        chains: false,
         silent: Arc::clone(&silent),
         push,
     };
@@ -356,6 +359,7 @@ impl World {
             stage: stage.config.stage_number(&assignment.stage).unwrap(),
             turn: assignment.turn,
             outcome,
+            chain: Vec::new(),
         };
         let replies = self.apply(vec![Command::Report(report)]);
         self.free(worker, assignment);

@@ -10,7 +10,7 @@ use super::leases::Leases;
 use super::now::Now;
 use super::workers::{Held, Worker};
 use crate::ids::{MessageRef, SessionId};
-use ordo_core::{FeatureLevel, Slot, StageConfig, State, Status};
+use ordo_core::{FeatureLevel, Interface, Slot, StageConfig, State, Status};
 use ordo_wire::limits::{BATCH_MAX, CREDITS_MAX, RECONNECT_GRACE_MS};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -45,6 +45,7 @@ impl Dispatcher {
             prefix,
             credits: hello.credits.min(CREDITS_MAX),
             batch: hello.batch.min(BATCH_MAX) as usize,
+            chains: hello.chains,
             holds: Leases::default(),
             isolated: false,
             was_isolated: false,
@@ -93,7 +94,7 @@ impl Dispatcher {
         before: Option<&Held>,
         now: Now,
     ) {
-        let Some((slot, stage)) = assigned(state, hold) else {
+        let Some((interface, slot, stage)) = assigned(state, hold) else {
             return;
         };
         if self.held.contains_key(&hold.message) {
@@ -103,8 +104,19 @@ impl Dispatcher {
             return;
         };
         worker.isolated |= slot.losses > 0;
-        let before = before.filter(|before| before.turn == slot.turn);
-        let held = Held::new(session, worker.id, slot, stage, now, before);
+        let mut held = Held::new(session, worker.id, slot, stage, now);
+        // An earlier leader may have offered a chain, but not after the message has lost one.
+        held.chain =
+            hold.running.is_some() && state.level() >= FeatureLevel::V4 && !slot.is_unchained();
+        if let Some(before) = before.filter(|before| before.turn == slot.turn) {
+            held = Held {
+                session,
+                losing: false,
+                ..*before
+            };
+        }
+        held.extend(&interface.config, hold.running.as_ref(), now.cluster);
+        held.listed_at = held.lease_until;
         worker.holds.add(held.listed_at, hold.message);
         self.held.insert(hold.message, held);
         self.stage_timers.assigned(hold.message, slot);
@@ -197,17 +209,27 @@ impl Dispatcher {
         now: Now,
     ) {
         for hold in holds {
-            let Some((_, stage)) = assigned(state, hold) else {
+            let Some((interface, ..)) = assigned(state, hold) else {
                 continue;
             };
             let Some(held) = self.held.get_mut(&hold.message) else {
                 continue;
             };
             if held.session == session && held.turn == hold.turn {
-                held.lease_until = held.lease_from(now.cluster, stage.lease_ms);
+                held.extend(&interface.config, hold.running.as_ref(), now.cluster);
                 held.extensions = held.extensions.saturating_add(1);
+                // The next stage of a chain may have less time left than the one before it.
+                if held.lease_until < held.listed_at
+                    && !held.losing
+                    && let Some(worker) = self.workers.get_mut(&session)
+                {
+                    worker.holds.remove(held.listed_at);
+                    held.listed_at = held.lease_until;
+                    worker.holds.add(held.listed_at, hold.message);
+                }
             }
         }
+        self.look_at_leases(session);
     }
 
     /// Releases assignments that were reported, or could not be sent.
@@ -271,9 +293,12 @@ impl Dispatcher {
     }
 }
 
-/// The slot and the stage of an assignment, while the state agrees with it.
-fn assigned<'a>(state: &'a State, hold: &HeldAssignment) -> Option<(&'a Slot, &'a StageConfig)> {
-    let (_, slot, stage) = staged(state, hold.message)?;
+/// The interface, the slot and the stage of an assignment, while the state agrees with it.
+fn assigned<'a>(
+    state: &'a State,
+    hold: &HeldAssignment,
+) -> Option<(&'a Interface, &'a Slot, &'a StageConfig)> {
+    let (interface, slot, stage) = staged(state, hold.message)?;
     let is_its = slot.status == Status::Pending && slot.turn == hold.turn;
-    (is_its && stage.name == hold.stage).then_some((slot, stage))
+    (is_its && stage.name == hold.stage).then_some((interface, slot, stage))
 }

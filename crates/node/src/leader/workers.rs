@@ -3,11 +3,11 @@
 //! They exist only in the leader's memory, so assigning a message or extending a lease needs no log entry. An
 //! assignment carries its turn, by which a late report is distinguished from a current one.
 
-use super::frames::{Assignment, WorkPush, WorkerId};
+use super::frames::{Assignment, RunningStage, WorkPush, WorkerId};
 use super::leases::Leases;
 use super::now::Now;
 use crate::ids::SessionId;
-use ordo_core::{ClusterTime, Slot, StageConfig, StageNumber, Turn};
+use ordo_core::{ClusterTime, InterfaceConfig, Slot, StageConfig, StageNumber, Turn};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::mpsc::UnboundedSender;
@@ -28,6 +28,8 @@ pub(crate) struct Worker {
     pub(crate) credits: u32,
     /// Assignments that it is given at once, where so many are ready, though others are idle.
     pub(crate) batch: usize,
+    /// It runs chains.
+    pub(crate) chains: bool,
     pub(crate) holds: Leases,
     /// It holds an isolated message.
     pub(crate) isolated: bool,
@@ -72,20 +74,22 @@ pub(crate) struct Held {
     pub(crate) extensions: u32,
     /// True while its loss is being proposed.
     pub(crate) losing: bool,
+    /// True if the assignment has a chain.
+    pub(crate) chain: bool,
+    /// The last stage of the chain that the worker has named as running.
+    pub(crate) running: Option<StageNumber>,
 }
 
 impl Held {
-    /// A message that a worker is given now, or has had since `before`.
+    /// A message that a worker is given now. Its lease begins with [`Self::renew`].
     pub(crate) fn new(
         session: SessionId,
         worker: WorkerId,
         slot: &Slot,
         stage: &StageConfig,
         now: Now,
-        before: Option<&Self>,
     ) -> Self {
-        let most = u64::from(stage.work_ms_max);
-        let mut held = Self {
+        Self {
             session,
             worker,
             stage: slot.stage,
@@ -93,25 +97,48 @@ impl Held {
             since: now.instant,
             lease_until: now.cluster,
             listed_at: now.cluster,
-            work_until: (most > 0).then(|| now.cluster.after_ms(most)),
+            work_until: work_until(stage, 0, now.cluster),
             extensions: 0,
             losing: false,
-        };
-        if let Some(before) = before {
-            held.since = before.since;
-            held.work_until = before.work_until;
-            held.extensions = before.extensions;
+            chain: false,
+            running: None,
         }
-        held.lease_until = held.lease_from(now.cluster, stage.lease_ms);
-        held.listed_at = held.lease_until;
-        held
     }
 
-    /// End of a lease that begins at `now`.
-    pub(crate) fn lease_from(&self, now: ClusterTime, lease_ms: u32) -> ClusterTime {
+    /// Begins a lease at `now`.
+    pub(crate) fn renew(&mut self, now: ClusterTime, lease_ms: u32) {
         let until = now.after_ms(lease_ms.into());
-        self.work_until.map_or(until, |most| most.min(until))
+        self.lease_until = self.work_until.map_or(until, |most| most.min(until));
     }
+
+    /// Begins a lease at `now` for a worker that says that it still has the assignment. In a chain, the limits are
+    /// those of the running stage. Only the first word about a stage says when it began, and a chain never goes back, so
+    /// that no worker can keep a message beyond the limits.
+    pub(crate) fn extend(
+        &mut self,
+        config: &InterfaceConfig,
+        running: Option<&RunningStage>,
+        now: ClusterTime,
+    ) {
+        if let Some(running) = running.filter(|_| self.chain)
+            && let Some(number) = config.stage_number(&running.name)
+            && number >= self.stage
+            && Some(number) > self.running
+        {
+            self.running = Some(number);
+            self.work_until = work_until(&config.stages[usize::from(number.0)], running.ms, now);
+        }
+        let number = self.running.unwrap_or(self.stage);
+        if let Some(stage) = config.stages.get(usize::from(number.0)) {
+            self.renew(now, stage.lease_ms);
+        }
+    }
+}
+
+/// The end of the time that a stage allows for work that began `running_ms` ago.
+fn work_until(stage: &StageConfig, running_ms: u32, now: ClusterTime) -> Option<ClusterTime> {
+    let left_ms = stage.work_ms_max.saturating_sub(running_ms);
+    (stage.work_ms_max > 0).then(|| now.after_ms(left_ms.into()))
 }
 
 impl Worker {

@@ -405,6 +405,7 @@ fn report(assignment: &v1::WorkAssignment, outcome: v1::work_report::Outcome) ->
         stage: assignment.stage.clone(),
         turn: assignment.turn,
         outcome: Some(outcome),
+        chain: Vec::new(),
     }
 }
 

@@ -17,7 +17,8 @@ use super::stream::{
 use crate::access::Caller;
 use crate::context::Context;
 use crate::leader::{
-    Assignment, Event, Freed, HeldAssignment, MessageRef, WorkPush, WorkerHello, WorkerId,
+    Assignment, Event, Freed, HeldAssignment, MessageRef, RunningStage, WorkPush, WorkerHello,
+    WorkerId,
 };
 use crate::proposer::Proposed;
 use claims::{Denied, Sent};
@@ -223,6 +224,7 @@ impl Pump {
                 .collect::<Result<_, _>>()?,
             credits: hello.credits,
             batch: hello.batch,
+            chains: hello.chains,
             silent: Arc::clone(&self.silent),
             push,
         };
@@ -303,8 +305,7 @@ impl Pump {
                 }
                 false => Denied::new(),
             };
-            let (reports, commands) =
-                Reports::check(&self.stream.context, frame.reports, denied).await?;
+            let (reports, commands) = Reports::check(&self.stream, frame.reports, denied).await?;
             let proposer = &self.stream.context.proposer;
             let proposed = (!commands.is_empty()).then(|| proposer.propose(commands));
             self.pending.push(reports, proposed, bytes);
@@ -318,11 +319,18 @@ impl Pump {
         reports: &[v1::WorkReport],
         responses: &Responses<Encoded>,
     ) -> Result<(), Failure> {
-        let replaced = reports.iter().filter_map(|report| match &report.outcome {
+        let own = reports.iter().filter_map(|report| match &report.outcome {
             Some(v1::work_report::Outcome::Complete(complete)) => complete.payload.as_ref(),
             _ => None,
         });
-        let bytes = replaced.map(|payload| payload.len() as u64).sum();
+        let chained = reports.iter().flat_map(|report| &report.chain);
+        let chained = chained.filter_map(|next| match &next.outcome {
+            Some(v1::work_chained_outcome::Outcome::Complete(complete)) => {
+                complete.payload.as_ref()
+            }
+            _ => None,
+        });
+        let bytes = own.chain(chained).map(|payload| payload.len() as u64).sum();
         let context = Arc::clone(&self.stream.context);
         tokio::select! {
             biased;
@@ -460,6 +468,16 @@ fn assign(
         stage: &assignment.stage,
         edits: assignment.body.edits().into(),
     };
+    let idempotency_key = parts.key(key_buffer);
+    let chain = assignment.chain.as_deref().unwrap_or_default();
+    let chain = chain.iter().map(|next| {
+        let stage = &*next.name;
+        encoded::work::ChainedStage {
+            stage,
+            idempotency_key: KeyParts { stage, ..parts }.key(key_buffer),
+            stage_generation: next.generation,
+        }
+    });
     let details = assignment.details.as_deref();
     let key = details.and_then(|details| details.key.as_ref());
     encoded::work::Assignment {
@@ -480,9 +498,9 @@ fn assign(
         defer_state: details.map_or(&[], |details| &details.defer_state),
         stage_generation: assignment.stage_generation,
         key: key.map_or(&[], |key| key.bytes()),
-        idempotency_key: parts.key(key_buffer),
+        idempotency_key,
     }
-    .write(frame);
+    .write(frame, chain);
 }
 
 fn hold_of(extend: v1::WorkExtend) -> Result<HeldAssignment, Failure> {
@@ -495,12 +513,17 @@ fn hold_of(extend: v1::WorkExtend) -> Result<HeldAssignment, Failure> {
         message,
         stage: extend.stage,
         turn: Turn(extend.turn),
+        running: (!extend.running_stage.is_empty()).then_some(RunningStage {
+            name: extend.running_stage,
+            ms: extend.running_ms,
+        }),
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::leader::ChainedStage;
     use bytes::Bytes;
     use ordo_core::{BodyId, Details, Incarnation, MessageId, MessageKey, StageNumber};
     use uuid::Uuid;
@@ -530,6 +553,10 @@ mod tests {
             lease_ms: 10,
             stage_generation: 11,
             details: Some(Box::new(details)),
+            chain: Some(Arc::new([ChainedStage {
+                name: "route".into(),
+                generation: 13,
+            }])),
         };
         let header = Header {
             name: "source".to_owned(),
@@ -549,6 +576,7 @@ mod tests {
             &mut String::new(),
         );
         let key = Uuid::new_v5(&Uuid::from_u128(1), b"3/8/parse/9");
+        let chained_key = Uuid::new_v5(&Uuid::from_u128(1), b"3/8/route/9");
         let sent = v1::WorkAssignment {
             interface_id: Bytes::copy_from_slice(Uuid::from_u128(1).as_bytes()),
             interface: "lab".to_owned(),
@@ -571,6 +599,11 @@ mod tests {
             stage_generation: 11,
             key: "patient".into(),
             idempotency_key: Bytes::copy_from_slice(key.as_bytes()),
+            chain: vec![v1::WorkChainedStage {
+                stage: "route".to_owned(),
+                idempotency_key: Bytes::copy_from_slice(chained_key.as_bytes()),
+                stage_generation: 13,
+            }],
         };
         let response = v1::WorkResponse {
             assignments: vec![sent],

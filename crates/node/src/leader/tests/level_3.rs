@@ -43,6 +43,7 @@ fn a_destination_passes_a_long_run_of_messages_for_others_also_under_a_new_leade
                 destinations: vec![DestinationNumber(u8::from(!is_own))],
                 key: None,
             },
+            chain: Vec::new(),
         })
     };
     world.apply((1..=last).flat_map(|n| [ingest(n, ""), route(n)]).collect());

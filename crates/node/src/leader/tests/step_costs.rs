@@ -212,6 +212,7 @@ fn costs(size: Size) -> Vec<Cost> {
                 holds: given.iter().map(hold).collect(),
                 credits: 4,
                 batch: 0,
+                chains: false,
                 silent: Arc::default(),
                 push: push(),
             };

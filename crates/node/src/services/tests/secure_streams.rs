@@ -107,6 +107,7 @@ fn held(assignment: &v1::WorkAssignment) -> v1::WorkExtend {
         sequence: assignment.sequence,
         stage: assignment.stage.clone(),
         turn: assignment.turn,
+        ..Default::default()
     }
 }
 
@@ -574,5 +575,52 @@ async fn the_log_only_mode_counts_denials_and_serves_them() {
     consumer.until(|all| !deliveries(all).is_empty()).await;
     watch(&user, "ward").await.unwrap();
     assert_eq!(metric(&node, "ordo_access_would_deny_total"), before + 4);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_reported_chain_is_cut_at_the_role_and_each_recorded_stage_counts() {
+    let names = ["parse", "enrich", "route"];
+    let mut config = stages(&names);
+    for stage in &mut config.stages[1..] {
+        stage.chained = Some(true);
+    }
+    let node = start(&["lab"], config).await;
+    let grants = ["parse", "enrich"].map(|stage| v1::RoleGrant {
+        stage: stage.to_owned(),
+        ..grant(Role::Worker, "lab")
+    });
+    let hello = v1::WorkHello {
+        stages: vec!["parse".to_owned(), "enrich".to_owned()],
+        chains: true,
+        ..hello("lab", 1)
+    };
+    let user = node.user("w", &grants).await;
+    let mut worker = work(&user, hello).await;
+    let assignment = worker.assigned().await;
+    assert!(matches!(&assignment.chain[..], [next] if next.stage == "enrich"));
+
+    let complete = v1::WorkComplete::default;
+    let chained = |stage: &&str| v1::WorkChainedOutcome {
+        took_ms: 0,
+        stage: (*stage).to_owned(),
+        outcome: Some(v1::work_chained_outcome::Outcome::Complete(complete())),
+    };
+    let whole = v1::WorkReport {
+        chain: names[1..].iter().map(chained).collect(),
+        ..report(&assignment, v1::work_report::Outcome::Complete(complete()))
+    };
+    worker.report(vec![whole.clone(), whole]).await;
+    let mut results = Vec::new();
+    while results.len() < 2 {
+        let next = worker.next().await.results.into_iter();
+        results.extend(next.map(|result| (result.reason(), result.chain_recorded)));
+    }
+    assert_eq!(results, [(Reason::Unspecified, 1), (Reason::Stale, 0)]);
+    let reports = &node.node.context().metrics.reports;
+    assert_eq!(reports.get_or_create(&[("outcome", "complete")]).get(), 2);
+
+    let mut router = work(&node.root, super::hello(&["route"], 1)).await;
+    assert_eq!(router.assigned().await.stage, "route");
     node.stop().await;
 }

@@ -69,6 +69,7 @@ impl Sent {
                     message,
                     stage,
                     turn,
+                    running: None,
                 },
             ));
         }

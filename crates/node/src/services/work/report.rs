@@ -1,11 +1,15 @@
 //! Converts a worker's reports to commands, and the replies to results.
 
+use super::super::stream::Stream;
 use super::super::views::view_of;
 use super::claims::Denied;
 use super::turns::TurnOffset;
+use crate::access::Caller;
 use crate::context::Context;
 use crate::leader::{Freed, MessageRef};
 use crate::resources::admission::InterfaceView;
+use ordo_core::access::Role;
+use ordo_core::limits::STAGES_MAX;
 use ordo_core::{
     Command, InterfaceConfig, InterfaceId, Outcome, Refusal, Reply, Report, Sequence, Turn,
 };
@@ -15,6 +19,9 @@ use ordo_wire::v1::{self, Reason};
 use rand::Rng;
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
+
+/// The label of a completion in the metrics.
+const COMPLETE: &str = "complete";
 
 /// One frame of reports.
 pub(super) struct Reports {
@@ -28,21 +35,25 @@ enum Plan {
     Deleted(Freed, Failure),
     Proposed {
         freed: Freed,
-        outcome: &'static str,
+        /// The number of its chained outcomes.
+        chained: usize,
+        /// The name of its last outcome. All before it are `complete`.
+        last: &'static str,
     },
 }
 
 impl Reports {
     /// Refuses denied and invalid reports and turns the others into commands, in order.
     pub(super) async fn check(
-        context: &Context,
+        stream: &Stream,
         reports: Vec<v1::WorkReport>,
         mut denied: Denied,
     ) -> Result<(Self, Vec<Command>), Failure> {
+        let context = &stream.context;
         let mut plan = Vec::with_capacity(reports.len());
         let mut commands = Vec::with_capacity(reports.len());
         let mut last: Option<(Arc<InterfaceView>, Arc<InterfaceConfig>)> = None;
-        for (at, report) in reports.into_iter().enumerate() {
+        for (at, mut report) in reports.into_iter().enumerate() {
             if let Some(failure) = denied.remove(&at) {
                 plan.push(Plan::Refused(failure));
                 continue;
@@ -72,9 +83,15 @@ impl Reports {
                 plan.push(Plan::Deleted(freed, failure));
                 continue;
             };
+            cut_to_role(&stream.caller, view, &mut report.chain);
             match command_of(context, view, config, report) {
-                Ok((command, outcome)) => {
-                    plan.push(Plan::Proposed { freed, outcome });
+                Ok(command) => {
+                    let last = command.chain.last().map(|last| &last.outcome);
+                    plan.push(Plan::Proposed {
+                        freed,
+                        chained: command.chain.len(),
+                        last: name_of(last.unwrap_or(&command.outcome)),
+                    });
                     commands.push(Command::Report(command));
                 }
                 Err(failure) => plan.push(Plan::Refused(failure)),
@@ -93,8 +110,10 @@ impl Reports {
         let mut replies = replies.into_iter();
         let mut freed = Vec::new();
         let mut applied = BTreeMap::<_, u64>::new();
+        let mut completed = 0;
         let mut results = Vec::with_capacity(self.plan.len());
         for plan in self.plan {
+            let mut chain_recorded = 0;
             let (reason, text) = match plan {
                 Plan::Refused(failure) => (failure.reason, failure.text),
                 Plan::Deleted(message, failure) => {
@@ -103,7 +122,8 @@ impl Reports {
                 }
                 Plan::Proposed {
                     freed: message,
-                    outcome,
+                    chained,
+                    last,
                 } => match replies.next() {
                     Some(Reply::Refused(refusal)) => {
                         // After any other refusal the worker keeps the message, and may report it in another way.
@@ -118,8 +138,15 @@ impl Reports {
                         }
                         (reason_of(&refusal), turns.text_of(&refusal))
                     }
-                    _ => {
-                        *applied.entry(outcome).or_default() += 1;
+                    reply => {
+                        if let Some(Reply::Chained { recorded }) = reply {
+                            chain_recorded = recorded;
+                        }
+                        // Each stage that was recorded counts as a report.
+                        let is_whole = chain_recorded as usize == chained;
+                        let last = if is_whole { last } else { COMPLETE };
+                        *applied.entry(last).or_default() += 1;
+                        completed += u64::from(chain_recorded);
                         freed.push(message);
                         (Reason::Unspecified, String::new())
                     }
@@ -131,7 +158,11 @@ impl Reports {
             results.push(v1::WorkResult {
                 reason: reason.into(),
                 text,
+                chain_recorded,
             });
+        }
+        if completed > 0 {
+            *applied.entry(COMPLETE).or_default() += completed;
         }
         for (outcome, reports) in applied {
             context.metrics.reported(outcome, reports);
@@ -140,24 +171,43 @@ impl Reports {
     }
 }
 
+/// Cuts a reported chain before the first stage that the caller's role does not permit.
+fn cut_to_role(caller: &Caller, view: &InterfaceView, chain: &mut Vec<v1::WorkChainedOutcome>) {
+    if chain.is_empty() || !caller.is_audited() {
+        return;
+    }
+    // No interface has more stages, and a check takes time.
+    chain.truncate(STAGES_MAX);
+    let is_denied = |next: &v1::WorkChainedOutcome| {
+        caller
+            .require(Role::Worker, &view.name, &next.stage)
+            .is_err()
+    };
+    if let Some(denied) = chain.iter().position(is_denied) {
+        chain.truncate(denied);
+    }
+}
+
 fn command_of(
     context: &Context,
     view: &InterfaceView,
     config: &InterfaceConfig,
     report: v1::WorkReport,
-) -> Result<(Report, &'static str), Failure> {
+) -> Result<Report, Failure> {
     let jitter = || {
         let rng = context.rng.lock();
         rng.unwrap_or_else(PoisonError::into_inner).random()
     };
-    let report = report_of((view.id, &view.name), config, report, jitter)?;
-    let name = match report.outcome {
-        Outcome::Complete { .. } => "complete",
+    report_of((view.id, &view.name), config, report, jitter)
+}
+
+const fn name_of(outcome: &Outcome) -> &'static str {
+    match outcome {
+        Outcome::Complete { .. } => COMPLETE,
         Outcome::Retry { .. } => "retry",
         Outcome::Reject { .. } => "reject",
         Outcome::Filter { .. } => "filter",
         Outcome::Defer { .. } => "defer",
         Outcome::Unavailable { .. } => "unavailable",
-    };
-    Ok((report, name))
+    }
 }

@@ -31,8 +31,9 @@ pub(crate) fn check(message: &[u8], shape: &Shape) -> Result<bool, Failure> {
         Err(ScanError::TooLarge) => {
             let text = format!(
                 "the request has too many items: their total weight exceeds {DECODED_BYTES_MAX} (a batch, message, \
-                 report, answer or subscription counts {ITEM}, a lease {LEASE}, a header {HEADER}), or more than \
-                 {EXCESS_MAX} headers exceed the limit per message; split it into smaller requests"
+                 report, answer or subscription counts {ITEM}, a lease {LEASE}, a header or chained outcome \
+                 {HEADER}), or more than {EXCESS_MAX} headers exceed the limit per message; split it into \
+                 smaller requests"
             );
             Err(Failure::new(Reason::TooLarge, text))
         }

@@ -109,6 +109,32 @@ fn headers_and_destinations_of_reports_count() {
 }
 
 #[test]
+fn a_chained_outcome_counts_like_a_header_and_so_do_its_own_headers() {
+    let request = |outcomes, headers| {
+        let complete = v1::WorkComplete {
+            headers: vec![v1::Header::default(); headers],
+            ..Default::default()
+        };
+        let chained = v1::WorkChainedOutcome {
+            outcome: Some(v1::work_chained_outcome::Outcome::Complete(complete)),
+            ..Default::default()
+        };
+        let report = v1::WorkReport {
+            chain: vec![chained; outcomes],
+            ..Default::default()
+        };
+        let request = v1::WorkRequest {
+            reports: vec![report],
+            ..Default::default()
+        };
+        reason(&request.encode_to_vec(), &WORK)
+    };
+    // The report itself weighs 32.
+    assert_eq!(request(32, 9_998), None);
+    assert_eq!(request(32, 9_999), Some(Reason::TooLarge));
+}
+
+#[test]
 fn subscriptions_and_answers_count() {
     let subscribe = v1::DeliverRequest {
         subscribe: vec![v1::Subscribe::default(); 10_001],

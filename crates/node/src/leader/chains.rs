@@ -1,0 +1,84 @@
+//! Decides which chained stages a worker is offered with an assignment.
+//!
+//! The decision allocates nothing, and an assignment shares its list of stages with the one before it if they are equal,
+//! as they are for interfaces with the same stages. A worker's role needs no check here: its hello names only stages
+//! that the role permits, and its stream ends when it loses a grant.
+
+use super::frames::ChainedStage;
+use super::ready_queues::ReadyQueues;
+use super::workers::Worker;
+use ordo_core::{Interface, Slot, StageConfig, StageNumber};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// The stages after a message's own that a worker may run at once. `queues` has the number of each stage's queue.
+pub(super) fn following<'a>(
+    interface: &'a Interface,
+    slot: &Slot,
+    worker: &Worker,
+    queues: &BTreeMap<String, usize>,
+) -> &'a [StageConfig] {
+    if !worker.chains {
+        return &[];
+    }
+    let first = slot.stage.next();
+    let later = interface.config.stages.get(usize::from(first.0)..);
+    let later = later.unwrap_or_default();
+    let is_served = |stage: &StageConfig| {
+        let queue = queues.get(&stage.name);
+        queue.is_some_and(|queue| worker.stages.binary_search(queue).is_ok())
+    };
+    let offered = later.iter().zip(first.0..).take_while(|(stage, number)| {
+        interface.chains_to(StageNumber(*number)) && is_served(stage)
+    });
+    let count = offered.count();
+    // A probe tries one stage, and a message that lost a worker must show which stage is the cause.
+    let runs_alone =
+        || slot.is_unchained() || slot.losses > 0 || interface.outage(slot.stage).is_some();
+    match count == 0 || runs_alone() {
+        true => &[],
+        false => &later[..count],
+    }
+}
+
+/// The lease of an assignment, in milliseconds. That of a chain ends before any of its stages can exceed a limit; the
+/// extension then says which stage is running.
+pub(super) fn lease_ms(stage: &StageConfig, following: &[StageConfig]) -> u32 {
+    if following.is_empty() {
+        return stage.lease_ms;
+    }
+    let all = following.iter().chain([stage]);
+    let limits = all.flat_map(|stage| [stage.lease_ms, stage.work_ms_max]);
+    limits.filter(|ms| *ms > 0).fold(stage.lease_ms, u32::min)
+}
+
+/// The number of times that a stage was suspended, tried or resumed.
+pub(super) fn generation(interface: &Interface, stage: StageNumber) -> u32 {
+    interface.stages.get(&stage).map_or(0, |it| it.generation)
+}
+
+impl ReadyQueues {
+    /// The chain of an assignment in this stage; `None` if no stage follows.
+    pub(super) fn chain_of(
+        &mut self,
+        interface: &Interface,
+        slot: &Slot,
+        following: &[StageConfig],
+    ) -> Option<Arc<[ChainedStage]>> {
+        if following.is_empty() {
+            return None;
+        }
+        let stages = following.iter().zip(slot.stage.next().0..);
+        let stages = stages
+            .map(|(stage, number)| (&*stage.name, generation(interface, StageNumber(number))));
+        let last = self.last_chain.as_deref().unwrap_or_default().iter();
+        if !last.map(|it| (&*it.name, it.generation)).eq(stages.clone()) {
+            let stages = stages.map(|(name, generation)| ChainedStage {
+                name: name.into(),
+                generation,
+            });
+            self.last_chain = Some(stages.collect());
+        }
+        self.last_chain.clone()
+    }
+}
