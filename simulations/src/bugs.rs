@@ -117,6 +117,8 @@ bugs! {
     StaleTurnAccepted,
     /// A report counts whatever stage it is of.
     OtherStageAccepted,
+    /// The later outcomes of a chain count although its first one was stale.
+    ChainOnAnotherRun,
     /// The first failed attempt is the last.
     FailsAtFirstAttempt,
     /// Attempts are never exhausted.

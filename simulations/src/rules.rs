@@ -108,6 +108,10 @@ impl Rules for FaultyRules {
         has(Bug::StaleTurnAccepted) || Production.is_current(current, given)
     }
 
+    fn chain_goes_on(&self, accepted: bool) -> bool {
+        has(Bug::ChainOnAnotherRun) || Production.chain_goes_on(accepted)
+    }
+
     fn ends_pause(&self, probe: Option<Turn>, given: Turn, resumes: bool) -> bool {
         let any = match resumes {
             true => has(Bug::ResumedWithoutProbe),

@@ -3,7 +3,7 @@
 use ordo_client::proto::{
     DestinationConfig, FailureAction, FailurePolicy, InterfaceConfig, StageConfig,
 };
-use ordo_oracle::actors::Outages;
+use ordo_oracle::actors::{Outages, sub_seed};
 use rand::Rng;
 use rand::rngs::StdRng;
 use std::time::Duration;
@@ -46,6 +46,8 @@ pub struct Shape {
     pub orders: bool,
     /// Presence of a rogue producer, a rogue worker and a rogue consumer.
     pub rogues: [bool; 3],
+    /// Stages are chained, and their results differ between runs.
+    pub chains: bool,
 }
 
 impl Shape {
@@ -98,6 +100,22 @@ impl Shape {
                 rng.random_bool(0.4),
                 rng.random_bool(0.4),
             ],
+            chains: false,
+        }
+    }
+
+    /// Chains three in four of the stages that can be, in two runs of five. The choice draws nothing from the run's
+    /// generator, so the other runs do not depend on it.
+    pub fn chain_stages(&mut self, seed: u64) {
+        self.chains = matches!(seed % 5, 0 | 4) && self.level_raised_after.is_none();
+        if !self.chains {
+            return;
+        }
+        for (name, config) in &mut self.interfaces {
+            for stage in config.stages.iter_mut().skip(1) {
+                let choice = sub_seed(seed, &format!("{name} {}", stage.name));
+                stage.chained = Some(!choice.is_multiple_of(4));
+            }
         }
     }
 }
@@ -123,6 +141,7 @@ fn interface(rng: &mut StdRng, lease: Duration, rush: bool, is_latest: bool) -> 
             _ => 0,
         },
         pause_ms_max: rng.random_range(200..3_000),
+        chained: None,
     });
     let stages = stages.collect();
     let destinations = (0..rng.random_range(1..=2)).map(|at| destination(rng, at, is_latest));

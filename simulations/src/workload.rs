@@ -621,6 +621,7 @@ async fn work_for(mut life: Life, interface_prefix: String, restless: bool) {
     plan.concurrency = plan.concurrency.max(CONCURRENCY_MIN);
     plan.interface_prefix = interface_prefix;
     plan.outages = life.common.shape.outages;
+    plan.marks_runs = life.common.shape.chains;
     if restless {
         plan.lives = Some(actors::Lives::restless(&mut life.random));
     }

@@ -286,7 +286,8 @@ impl World<'_, Workload> {
         let mut sim = network(seed, latency_max);
         let (watch, timing) = (Watch::new(notes.clone()), timing(&mut rng));
         let hosts = machines(&mut rng, (members, SPARES), &timing, root, &notes);
-        let shape = Shape::draw(&mut rng, interfaces);
+        let mut shape = Shape::draw(&mut rng, interfaces);
+        shape.chain_stages(seed);
         rules::limit_steps(shape.steps);
         let secure = Secure::of(seed, root, &notes);
         for (at, host) in hosts.iter().enumerate() {

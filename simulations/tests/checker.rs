@@ -275,6 +275,7 @@ fn a_pause_must_end_with_what_was_tried() {
             stage: StageNumber(0),
             turn: Turn(turn),
             outcome,
+            chain: Vec::new(),
         })]
     };
     let mut state = with_messages(1);

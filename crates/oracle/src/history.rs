@@ -394,6 +394,9 @@ pub struct StageShape {
     pub max_attempts: u32,
     /// Number of lost workers at which the message fails.
     pub max_losses: u32,
+    /// A worker may run it on a result of the stage before that is never recorded.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub chained: bool,
 }
 
 /// A destination.

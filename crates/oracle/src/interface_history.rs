@@ -339,6 +339,14 @@ impl InterfaceHistory<'_> {
         at >= self.latest_level_from
     }
 
+    /// Returns true if a worker may have run this stage in a chain: then the cluster may never have reached it.
+    #[must_use]
+    pub fn may_be_chained(&self, assigned: &Assigned<'_>) -> bool {
+        assigned
+            .stage
+            .is_some_and(|at| self.shape.stages[at].chained)
+    }
+
     /// Returns true if `destination` may not get `sequence`: it may be for others only, or lost with its consumers.
     #[must_use]
     pub fn may_pass(&self, destination: &Name, sequence: u64) -> bool {

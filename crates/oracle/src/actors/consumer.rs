@@ -13,6 +13,7 @@ use rand::{Rng, SeedableRng};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+use super::runs;
 use super::script::Script;
 use super::{Lives, about, paused, sub_seed};
 use crate::history::{AnswerKind, Content, EventBody, Traits};
@@ -268,6 +269,15 @@ impl Server {
             let (sequence, origin) = (delivery.sequence(), message.origin);
             let traits = Traits::of(sequence, origin, message.resend_of, &message.key);
             self.event_log.tell(&self.interface, sequence, traits);
+            let headers = delivery.headers().iter();
+            let marks = runs::marks(sequence, headers.map(|it| (&*it.name, &*it.value)));
+            if !runs::are_of_one_run(&marks) {
+                self.event_log.record(EventBody::Unlawful {
+                    interface: self.interface.clone(),
+                    guarantee: 11,
+                    text: format!("sequence {sequence} mixes two runs of a stage: {marks:?}"),
+                });
+            }
         }
     }
 

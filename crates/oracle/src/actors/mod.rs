@@ -23,6 +23,7 @@ mod reader;
 mod rogue_consumer;
 mod rogue_producer;
 mod rogue_worker;
+mod runs;
 mod script;
 mod stalled_worker;
 mod watcher;

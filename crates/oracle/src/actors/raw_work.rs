@@ -30,6 +30,7 @@ pub(super) fn hello(
         holds: Vec::new(),
         credits,
         batch: 0,
+        chains: false,
     };
     WorkRequest {
         hello: Some(hello),

@@ -266,6 +266,7 @@ impl Life<'_> {
                 stage: planned.stage.to_string(),
                 turn: planned.turn,
                 outcome: Some(outcome(&planned.work, planned.generation)),
+                chain: Vec::new(),
             });
             self.pending.push_back((call, planned));
         }

@@ -384,6 +384,7 @@ mod tests {
             name: name.into(),
             max_attempts: 3,
             max_losses: 3,
+            chained: false,
         });
         let destinations = ["ward", "archive"].map(|name| DestinationShape {
             name: name.into(),

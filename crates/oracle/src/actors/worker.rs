@@ -8,9 +8,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
-use super::raw_work;
 use super::script::{Script, Work};
-use super::{Lives, about, paused, sub_seed};
+use super::{Lives, about, paused, raw_work, runs, sub_seed};
 use crate::history::{EventBody, Traits};
 use crate::name::{Digest, Name};
 use crate::recorder::EventLog;
@@ -41,6 +40,8 @@ pub struct WorkerPlan {
     pub outages: Option<Outages>,
     /// Time limit for its last reports to reach a leader when it leaves.
     pub drain_max: Duration,
+    /// Makes each completion set a header that differs between runs, which consumers check.
+    pub marks_runs: bool,
 }
 
 /// When something that workers need is unavailable: for each stage at other times, and for all workers alike.
@@ -76,6 +77,7 @@ impl WorkerPlan {
             outages: None,
             drain_max: Duration::from_secs(30),
             extends: random.random_bool(0.5),
+            marks_runs: false,
         }
     }
 }
@@ -151,7 +153,12 @@ async fn handle(plan: Arc<WorkerPlan>, event_log: EventLog, assignment: Assignme
         digest: Digest::of(assignment.payload()),
     });
     let traits = Traits::of(sequence, assignment.origin(), 0, assignment.key());
-    event_log.tell(&interface, sequence, traits);
+    let headers = assignment.headers().iter();
+    let marks = runs::marks(sequence, headers.map(|it| (&*it.name, &*it.value)));
+    // The worker of the stage before has told the traits, and in a chain the key may be one that is never recorded.
+    if marks.is_empty() {
+        event_log.tell(&interface, sequence, traits);
+    }
     let (deferrals, state) = (assignment.deferrals(), assignment.defer_state());
     raw_work::resume(&event_log, &interface, sequence, &stage, deferrals, state);
     let orders = Script::of(assignment.payload()).stages.remove(&stage);
@@ -181,15 +188,22 @@ async fn handle(plan: Arc<WorkerPlan>, event_log: EventLog, assignment: Assignme
     };
     let kind = work.kind();
     raw_work::give_key(&event_log, &interface, sequence, &work);
+    let call = event_log.next_call();
+    let mark = plan
+        .marks_runs
+        .then(|| runs::header(sequence, &stage, &marks, call));
     event_log.record(EventBody::Report {
-        call: event_log.next_call(),
+        call,
         interface,
         sequence,
         stage,
         turn,
         kind,
     });
-    outcome(work)
+    match mark {
+        Some((name, value)) => outcome(work).with_header(name, value),
+        None => outcome(work),
+    }
 }
 
 fn outcome(work: Work) -> Outcome {

@@ -18,6 +18,9 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         match *step {
             Step::Assigned(number) => {
                 let assigned = &history.assigned[number];
+                if history.may_be_chained(assigned) {
+                    continue;
+                }
                 let (sequence, at) = (assigned.sequence, assigned.at);
                 let turn = turns.entry(sequence).or_insert((assigned.turn, at));
                 *turn = (*turn).max((assigned.turn, at));

@@ -12,6 +12,9 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     let mut payloads = BTreeMap::new();
     let mut turns: BTreeMap<u64, BTreeMap<u32, _>> = BTreeMap::new();
     for assigned in &history.assigned {
+        if history.may_be_chained(assigned) {
+            continue;
+        }
         let (sequence, at) = (assigned.sequence, assigned.at);
         let key = (sequence, assigned.stage);
         let (first, digest) = *payloads.entry(key).or_insert((at, assigned.digest));

@@ -69,6 +69,7 @@ impl StageShape {
             name: stage.name.as_str().into(),
             max_attempts: stage.max_attempts,
             max_losses: stage.max_losses,
+            chained: stage.chained(),
         }
     }
 }

@@ -23,6 +23,7 @@ impl Scenario {
             name: name(stage),
             max_attempts: 2,
             max_losses: 2,
+            chained: false,
         });
         let shape = InterfaceShape {
             name: name("i"),

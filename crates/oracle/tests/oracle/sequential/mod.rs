@@ -161,6 +161,7 @@ impl Sequential {
                     name: (*name).into(),
                     max_attempts: random.random_range(1..=3),
                     max_losses: random.random_range(1..=3),
+                    chained: false,
                 })
                 .collect(),
             destinations: destinations

@@ -1,0 +1,50 @@
+//! Makes the result of a stage differ between its runs, and finds messages that mix the results of two runs.
+//!
+//! A completion sets a header that names the sequence, the runs whose results the stage saw, and its own run:
+//! `run-enrich: 17/a1/b2/`. In a delivered message, each of these values must continue the shorter ones.
+
+const PREFIX: &str = "run-";
+
+/// The marks that stages left on a sequence, shortest first. Those of a message that it was made from do not count.
+pub(super) fn marks<'a>(
+    sequence: u64,
+    headers: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Vec<&'a str> {
+    let own = format!("{sequence}/");
+    let marks = headers.filter(|(name, value)| name.starts_with(PREFIX) && value.starts_with(&own));
+    let mut marks: Vec<_> = marks.map(|(_, value)| value).collect();
+    marks.sort_by_key(|mark| mark.len());
+    marks
+}
+
+/// The header of a run that saw these marks.
+pub(super) fn header(sequence: u64, stage: &str, seen: &[&str], run: u64) -> (String, String) {
+    let value = match seen.last() {
+        Some(before) => format!("{before}{run:x}/"),
+        None => format!("{sequence}/{run:x}/"),
+    };
+    (format!("{PREFIX}{stage}"), value)
+}
+
+/// Returns true if each stage ran on the recorded results of those before it.
+pub(super) fn are_of_one_run(marks: &[&str]) -> bool {
+    marks.windows(2).all(|pair| pair[1].starts_with(pair[0]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_result_on_top_of_another_run_is_found() {
+        let (first, again) = (header(7, "check", &[], 1), header(7, "check", &[], 2));
+        let second = header(7, "enrich", &[&first.1], 3);
+        let is_consistent = |sequence, headers: [&(String, String); 2]| {
+            let headers = headers.into_iter().map(|(name, value)| (&**name, &**value));
+            are_of_one_run(&marks(sequence, headers))
+        };
+        assert!(is_consistent(7, [&second, &first]));
+        assert!(!is_consistent(7, [&second, &again]));
+        assert!(is_consistent(8, [&second, &again]));
+    }
+}
