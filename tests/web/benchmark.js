@@ -366,6 +366,8 @@ async function manyRecords(cluster, session) {
   await page("an outcome that none has", list({ outcome: "cancelled" }), "No message found");
   await page("filtered", list({ outcome: "filtered" }), `#${RECORDS}<`);
   await page("delivered, behind the filtered", list({ outcome: "delivered" }), `#${lastDelivered}<`);
+  const toDefault = list({ outcome: "delivered", destination: "default" });
+  await page("delivered to one destination, behind the filtered", toDefault, `#${lastDelivered}<`);
   await page("an old control id", list({ header: "control_id", value: "C9" }), "#9<");
 }
 

@@ -5,8 +5,9 @@ use super::disclosure::with_messages;
 use super::search::{client, masked, rows_of};
 use super::secure::{SecureNode, failure, grant};
 use super::*;
+use crate::leader::LeaderView;
 use crate::services::admin::propose;
-use ordo_core::{Command, ForgetFinished, InterfaceId, Sequence};
+use ordo_core::{Command, ForgetFinished, INDEX_BLOCK, InterfaceId, Sequence};
 use ordo_wire::v1::search_service_client::SearchServiceClient;
 use std::sync::atomic::{AtomicU64, Ordering};
 use v1::Role::{Reader, Viewer};
@@ -15,6 +16,7 @@ use v1::{BrowseMessagesRequest as Request, OutcomeFilter, SearchGapKind};
 
 const DEFAULT: &str = "default";
 const SECOND: &str = "second";
+const THIRD: &str = "third";
 
 /// What the test knows of a sequence.
 #[derive(Clone, Debug)]
@@ -179,6 +181,51 @@ impl Lab {
         }
     }
 
+    /// Acknowledges a destination's messages through `last`, which is meant for it.
+    async fn acknowledge(&self, name: &str, destination: &str, last: u64) {
+        let subscribe = v1::Subscribe {
+            subscription: 7,
+            interface: name.into(),
+            destination: destination.into(),
+            consumer_id: uuid(100),
+            name: "lab".into(),
+            ..Default::default()
+        };
+        let first = v1::DeliverRequest {
+            subscribe: vec![subscribe],
+            heartbeat: 1,
+            ..Default::default()
+        };
+        let mut client = DeliveryServiceClient::new(self.node.channel.clone());
+        let mut calls = Calls::open(Some(first), |requests| client.deliver(requests)).await;
+        let (mut epoch, mut through) = (0, 0);
+        while through < last {
+            let response = calls.next().await;
+            for state in &response.states {
+                if let Some(subscription_state::State::Granted(granted)) = &state.state {
+                    epoch = granted.epoch;
+                }
+            }
+            if let Some(delivery) = deliveries(&response).last() {
+                through = delivery.sequence;
+                let ack = v1::answer::Answer::Ack(v1::AnswerAck::default());
+                calls.send(answer(through, epoch, ack)).await;
+            }
+        }
+        let request = v1::GetInterfaceRequest { name: name.into() };
+        eventually("the answers are applied", async || {
+            let got = self.node.admin.clone().get_interface(request.clone()).await;
+            let mut all = got
+                .unwrap()
+                .into_inner()
+                .interface?
+                .destinations
+                .into_iter();
+            all.find(|it| it.name == destination && it.checkpoint >= last)
+        })
+        .await;
+    }
+
     /// Acknowledges everything for each of the destinations.
     async fn deliver(&mut self, name: &str, destinations: &[&str]) {
         for &destination in destinations {
@@ -186,47 +233,7 @@ impl Lab {
                 row.name == name && (destination == DEFAULT || !row.is_copy && row.n % 5 != 3)
             };
             let last = self.rows.iter().rfind(is_meant).unwrap().sequence;
-            let subscribe = v1::Subscribe {
-                subscription: 7,
-                interface: name.into(),
-                destination: destination.into(),
-                consumer_id: uuid(100),
-                name: "lab".into(),
-                ..Default::default()
-            };
-            let first = v1::DeliverRequest {
-                subscribe: vec![subscribe],
-                heartbeat: 1,
-                ..Default::default()
-            };
-            let mut client = DeliveryServiceClient::new(self.node.channel.clone());
-            let mut calls = Calls::open(Some(first), |requests| client.deliver(requests)).await;
-            let (mut epoch, mut through) = (0, 0);
-            while through < last {
-                let response = calls.next().await;
-                for state in &response.states {
-                    if let Some(subscription_state::State::Granted(granted)) = &state.state {
-                        epoch = granted.epoch;
-                    }
-                }
-                if let Some(delivery) = deliveries(&response).last() {
-                    through = delivery.sequence;
-                    let ack = v1::answer::Answer::Ack(v1::AnswerAck::default());
-                    calls.send(answer(through, epoch, ack)).await;
-                }
-            }
-            let request = v1::GetInterfaceRequest { name: name.into() };
-            eventually("the answers are applied", async || {
-                let got = self.node.admin.clone().get_interface(request.clone()).await;
-                let mut all = got
-                    .unwrap()
-                    .into_inner()
-                    .interface?
-                    .destinations
-                    .into_iter();
-                all.find(|it| it.name == destination && it.checkpoint >= last)
-            })
-            .await;
+            self.acknowledge(name, destination, last).await;
         }
         for row in self.rows.iter_mut().filter(|row| row.name == name) {
             row.has_payload = name != "c" || row.outcome == OutcomeFilter::Failed;
@@ -499,6 +506,135 @@ async fn paging_in_either_direction_lists_each_match_once() {
         let (mut listed, _) = lab.pages(&Request { limit, ..any() }).await;
         listed.sort();
         assert_eq!(listed, all);
+    }
+    lab.node.stop().await;
+}
+
+/// The destinations of "r" are reordered after this sequence, shortly before the end of the fifth block.
+const REORDERED: u64 = 5 * INDEX_BLOCK - 6;
+const LAST: u64 = 7 * INDEX_BLOCK + 4;
+
+/// The destinations that a sequence of "r" is meant for, and whether it is delivered rather than filtered.
+fn fate(sequence: u64) -> (&'static [&'static str], bool) {
+    match (sequence, sequence.div_ceil(INDEX_BLOCK)) {
+        (LAST, _) => (&[DEFAULT, SECOND, THIRD], true),
+        (REORDERED | 1, _) => (&[DEFAULT, SECOND], true),
+        (_, 3 | 4) => (&[DEFAULT, SECOND], false),
+        _ => (&[DEFAULT], true),
+    }
+}
+
+/// Takes sequences of "r" through their stage and to their destinations.
+async fn pass(lab: &Lab, first: u64, last: u64) {
+    let mut ingest = lab.node.ingest().await;
+    let mut work = lab.node.work(&["r"], 100).await;
+    for sequences in Vec::from_iter(first..=last).chunks(100) {
+        let messages = sequences.iter().map(|it| v1::IngestMessage {
+            message_id: u128::from(*it).to_be_bytes().to_vec().into(),
+            ..message(0, b"x")
+        });
+        ingest.send(batch("r", messages.collect())).await;
+        let results = ingest.results(sequences.len()).await;
+        assert_eq!(accepted(&results[0]), (sequences[0], false));
+        let assignments = work.assignments(sequences.len()).await;
+        let reports = assignments.iter().map(|it| match fate(it.sequence) {
+            (names, true) => {
+                let complete = v1::WorkComplete {
+                    destinations: names.iter().map(|name| (*name).to_owned()).collect(),
+                    ..Default::default()
+                };
+                report(it, Outcome::Complete(complete))
+            }
+            (_, false) => report(it, Outcome::Filter(v1::WorkFilter::default())),
+        });
+        work.report(reports.collect()).await;
+        let mut recorded = 0;
+        while recorded < sequences.len() {
+            recorded += work.next().await.results.len();
+        }
+    }
+    for destination in fate(last).0 {
+        lab.acknowledge("r", destination, last).await;
+    }
+    eventually("the messages are finished", async || {
+        let finished = |view: LeaderView<'_>| {
+            let interface = view.state.interface_named("r");
+            interface.map(|it| it.finished_through().0)
+        };
+        let finished = lab.node.context().ask(finished).await.flatten();
+        finished.filter(|it| *it == last)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn blocks_without_a_match_are_skipped_also_where_destinations_had_other_numbers() {
+    let mut lab = Lab {
+        node: fast_node().await,
+        clock: Arc::default(),
+        rows: Vec::new(),
+        next: 0,
+    };
+    let config = |destinations: &[&str]| v1::InterfaceConfig {
+        dedup_messages: 0,
+        ..config("r", destinations, 0)
+    };
+    lab.node.create("r", config(&[DEFAULT, SECOND])).await;
+    pass(&lab, 1, REORDERED).await;
+    let update = v1::UpdateInterfaceRequest {
+        name: "r".into(),
+        config_version: 1,
+        config: Some(config(&[SECOND, DEFAULT, THIRD])),
+        ..Default::default()
+    };
+    lab.node.admin.update_interface(update).await.unwrap();
+    pass(&lab, REORDERED + 1, LAST).await;
+
+    for (destination, outcome, skipped_blocks) in [
+        ("", OutcomeFilter::Delivered, 2),
+        (DEFAULT, OutcomeFilter::Delivered, 2),
+        (SECOND, OutcomeFilter::Delivered, 5),
+        (SECOND, OutcomeFilter::Unspecified, 3),
+        (THIRD, OutcomeFilter::Unspecified, 6),
+    ] {
+        let request = Request {
+            interface: "r".into(),
+            destination: destination.into(),
+            outcome: outcome.into(),
+            limit: 100,
+            ..Default::default()
+        };
+        let expected = (1..=LAST).rev().filter(|sequence| {
+            let (names, is_delivered) = fate(*sequence);
+            (destination.is_empty() || names.contains(&destination))
+                && (is_delivered || outcome == OutcomeFilter::Unspecified)
+        });
+        let expected = Places::from_iter(expected.map(|it| ("r".to_owned(), it)));
+        let (listed, pages) = lab.pages(&request).await;
+        assert_eq!(listed, expected, "{request:?}");
+        // A call reads no more than a dozen records, so one that passes a block has skipped it.
+        let passed = pages.iter().map(|it| it.messages_passed);
+        let skipped: u64 = passed.filter(|it| *it >= INDEX_BLOCK).sum();
+        assert!(
+            skipped >= skipped_blocks * INDEX_BLOCK,
+            "{request:?}: {skipped}"
+        );
+    }
+
+    // These need more work than a count has, unless it skips blocks too.
+    for (destination, outcome, matches) in [
+        (THIRD, OutcomeFilter::Delivered, 1),
+        (THIRD, OutcomeFilter::Filtered, 0),
+    ] {
+        let request = Request {
+            interface: "r".into(),
+            destination: destination.into(),
+            outcome: outcome.into(),
+            count: true,
+            ..Default::default()
+        };
+        let page = lab.page(&request, "").await;
+        assert_eq!((page.matches, page.matches_exact), (matches, true));
     }
     lab.node.stop().await;
 }

@@ -1,8 +1,10 @@
 //! Lists the messages of one interface or of many, newest first, a page at a time in either direction.
 //!
-//! `source` knows an interface's sequences and their times, `scan` finds those that pass the `criteria`, and `merge`
-//! puts the interfaces' matches in the order that `place` defines. This file makes a response of them.
+//! `source` knows an interface's sequences and their times, `scan` finds those that pass the `criteria` and skips
+//! `blocks` that have none, and `merge` puts the interfaces' matches in the order that `place` defines. This file makes
+//! a response of them.
 
+mod blocks;
 mod criteria;
 mod merge;
 mod payload;
@@ -43,7 +45,7 @@ struct Limits {
     payload_work: usize,
     /// Work for the count.
     count_work: usize,
-    /// Most messages that one step examines.
+    /// Most messages that one step examines, and most blocks whose terms it reads.
     window: usize,
     /// Most slots that one question to the machine thread looks at.
     slots_at_once: u64,

@@ -4,18 +4,19 @@
 use super::dead_letters::Selection;
 use super::filter::Filter;
 use super::query::{Query, accepted_ms};
-use super::times::bisect;
+use super::times::{bisect, time_of_slot};
 use crate::leader::LeaderView;
 use crate::services::admin::arguments::page_of;
 use crate::services::admin::queries::Reader;
 use crate::services::response_size::ResponseSize;
-use ordo_core::{IndexKey, Interface, InterfaceConfig, InterfaceId, MessageKey, Sequence, Slot};
+use ordo_core::{IndexKey, Interface, InterfaceConfig, InterfaceId, MessageKey, Sequence};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::convert::key_to_proto;
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -44,19 +45,18 @@ impl Reader {
         let (id, origin, from_ms) = (query.id, query.origin, accepted.start);
         let look = move |there: &Interface, _: &LeaderView<'_>| {
             let finished = there.finished_through();
-            let accepted_at = |at: Sequence| {
-                let slot = there.slot(at).filter(|slot| slot.origin() == at);
-                Ok(slot.map(|slot: &Slot| slot.accepted_at.0))
+            let first_original = |mut range: Range<u64>| {
+                Ok::<_, Infallible>(range.find_map(|at| Some((at, time_of_slot(there, at)?))))
             };
-            let end = there.last_sequence.next();
+            let unfinished = finished.next().0..there.last_sequence.next().0;
+            let Ok(border) = bisect(unfinished, u64::MAX, first_original, |_, ms| ms >= from_ms);
             Searched {
                 id: there.id,
                 config: Arc::clone(&there.config),
                 last: there.last_sequence,
                 forgotten: there.forgotten_through,
                 finished,
-                first_unfinished: first_of_time(finished.next(), end, from_ms, accepted_at)
-                    .unwrap_or(end),
+                first_unfinished: Sequence(border.copies_from),
                 known: match id {
                     Some(id) => {
                         // They differ only if the message was corrected.
@@ -160,12 +160,20 @@ impl Searched {
         after: Sequence,
         limit: usize,
     ) -> Result<Vec<Sequence>, StoreError> {
-        let accepted_at = |at: Sequence| {
-            let record = store.record(self.id, at)?.filter(|record| !record.derived);
-            Ok(record.map(|record| record.accepted_at.0))
+        let first_original = |range: Range<u64>| -> Result<_, StoreError> {
+            for at in range {
+                let record = store.record(self.id, Sequence(at))?;
+                if let Some(record) = record.filter(|record| !record.derived) {
+                    return Ok(Some((at, record.accepted_at.0)));
+                }
+            }
+            Ok(None)
         };
         let (from, end) = (self.forgotten.max(after).next(), self.finished.next());
-        let mut first = first_of_time(from, end, from_ms, accepted_at)?;
+        let border = bisect(from.0..end.0, u64::MAX, first_original, |_, ms| {
+            ms >= from_ms
+        })?;
+        let mut first = Sequence(border.copies_from);
         if first >= end {
             first = self.first_unfinished.max(after.next());
         }
@@ -183,47 +191,4 @@ fn not_indexed(header: &v1::Header, interface: &str, config: &InterfaceConfig) -
     let text =
         format!("header.name is {name}; indexed_headers of interface {interface}: {indexed}");
     Failure::field("header.name", text)
-}
-
-/// The first sequence in `from..end` that was accepted at `from_ms` or later. Messages that the system made have no time
-/// of their own (`accepted_at` says `None`), and all others are in its order.
-fn first_of_time(
-    from: Sequence,
-    end: Sequence,
-    from_ms: u64,
-    accepted_at: impl Fn(Sequence) -> Result<Option<u64>, StoreError>,
-) -> Result<Sequence, StoreError> {
-    let first_original = |mut range: Range<u64>| {
-        let time_of = |at| {
-            Some(
-                accepted_at(Sequence(at))
-                    .transpose()?
-                    .map(|time| (at, time)),
-            )
-        };
-        range.find_map(time_of).transpose()
-    };
-    let is_later = |_, time_ms| time_ms >= from_ms;
-    let border = bisect(from.0..end.0, u64::MAX, first_original, is_later)?;
-    Ok(Sequence(border.copies_from))
-}
-
-#[cfg(test)]
-mod tests {
-    #![allow(clippy::unwrap_used, reason = "tests")]
-
-    use super::*;
-
-    #[test]
-    fn the_first_message_of_a_time_is_found_among_those_that_the_system_made() {
-        let times = [Some(1), Some(3), None, None, Some(3), None, Some(8), None];
-        let accepted_at = |at: Sequence| Ok(times[at.0 as usize - 1]);
-        let first = |from_ms| {
-            let first = first_of_time(Sequence(1), Sequence(9), from_ms, accepted_at);
-            first.unwrap().0
-        };
-        assert_eq!((first(0), first(1), first(2)), (1, 1, 2));
-        // What stands before the first one of the time was made by the system.
-        assert_eq!((first(4), first(8), first(9)), (6, 6, 8));
-    }
 }

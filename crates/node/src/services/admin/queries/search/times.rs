@@ -5,6 +5,7 @@
 //! before it. The sequences that it looks at do not depend on what is searched, and hardly on the ends of the range. All
 //! questions about an interface therefore agree on one order in which times never fall.
 
+use ordo_core::{Interface, Sequence};
 use std::ops::Range;
 
 /// The place at which a bisection has ended.
@@ -48,6 +49,12 @@ pub(super) fn bisect<E>(
     })
 }
 
+/// When an unfinished message was accepted, unless it is a copy.
+pub(super) fn time_of_slot(interface: &Interface, sequence: u64) -> Option<u64> {
+    let slot = interface.slot(Sequence(sequence))?;
+    (slot.origin().0 == sequence).then_some(slot.accepted_at.0)
+}
+
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used, reason = "tests")]
@@ -67,6 +74,11 @@ mod tests {
             let border = bisect(all.clone(), latest_ms, first, |_, time| time >= wanted);
             let before = times.partition_point(|time| *time < wanted) as u64;
             assert_eq!(border.unwrap().copies_end, before + 1, "{wanted}");
+            let original = accepted[..before as usize]
+                .iter()
+                .rposition(Option::is_some);
+            let copies_from = original.map_or(1, |at| at as u64 + 2);
+            assert_eq!(border.unwrap().copies_from, copies_from, "{wanted}");
         }
         times
     }

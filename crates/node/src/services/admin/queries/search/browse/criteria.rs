@@ -108,6 +108,16 @@ impl Criteria {
         name.is_some_and(|name| config.destination_number(name).is_none())
     }
 
+    /// The destination that is asked for, with its present number.
+    pub(super) fn destination_in<'a>(
+        &self,
+        config: &InterfaceConfig,
+        destinations: &'a [Destination],
+    ) -> Option<(DestinationNumber, &'a Destination)> {
+        let number = config.destination_number(self.destination.as_ref()?)?;
+        Some((number, destinations.get(usize::from(number.0))?))
+    }
+
     /// Checks all but the header, the payload, and a key whose term has led to the message.
     pub(super) fn admits_slot(
         &self,

@@ -148,6 +148,21 @@ pub(super) fn overlap(a: &Range<u64>, b: &Range<u64>) -> Range<u64> {
     start..a.end.min(b.end).max(start)
 }
 
+/// The part of a range that no border separates from one of its sequences. A border is just before its sequence.
+pub(super) fn around(
+    mut range: Range<u64>,
+    sequence: u64,
+    borders: impl IntoIterator<Item = u64>,
+) -> Range<u64> {
+    for border in borders {
+        match border <= sequence {
+            true => range.start = range.start.max(border),
+            false => range.end = range.end.min(border),
+        }
+    }
+    range
+}
+
 pub(super) const fn length(range: &Range<u64>) -> u64 {
     range.end.saturating_sub(range.start)
 }

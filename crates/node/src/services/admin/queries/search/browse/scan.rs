@@ -1,12 +1,13 @@
 //! Finds the matches in a range of one interface's sequences, a window at a time.
 //!
 //! The oldest sequences are known only from their dead letters. Then come those with records, of which the index names
-//! the candidates if the filters have a term, and then those with slots.
+//! the candidates if the filters have a term, and the blocks that have no match. Then come those with slots.
 
 use super::LIMITS;
+use super::blocks::{Blocks, Run};
 use super::criteria::{Criteria, Outcome};
 use super::payload::Pattern;
-use super::place::{Direction, length, overlap};
+use super::place::{Direction, around, length, overlap};
 use super::source::{Candidate, Need, Source, Stop};
 use ordo_core::{BodyId, ClusterTime, IndexKey, Sequence};
 use ordo_storage::{StateStore, StoreError};
@@ -14,7 +15,7 @@ use ordo_wire::v1::SearchGapKind;
 use std::ops::Range;
 
 /// Work of a lookup in the index, and of a record that is far from the others. The next row of a cursor counts as 1.
-const LOOKUP_WORK: usize = 16;
+pub(super) const LOOKUP_WORK: usize = 16;
 /// Sequences for each record from which on they count as far from each other.
 const FAR_APART: u64 = 64;
 /// Work of a question to the machine thread, and the slots and bytes of payloads that count as 1.
@@ -41,6 +42,9 @@ pub(super) struct Scan {
     window: usize,
     /// Sequences in which the index is expected to have about that many.
     span: u64,
+    /// The term has needed more than one window. Until then, reading the terms of blocks would cost more than it saves.
+    is_term_common: bool,
+    blocks: Blocks,
     /// Messages whose payloads could not be examined.
     pub(super) gaps: Vec<(SearchGapKind, Range<u64>)>,
     /// Work since its owner has last taken it.
@@ -57,6 +61,8 @@ impl Scan {
             rest,
             window: window.min(LIMITS.window),
             span: u64::MAX,
+            is_term_common: false,
+            blocks: Blocks::default(),
             gaps: Vec::new(),
             work: 0,
         }
@@ -80,13 +86,8 @@ impl Scan {
             }
             (None, None) => u64::MAX,
         };
-        let mut part = self.rest.clone();
-        for border in [source.examined_from, indexed_from, source.unfinished_from] {
-            match border <= first {
-                true => part.start = part.start.max(border),
-                false => part.end = part.end.min(border),
-            }
-        }
+        let borders = [source.examined_from, indexed_from, source.unfinished_from];
+        let part = around(self.rest.clone(), first, borders);
         let wants_waiting = criteria.outcome == Some(Outcome::Waiting);
         let is_old = first < source.examined_from && !wants_waiting;
         let gaps_before = self.gaps.len();
@@ -98,12 +99,9 @@ impl Scan {
             let dead_letters = source.dead_letters_in(&part).iter().copied();
             let window = self.first_of(&part, dead_letters);
             self.finished(source, reading, window, false)?
-        } else if let Some(term) = criteria.term().filter(|_| first >= indexed_from) {
-            let window = self.with_term(source, reading.store, term, &part)?;
-            self.finished(source, reading, window, true)?
         } else {
-            let window = self.first_of(&part, part.clone());
-            self.finished(source, reading, window, false)?
+            let term = criteria.term().filter(|_| first >= indexed_from);
+            self.recorded(source, reading, term, part)?
         };
         if let Some(pattern) = &criteria.payload {
             let mut bytes = 0;
@@ -128,6 +126,34 @@ impl Scan {
         self.window = LIMITS.window.min(2 * self.window);
         self.work += 1;
         Ok(candidates.into_iter().map(|it| it.sequence).collect())
+    }
+
+    /// The first window of messages that all have records. `term` is one that each match among them has.
+    fn recorded(
+        &mut self,
+        source: &Source,
+        reading: Reading<'_>,
+        term: Option<IndexKey>,
+        part: Range<u64>,
+    ) -> Result<Window<Candidate>, StoreError> {
+        let (blocks, work) = (&mut self.blocks, &mut self.work);
+        let run = match term.is_none() || self.is_term_common {
+            true => blocks.first_run(source, reading, self.direction, part.clone(), work)?,
+            false => Run::Possible(part.clone()),
+        };
+        match (run, term) {
+            (Run::Skipped(run), _) => Ok((run, Vec::new())),
+            (Run::Possible(run), None) => {
+                let window = self.first_of(&run, run.clone());
+                self.finished(source, reading, window, false)
+            }
+            // A lookup reads a whole window, however short the run is.
+            (Run::Possible(_), Some(term)) => {
+                let window = self.with_term(source, reading.store, term, &part)?;
+                self.is_term_common |= window.0 != part;
+                self.finished(source, reading, window, true)
+            }
+        }
     }
 
     /// Ends a window with its first `count` candidates, which must be at least one if it has any.

@@ -4,7 +4,7 @@
 //! repeats the step once the machine thread has supplied that.
 
 use super::super::gaps::{Expired, latest_ms};
-use super::super::times::{Border, bisect};
+use super::super::times::{Border, bisect, time_of_slot};
 use super::super::walk::Visit;
 use super::LIMITS;
 use super::criteria::Criteria;
@@ -366,10 +366,4 @@ impl Source {
         self.outcomes_from = Some(low);
         Ok(low)
     }
-}
-
-/// When an unfinished message was accepted, unless it is a copy.
-fn time_of_slot(interface: &Interface, sequence: u64) -> Option<u64> {
-    let slot = interface.slot(Sequence(sequence))?;
-    (slot.origin().0 == sequence).then_some(slot.accepted_at.0)
 }

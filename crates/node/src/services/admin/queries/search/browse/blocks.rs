@@ -1,0 +1,101 @@
+//! Finds the blocks of finished messages that cannot match a destination or the outcome `delivered`.
+//!
+//! A block has [`INDEX_BLOCK`] sequences, and its last one has a term for each destination that none of them was meant
+//! for or delivered to. A block without such a term may have matches.
+
+use super::LIMITS;
+use super::criteria::Outcome;
+use super::place::{Direction, around, length, overlap};
+use super::scan::{LOOKUP_WORK, Reading};
+use super::source::Source;
+use ordo_core::{INDEX_BLOCK, IndexKey, Sequence};
+use ordo_storage::StoreError;
+use std::ops::Range;
+
+/// The sequences with which a range begins.
+pub(super) enum Run {
+    /// None of them matches.
+    Skipped(Range<u64>),
+    Possible(Range<u64>),
+}
+
+/// The terms that a scan has read last.
+#[derive(Default)]
+pub(super) struct Blocks {
+    term: Option<IndexKey>,
+    /// The numbers of the blocks, and for each whether it has the term.
+    read: Range<u64>,
+    has_term: Vec<bool>,
+}
+
+impl Blocks {
+    /// The first run of a range of finished messages.
+    pub(super) fn first_run(
+        &mut self,
+        source: &Source,
+        reading: Reading<'_>,
+        direction: Direction,
+        mut part: Range<u64>,
+        work: &mut usize,
+    ) -> Result<Run, StoreError> {
+        let Some(first) = direction.first(&part) else {
+            return Ok(Run::Possible(part));
+        };
+        let criteria = reading.criteria;
+        let wants_delivered = criteria.outcome == Some(Outcome::Delivered);
+        let term = match criteria.destination_in(&source.config, &source.destinations) {
+            Some((number, there)) => {
+                // Terms have the numbers of their time, as records do.
+                let earlier = there.extension.earlier_numbers.iter();
+                let changes = earlier.flat_map(|it| [it.after, it.through]);
+                let borders = changes.chain([there.since]).map(|it| it.0 + 1);
+                part = around(part, first, borders);
+                match there.number_at(Sequence(first), number) {
+                    Some(then) if wants_delivered => IndexKey::none_delivered(Some(then)),
+                    Some(then) => IndexKey::none_meant_for(then),
+                    None => return Ok(Run::Skipped(part)),
+                }
+            }
+            None if wants_delivered => IndexKey::none_delivered(None),
+            None => return Ok(Run::Possible(part)),
+        };
+        let blocks = block_of(part.start)..block_of(part.end - 1) + 1;
+        if start_of(blocks.start + 1) > source.unfinished_from {
+            return Ok(Run::Possible(part));
+        }
+        let at = block_of(first);
+        if self.term != Some(term) || !self.read.contains(&at) {
+            let window = direction.ordered(blocks.clone()).take(LIMITS.window);
+            let read = direction.through(&blocks, window.last().unwrap_or(at));
+            let (after, count) = (Sequence(start_of(read.start) - 1), length(&read) as usize);
+            let found = reading.store.messages_with(source.id, term, after, count)?;
+            *work += LOOKUP_WORK + found.len();
+            let is_found = |block: u64| found.binary_search(&Sequence(block * INDEX_BLOCK)).is_ok();
+            *self = Self {
+                term: Some(term),
+                has_term: read.clone().map(is_found).collect(),
+                read,
+            };
+        }
+        let has_term = |block: u64| self.has_term[(block - self.read.start) as usize];
+        let ahead = direction.opposite().through(&self.read, at);
+        let alike = direction.ordered(ahead.clone());
+        let last = alike.take_while(|it| has_term(*it) == has_term(at)).last();
+        let run = direction.through(&ahead, last.unwrap_or(at));
+        let run = overlap(&part, &(start_of(run.start)..start_of(run.end)));
+        Ok(match has_term(at) {
+            true => Run::Skipped(run),
+            false => Run::Possible(run),
+        })
+    }
+}
+
+/// The number of a sequence's block, from 1.
+const fn block_of(sequence: u64) -> u64 {
+    sequence.div_ceil(INDEX_BLOCK)
+}
+
+/// The first sequence of a block.
+const fn start_of(block: u64) -> u64 {
+    (block - 1) * INDEX_BLOCK + 1
+}
