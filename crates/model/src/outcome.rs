@@ -141,6 +141,12 @@ fn sentence(message: &proto::Message) -> String {
     texts.collect::<Vec<_>>().join("; ")
 }
 
+/// Returns true if an operator has edited a message for this destination alone.
+pub fn is_edited_for(message: &proto::Message, destination: &str) -> bool {
+    let mut events = message.events.iter();
+    events.any(|it| it.kind() == MessageEventKind::Edited && it.place == destination)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

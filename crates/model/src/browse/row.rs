@@ -7,7 +7,7 @@ use ordo_format::values::key_text;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, is_edited_for};
 use crate::{headers, uuid, word};
 
 /// A kept header, as a column.
@@ -237,8 +237,7 @@ fn remarks(message: &proto::Message, copy_of: u64) -> String {
         _ => format!(" (copy of #{copy_of})"),
     };
     for name in message.outcomes.iter().map(|it| &it.destination) {
-        let mut events = message.events.iter();
-        if events.any(|it| it.kind() == MessageEventKind::Edited && it.place == *name) {
+        if is_edited_for(message, name) {
             text += &format!(" (edited for {name})");
         }
     }

@@ -53,8 +53,8 @@ const BULK_PLANS_MAX: usize = 4;
 pub(super) fn routes() -> Router<App> {
     Router::new()
         .route("/actions/review", get(review).post(confirm))
-        .route("/actions/selected", post(dead_letters::ticked))
-        .route("/actions/resend-selected", post(resend::ticked))
+        .route("/actions/selected", post(ticked))
+        .route("/actions/resend-selected", post(ticked))
         .route("/actions/edit", get(edit::show).post(edit::open))
         .route("/actions/edit/preview", post(edit::preview))
         .route("/actions/{name}", get(prepare))
@@ -218,6 +218,20 @@ impl Action {
         });
         Page::new("decisions/result.html", values)
     }
+}
+
+/// Prepares an action on what is ticked in a list: of messages, or of dead letters.
+async fn ticked(
+    visitor: Visitor,
+    uri: Uri,
+    Posted(form): Posted<Vec<(String, String)>>,
+) -> Response {
+    let action = match uri.path().ends_with("/resend-selected") {
+        true => resend::ticked(&visitor, &uri, &form).await,
+        false => dead_letters::ticked(&visitor, &uri, &form).await,
+    };
+    let address = action.map(|action| action.keep(&visitor));
+    redirect(&visitor, address.map_err(Failure::no_retry))
 }
 
 async fn prepare(visitor: Visitor, Path(name): Path<String>, uri: Uri) -> Response {

@@ -3,14 +3,13 @@
 use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use ordo_client::proto::{
-    DeadLetter, FindMessagesRequest, Interface, Message, MessageEvent, MessageEventKind,
-    MessageStatus, ReadMessageRequest, Role,
+    DeadLetter, FindMessagesRequest, Interface, Message, MessageStatus, ReadMessageRequest, Role,
 };
 use ordo_client::{Admin, CallError, Header, MessageSelector, Reason};
 use ordo_format::escape::one_line;
 use ordo_format::values::key_text;
 use ordo_model::DeadLetterRow;
-use ordo_model::outcome::Outcome;
+use ordo_model::outcome::{Outcome, is_edited_for};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -214,9 +213,6 @@ fn page(found: Found, revealed: Option<Revealed>, may_operate: bool, may_read: b
     } = found;
     let outcome = Outcome::of(&message);
     let destinations = interface.destinations.iter().map(|there| {
-        let is_edit = |event: &MessageEvent| {
-            event.kind() == MessageEventKind::Edited && event.place == there.name
-        };
         json!({
             "name": there.name,
             "outcome": outcome.destinations.iter().find(|it| it.destination == there.name),
@@ -229,7 +225,7 @@ fn page(found: Found, revealed: Option<Revealed>, may_operate: bool, may_read: b
             "has_consumer": !there.holder.is_empty(),
             "reason": there.reason,
             "has_dead_letter": found.dead_letters.iter().any(|dead_letter| dead_letter.destination == there.name),
-            "is_edited": message.events.iter().any(is_edit),
+            "is_edited": is_edited_for(&message, &there.name),
         })
     });
     let destinations: Vec<_> = destinations.collect();
@@ -258,7 +254,7 @@ fn page(found: Found, revealed: Option<Revealed>, may_operate: bool, may_read: b
 
 #[cfg(test)]
 mod tests {
-    use ordo_client::proto::DestinationState;
+    use ordo_client::proto::{DestinationState, MessageEvent, MessageEventKind};
 
     use super::*;
     use crate::console::testing::{MARKUP, render};

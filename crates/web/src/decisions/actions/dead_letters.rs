@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::http::{StatusCode, Uri};
-use axum::response::Response;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::proto::{DeadLetter, Role};
 use ordo_client::{Admin, CallError};
@@ -24,9 +23,9 @@ use super::forecast::{self, Forecast, KEY_ORDER_UNKNOWN};
 use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do, require_instance};
 use crate::console::{Failure, number, parse_query};
 use crate::decisions::dead_letters::Filter;
-use crate::decisions::{EXACT_REASONS_MAX, dead_letters_of, masked, redirect, require};
+use crate::decisions::{EXACT_REASONS_MAX, dead_letters_of, masked, require};
 use crate::places;
-use crate::session::{Posted, Visitor};
+use crate::session::Visitor;
 
 /// A preview tries the action on at most so many interfaces, and on no more than have so many dead letters.
 const TRIED_INTERFACES_MAX: usize = 32;
@@ -124,16 +123,6 @@ pub(super) async fn matching(
 
 /// Prepares an action on the dead letters in the form. The address has the list's filter.
 pub(super) async fn ticked(
-    visitor: Visitor,
-    uri: Uri,
-    Posted(form): Posted<Vec<(String, String)>>,
-) -> Response {
-    let action = ticked_action(&visitor, &uri, &form).await;
-    let address = action.map(|action| action.keep(&visitor));
-    redirect(&visitor, address.map_err(Failure::no_retry))
-}
-
-async fn ticked_action(
     visitor: &Visitor,
     uri: &Uri,
     form: &[(String, String)],

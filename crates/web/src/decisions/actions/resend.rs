@@ -1,7 +1,6 @@
 //! Sending delivered messages to their destinations again.
 
 use axum::http::Uri;
-use axum::response::Response;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::proto::{
     Interface, Message, MessageEventKind, MessageStatus, ReadMessageRequest, ResendMessagesRequest,
@@ -9,14 +8,15 @@ use ordo_client::proto::{
 };
 use ordo_client::{Admin, CallError, MessageSelector, Reason};
 use ordo_model::instance;
+use ordo_model::outcome::is_edited_for;
 
 use super::subject::Target;
 use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do};
 use crate::console::{Failure, parse_query};
 use crate::decisions::browse::Query;
 use crate::decisions::selection::Selection;
-use crate::decisions::{masked, message_link, redirect};
-use crate::session::{Posted, Visitor};
+use crate::decisions::{masked, message_link};
+use crate::session::Visitor;
 
 /// Messages that are examined at once for a preview.
 const EXAMINED_AT_ONCE: usize = 16;
@@ -58,16 +58,6 @@ pub(super) async fn one(visitor: &Visitor, target: &Target) -> Result<Action, Fa
 
 /// The address has the query of the message browser, whose destination applies to the resend as well.
 pub(super) async fn ticked(
-    visitor: Visitor,
-    uri: Uri,
-    Posted(form): Posted<Vec<(String, String)>>,
-) -> Response {
-    let action = ticked_action(&visitor, &uri, &form).await;
-    let address = action.map(|action| action.keep(&visitor));
-    redirect(&visitor, address.map_err(Failure::no_retry))
-}
-
-async fn ticked_action(
     visitor: &Visitor,
     uri: &Uri,
     form: &[(String, String)],
@@ -146,11 +136,7 @@ fn deliveries_of(message: &Message, instance: &str, only: &str) -> Examined {
         destination: it.destination.clone(),
         resends: resends(message, &it.destination),
     });
-    let is_edited = |it: &Delivery| {
-        let mut events = message.events.iter();
-        events
-            .any(|event| event.kind() == MessageEventKind::Edited && event.place == it.destination)
-    };
+    let is_edited = |it: &Delivery| is_edited_for(message, &it.destination);
     let (edited, own): (Vec<_>, Vec<_>) = own.partition(is_edited);
     if let (true, Some(it)) = (own.is_empty(), edited.first()) {
         return Err(format!(
