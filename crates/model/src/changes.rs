@@ -405,6 +405,11 @@ impl Plan {
         if before.kept_headers.is_some() {
             config.kept_headers.get_or_insert_default();
         }
+        if before.stages.iter().any(|stage| stage.chained()) {
+            for stage in &mut config.stages {
+                stage.chained.get_or_insert(false);
+            }
+        }
         for destination in &mut config.destinations {
             destination.max_losses.get_or_insert(0);
             destination.halt_after_failures.get_or_insert(0);

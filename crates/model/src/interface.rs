@@ -134,6 +134,8 @@ pub struct Stage {
     pub deadline_ms: u64,
     /// The longest pause between two probes of a suspended stage.
     pub pause_ms_max: u32,
+    /// True if a worker may run it at once on the uncommitted result of the stage before it.
+    pub chained: bool,
 }
 
 /// A stage that waits for something which its workers found unavailable.
@@ -213,6 +215,7 @@ impl From<proto::Interface> for Interface {
 impl From<proto::StageConfig> for Stage {
     fn from(wire: proto::StageConfig) -> Self {
         Self {
+            chained: wire.chained(),
             name: wire.name,
             max_attempts: wire.max_attempts,
             max_losses: wire.max_losses,
@@ -285,8 +288,9 @@ impl Stage {
             0 => String::new(),
             most => format!(", at most {} of work", span(most.into())),
         };
+        let chained = if self.chained { "chained, " } else { "" };
         format!(
-            "{}: {} attempts (back-off {} to {}), {} losses, lease {}{at_most}, deferred for {} at most, pauses up to {}",
+            "{}: {chained}{} attempts (back-off {} to {}), {} losses, lease {}{at_most}, deferred for {} at most, pauses up to {}",
             self.name,
             self.max_attempts,
             span(self.backoff_ms.into()),

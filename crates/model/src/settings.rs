@@ -250,6 +250,14 @@ pub fn set_kept_headers(config: &mut InterfaceConfig, names: &[String]) {
     }
 }
 
+/// Chains a stage to the one before it, or ends that. As with [`set_kept_headers`], an unchanged stage stays equal to
+/// the one that a node sent.
+pub fn set_chained(stage: &mut StageConfig, chained: bool) {
+    if stage.chained() != chained {
+        stage.chained = Some(chained);
+    }
+}
+
 /// Raises the omitted settings of a file whose defaults are below a setting that it gives.
 pub(crate) fn raise_omitted(config: &mut InterfaceConfig) {
     if config.keep_record_hours == 0 {

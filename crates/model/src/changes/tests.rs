@@ -88,6 +88,20 @@ fn an_omitted_optional_setting_is_switched_off_explicitly() {
 }
 
 #[test]
+fn a_stage_is_chained_only_while_the_file_says_so() {
+    let chained = "name,stages,stage.b.chained\na,a b,TRUE";
+    let plan = |csv| Plan::declared(declarations(csv), cluster(chained), &Options::default());
+    assert_eq!(plan(chained).unwrap().changes(), 0);
+    let plan = plan("name,stages\na,a b").unwrap();
+    assert!(text(&plan).contains("stage.b.chained: true → false"));
+    let Change::Update(update) = &plan.steps[0].change else {
+        panic!("not an update")
+    };
+    let config = update.config.as_ref().unwrap();
+    assert_eq!(config.stages[1].chained, Some(false));
+}
+
+#[test]
 fn an_interface_in_use_is_pruned_only_with_discard_and_only_within_the_prefix() {
     let mut current = cluster("name\nlab/a\nlab/used\nrad/other");
     current[1].last_sequence = 3;

@@ -39,9 +39,11 @@ fn unusual() -> InterfaceConfig {
                 work_ms_max: 3_600_000,
                 deadline_ms: 86_400_000,
                 pause_ms_max: 7,
+                chained: None,
             },
             StageConfig {
                 name: "2".into(),
+                chained: Some(true),
                 ..Default::default()
             },
         ],

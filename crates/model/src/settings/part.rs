@@ -4,6 +4,9 @@ use ordo_client::proto::{DestinationConfig, StageConfig};
 use ordo_format::values::{self, on_failure_text, span_text};
 use ordo_wire::units;
 
+use super::set_chained;
+use super::value::boolean;
+
 /// The value that gives a setting its default again.
 const DEFAULT: &str = "default";
 
@@ -48,6 +51,7 @@ impl Part for StageConfig {
             ("work_ms_max", span_text(self.work_ms_max.into())),
             ("deadline_ms", span_text(self.deadline_ms)),
             ("pause_ms_max", span_text(self.pause_ms_max.into())),
+            ("chained", self.chained().to_string()),
         ]
     }
 
@@ -61,11 +65,16 @@ impl Part for StageConfig {
             "work_ms_max" => self.work_ms_max = milliseconds(key, value, 0)?,
             "deadline_ms" => self.deadline_ms = milliseconds(key, value, 1)?,
             "pause_ms_max" => self.pause_ms_max = milliseconds(key, value, 1)?,
+            "chained" if value == DEFAULT => set_chained(self, false),
+            "chained" => {
+                let wrong = |_| format!("{key} is {value:?}; allowed: true or false");
+                set_chained(self, boolean(value).map_err(wrong)?);
+            }
             _ => {
                 return Err(unknown_key(
                     key,
                     "max_attempts, max_losses, lease_ms, backoff_ms, backoff_ms_max, work_ms_max, deadline_ms, \
-                     pause_ms_max",
+                     pause_ms_max, chained",
                 ));
             }
         }

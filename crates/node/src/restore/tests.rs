@@ -78,6 +78,7 @@ fn history(peers: &[PeerConfig]) -> Vec<Entry> {
         outcome: Outcome::Reject {
             reason: "invalid".to_owned(),
         },
+        chain: Vec::new(),
     });
     let discard = true;
     let delete = Command::DeleteInterface(DeleteInterface { interface, discard });

@@ -62,6 +62,9 @@ pub(super) struct StageSettings {
     work_ms_max: Option<u32>,
     deadline_ms: Option<u64>,
     pause_ms_max: Option<u32>,
+    /// A worker that serves both may run it at once on the uncommitted result of the stage before it. Not for the first
+    /// stage, or for stages with side effects. Needs feature level 4.
+    chained: Option<bool>,
 }
 
 /// A destination. A setting that is omitted or null stays as it is in the destination of this name, if there is one.
@@ -124,6 +127,9 @@ impl StageSettings {
         stage.name.clone_from(&self.name);
         overlay!(self => stage; max_attempts, max_losses, lease_ms, backoff_ms, backoff_ms_max, work_ms_max,
             deadline_ms, pause_ms_max);
+        if let Some(chained) = self.chained {
+            ordo_model::settings::set_chained(&mut stage, chained);
+        }
         stage
     }
 }
@@ -184,5 +190,22 @@ mod tests {
             config.on_failure.unwrap().action(),
             proto::FailureAction::Halt
         );
+    }
+
+    #[test]
+    fn a_stage_stays_chained_until_that_is_switched_off() {
+        let mut config = proto::InterfaceConfig::default();
+        for (given, expected) in [
+            ("false", None),
+            ("true", Some(true)),
+            ("null", Some(true)),
+            ("false", Some(false)),
+        ] {
+            let json =
+                format!(r#"{{"stages": [{{"name": "a"}}, {{"name": "b", "chained": {given}}}]}}"#);
+            let settings: InterfaceSettings = serde_json::from_str(&json).unwrap();
+            settings.apply(&mut config).unwrap();
+            assert_eq!(config.stages[1].chained, expected, "{given}");
+        }
     }
 }

@@ -307,6 +307,7 @@ async fn reports_that_are_late_or_about_nothing_change_nothing() {
         stage: stage.to_owned(),
         turn,
         outcome: Some(outcome),
+        chain: Vec::new(),
     };
     let complete = || work_report::Outcome::Complete(proto::WorkComplete::default());
     let retry = || {

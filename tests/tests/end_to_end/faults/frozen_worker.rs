@@ -1,7 +1,7 @@
-//! Workers that are frozen, or whose work never ends, beside healthy ones.
+//! Workers that are frozen, that crash in a chain, or whose work never ends.
 
 use ordo_client::{Message, MessageSelector, proto};
-use ordo_tests::{Nodes, Process, eventually, ordo, signal};
+use ordo_tests::{Nodes, Process, eventually, ordo, signal, until};
 use std::process::{Command, Stdio};
 
 const INTERFACE: &str = "RAD";
@@ -12,10 +12,14 @@ struct Worker(Process);
 
 impl Worker {
     fn start(nodes: &Nodes, name: &str, command: &str) -> Self {
+        Self::for_stages(nodes, STAGE, name, command)
+    }
+
+    fn for_stages(nodes: &Nodes, stages: &str, name: &str, command: &str) -> Self {
         let mut worker = Command::new(ordo());
         worker
             .env("ORDO_CLUSTER", nodes.addresses())
-            .args(["work", "--stage", STAGE, "--exec", command])
+            .args(["work", "--stage", stages, "--exec", command])
             .args(["--name", name, "--concurrency", "1"])
             .stdin(Stdio::null())
             .stdout(Stdio::null());
@@ -33,6 +37,9 @@ impl Drop for Worker {
         reason = "a pause between two looks, where nothing can be awaited"
     )]
     fn drop(&mut self) {
+        if let Ok(Some(_)) = self.0.try_wait() {
+            return;
+        }
         // It kills the programs that it has started, unless it is frozen.
         self.signal("TERM");
         self.signal("TERM");
@@ -161,4 +168,63 @@ async fn work_that_never_ends_is_seen_and_goes_to_another_worker_when_its_time_i
     let lost: Vec<_> = message.events.iter().filter(lost).collect();
     assert_eq!(lost.len(), 1, "{message:?}");
     assert!(lost[0].reason.contains("work_ms_max"), "{lost:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crash_or_a_rejection_in_a_chain_is_charged_to_its_own_stage() {
+    let nodes = Nodes::running(1, "").await.unwrap();
+    let cluster = nodes.cluster().unwrap();
+    let (admin, producer) = (cluster.admin(), cluster.producer().start().unwrap());
+    let stage = |name: &str, chained| proto::StageConfig {
+        name: name.to_owned(),
+        max_losses: 1,
+        backoff_ms: 1,
+        chained: Some(chained),
+        ..proto::StageConfig::default()
+    };
+    let config = proto::InterfaceConfig {
+        stages: vec![stage("check", false), stage(STAGE, true)],
+        ..proto::InterfaceConfig::default()
+    };
+    admin.create_interface(INTERFACE, config).await.unwrap();
+    // The second stage acts only on what the first one has made of a payload.
+    let runs = nodes.directory().join("runs");
+    let program = format!(
+        r#"payload=$(cat); echo "$ORDO_STAGE $ORDO_SEQUENCE" >> {}
+        case "$ORDO_STAGE $payload" in
+          check*) printf 'checked %s' "$payload" ;;
+          *"checked wrong") exit 65 ;;
+          *"checked poison") kill -KILL $PPID ;;
+        esac"#,
+        runs.display()
+    );
+    let start = || Worker::for_stages(&nodes, &format!("check,{STAGE}"), "chains", &program);
+    let mut worker = start();
+    for (count, payload) in (1..).zip(["good", "wrong"]) {
+        producer
+            .send(INTERFACE, Message::new(payload))
+            .await
+            .unwrap();
+        released(&nodes, count).await;
+    }
+    producer
+        .send(INTERFACE, Message::new("poison"))
+        .await
+        .unwrap();
+    // First in a chain, which counts no loss, and then in the second stage alone.
+    for _ in 0..2 {
+        until("the worker's crash", || {
+            worker.0.try_wait().unwrap().is_some()
+        })
+        .await;
+        worker = start();
+    }
+    assert_eq!(released(&nodes, 3).await.failed, 2);
+    let runs = std::fs::read_to_string(runs).unwrap();
+    let stages = runs.lines().filter_map(|line| line.strip_suffix(" 3"));
+    assert_eq!(Vec::from_iter(stages), ["check", STAGE, "check", STAGE]);
+    let listed = admin.list_dead_letters(INTERFACE, 0, 10).await.unwrap();
+    let dead_letters = listed.dead_letters.iter();
+    let charged = dead_letters.map(|it| (it.sequence, it.stage.as_str(), it.losses));
+    assert_eq!(Vec::from_iter(charged), [(2, STAGE, 0), (3, STAGE, 1)]);
 }

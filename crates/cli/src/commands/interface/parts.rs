@@ -179,6 +179,7 @@ mod tests {
             ("a,lease_ms=0", "at least 1"),
             ("a,lease_ms=x", "\"x\""),
             ("a,lease_ms=1s,lease_ms=2s", "twice"),
+            ("a,chained=2", "allowed: true or false"),
             ("a,colour=2", "allowed: max_attempts"),
         ] {
             let error = Spec::<StageConfig>::parse(wrong).unwrap_err();

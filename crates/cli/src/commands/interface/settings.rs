@@ -19,7 +19,9 @@ pub struct Settings {
     /// leases before it fails; default 3), `lease_ms` (default 30s), `backoff_ms` (first retry delay, doubled each
     /// time; default 1s), `backoff_ms_max` (default 60s), `work_ms_max` (how long one worker may keep a message;
     /// default 0, no limit), `deadline_ms` (how long a message may be deferred; default and maximum 30d),
-    /// `pause_ms_max` (longest pause between retries while a dependency is unavailable; default 5m).
+    /// `pause_ms_max` (longest pause between retries while a dependency is unavailable; default 5m), `chained` (`true`
+    /// lets a worker run it at once on the uncommitted result of the stage before it; not for stages with side effects;
+    /// default false).
     ///
     /// Times are in milliseconds or take a unit, such as 30s, 1.5h or 14d. The value `default` resets a key.
     #[arg(long = "stage", value_name = "NAME[,KEY=VALUE…]", value_parser = Spec::<proto::StageConfig>::parse)]

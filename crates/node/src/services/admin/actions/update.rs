@@ -133,6 +133,11 @@ fn keep_unknown_settings(given: &mut v1::InterfaceConfig, current: v1::Interface
             }
         }
     }
+    // One that becomes the first has no stage to be chained to.
+    for stage in given.stages.iter_mut().skip(1) {
+        let there = current.stages.iter().find(|there| there.name == stage.name);
+        stage.chained = stage.chained.or(there.and_then(|there| there.chained));
+    }
     if !is_of_format_1 {
         return;
     }
@@ -177,6 +182,7 @@ fn is_of_format_1(given: &v1::InterfaceConfig) -> bool {
         && given.on_failure.is_none()
         && given.silence_ms.is_none()
         && given.kept_headers.is_none()
+        && given.stages.iter().all(|stage| stage.chained.is_none())
         && given.indexed_headers.is_empty()
         && stages
             .all(|stage| (stage.deadline_ms, stage.pause_ms_max, stage.work_ms_max) == (0, 0, 0))
@@ -249,6 +255,47 @@ mod tests {
         let refusal = Update::of(request.clone(), &before, FeatureLevel::V3).err();
         assert!(refusal.is_some_and(|it| it.text.contains("kept_headers")));
         assert!(Update::of(request, &before, FeatureLevel::V4).is_ok());
+    }
+
+    #[test]
+    fn a_stage_stays_chained_unless_it_is_switched_off_or_becomes_the_first() {
+        let request = |stages: &[(&str, Option<bool>)]| {
+            let stages = stages.iter().map(|(name, chained)| v1::StageConfig {
+                name: (*name).to_owned(),
+                chained: *chained,
+                ..v1::StageConfig::default()
+            });
+            v1::UpdateInterfaceRequest {
+                config: Some(v1::InterfaceConfig {
+                    stages: stages.collect(),
+                    ..v1::InterfaceConfig::default()
+                }),
+                ..v1::UpdateInterfaceRequest::default()
+            }
+        };
+        let chained = StageConfig {
+            chained: true,
+            ..StageConfig::named("b")
+        };
+        let before = Current {
+            id: InterfaceId(uuid::Uuid::nil()),
+            config: Arc::new(InterfaceConfig {
+                stages: vec![StageConfig::named("a"), chained],
+                ..InterfaceConfig::default()
+            }),
+        };
+        for (stages, expected) in [
+            (&[("a", None), ("b", None)][..], [false, true]),
+            (&[("a", None), ("b", Some(false))][..], [false, false]),
+            (&[("b", None), ("a", None)][..], [false, false]),
+        ] {
+            let update = Update::of(request(stages), &before, FeatureLevel::V4).ok();
+            let stages = update.into_iter().flat_map(|it| it.command.config.stages);
+            assert_eq!(Vec::from_iter(stages.map(|it| it.chained)), expected);
+        }
+        let given = request(&[("a", None), ("b", Some(true))]);
+        let refusal = Update::of(given, &before, FeatureLevel::V3).err();
+        assert!(refusal.is_some_and(|it| it.text.contains("chained")));
     }
 
     #[test]

@@ -285,6 +285,7 @@ fn what_head_waits_for(
                 false => is_worked_on(message),
             };
             waits.push_str(&tries(interface, slot, message));
+            waits.push_str(chain_text(interface, slot, message));
             waits
         }
         Some(Wait::Operator) => {
@@ -369,6 +370,18 @@ fn tries(interface: &Interface, slot: &Slot, message: &v1::Message) -> String {
         text.push_str(&format!(", deferred {times} and for {left} more at most"));
     }
     text
+}
+
+/// Says what chained stages mean for the head. Its stage advances only with the report of the whole chain.
+fn chain_text(interface: &Interface, slot: &Slot, message: &v1::Message) -> &'static str {
+    let next = StageNumber(slot.stage.0.saturating_add(1));
+    if slot.is_unchained() {
+        ", one stage at a time since a chain of its stages was lost"
+    } else if !message.worker.is_empty() && interface.chains_to(next) {
+        ", and the worker may have gone on to a chained stage"
+    } else {
+        ""
+    }
 }
 
 /// "it failed 93.0 s ago (no such patient)"
