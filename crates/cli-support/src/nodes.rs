@@ -52,6 +52,8 @@ pub struct Setup {
     pub program: Option<PathBuf>,
     /// They require roles, and TLS on the client and peer ports.
     pub secure: bool,
+    /// Tables that are added to every node's configuration.
+    pub tables: String,
 }
 
 /// Three nodes.
@@ -94,7 +96,8 @@ impl Nodes {
         let nodes = Node::all_at(&addresses, directory.path());
         for node in &nodes {
             let tables = security.as_ref().map(|it| it.configure(node.id));
-            node.configure(&nodes, &tables.transpose()?.unwrap_or_default())?;
+            let tables = tables.transpose()?.unwrap_or_default() + &setup.tables;
+            node.configure(&nodes, &tables)?;
         }
         Ok(Self {
             directory,
