@@ -85,7 +85,7 @@ struct Reclaimer {
 
 struct Estimate {
     ranges: Vec<RangeEstimate>,
-    /// The applied index and the size of the tables: while they stay, so does the estimate.
+    /// The applied index and the size of the tables at that time.
     of: (u64, u64),
     at: Instant,
     took: Duration,
@@ -128,10 +128,9 @@ impl Reclaimer {
         };
         let is_held_back = self.context.resources.disk.take_held_back();
         let version = (self.applied_index(), space.store.table_bytes);
-        let is_due = self.estimate.as_ref().is_none_or(|estimate| {
-            let is_old = estimate.at.elapsed() >= estimate_every(&space, is_quiet, estimate.took);
-            estimate.of != version && is_old
-        });
+        let is_current = self.is_estimate_current(version, &space);
+        let is_old = |it: &Estimate| it.at.elapsed() >= estimate_every(&space, is_quiet, it.took);
+        let is_due = !is_current && self.estimate.as_ref().is_none_or(is_old);
         if is_due {
             self.estimate().await?;
         }
@@ -139,8 +138,11 @@ impl Reclaimer {
             return Ok(());
         }
         // Nothing is compacted for an estimate that is out of date.
-        let is_current = is_due || self.estimate.as_ref().is_some_and(|it| it.of == version);
-        let space = self.space().await?;
+        let is_current = is_due || is_current;
+        let space = match is_due || space.is_short() {
+            true => self.space().await?,
+            false => space,
+        };
         let ranges = self.estimate.as_ref().map_or(&[][..], |it| &it.ranges);
         let (ranges, gain) = worth_compacting(ranges, &space, is_quiet);
         let misjudged_bytes = match &mut self.misjudged {
@@ -165,6 +167,15 @@ impl Reclaimer {
             self.compact_for_writer(gain_min).await?;
         }
         Ok(())
+    }
+
+    /// Returns true while the tables are the same, and little of them was deleted since the estimate. Messages that come
+    /// and go in memory do not change it. Where space is short, every entry counts.
+    fn is_estimate_current(&self, version: (u64, u64), space: &Space) -> bool {
+        self.estimate.as_ref().is_some_and(|it| {
+            let is_deleted = || space.is_short() || self.context.store.changes_sample(&it.ranges);
+            it.of == version || (it.of.1 == version.1 && !is_deleted())
+        })
     }
 
     /// Compacts everything because a writer waits for space, and what can be freed may be spread too thin to be seen.
@@ -420,6 +431,7 @@ mod tests {
             bytes: 100 * MIB,
             live_bytes: live * MIB,
             live_raw_bytes: live * MIB,
+            sampled_keys: Vec::new(),
         });
         let space = Space {
             limits: DiskLimits {

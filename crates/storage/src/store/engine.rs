@@ -108,6 +108,8 @@ pub struct RangeEstimate {
     pub live_bytes: u64,
     /// Bytes of the live rows without compression.
     pub live_raw_bytes: u64,
+    /// Keys of a few of the live rows, chosen by size. One of them is deleted if much of the range is.
+    pub sampled_keys: Vec<Vec<u8>>,
 }
 
 /// Callback that gets a cursor over an unchanging view of the map.

@@ -7,6 +7,7 @@ use super::StateStore;
 use super::backend::Backend;
 use super::directory::is_table;
 use super::engine::RangeEstimate;
+use super::write_buffer::WriteBuffer;
 use crate::error::StoreError;
 use std::collections::BTreeSet;
 use std::fs;
@@ -87,8 +88,8 @@ impl StateStore {
         }
     }
 
-    /// Estimates, for ranges of keys in order, what a flush and a compaction would leave of them. Reads a sample of some
-    /// 128 MiB at most, on a thread of its own.
+    /// Estimates, for ranges of keys in order, what a flush and a compaction would leave of them. Reads a sample on a
+    /// thread of its own: some 8 MiB, and up to 192 MiB where payloads have hundreds of kibibytes.
     ///
     /// # Errors
     /// Damage, or a disk that refuses.
@@ -108,6 +109,12 @@ impl StateStore {
             Ok(ranges)
         };
         self.backend().run_blocking("ordo-estimate", estimate).await
+    }
+
+    /// Returns true if the next flush deletes or replaces a row that an estimate has sampled. Reads only memory.
+    #[must_use]
+    pub fn changes_sample(&self, ranges: &[RangeEstimate]) -> bool {
+        self.engine().changes_sample(ranges)
     }
 
     /// Compacts the beginning of the keys from `first` up to `end`, and returns the key at which to continue, if there
@@ -138,6 +145,14 @@ impl StateStore {
             None => store.flush(),
         };
         self.backend().run_blocking("ordo-snapshot", renew).await
+    }
+}
+
+impl WriteBuffer {
+    /// See [`StateStore::changes_sample`].
+    pub(super) fn changes_sample(&self, ranges: &[RangeEstimate]) -> bool {
+        let mut keys = ranges.iter().flat_map(|range| &range.sampled_keys);
+        keys.any(|key| self.changes(key))
     }
 }
 

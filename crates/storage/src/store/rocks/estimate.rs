@@ -11,10 +11,16 @@ use crate::store::keys;
 use rocksdb::{DBCompressionType, Env, Range, ReadOptions, SstFileWriter};
 
 const RANGES_MAX: u64 = 32;
-/// Bytes on disk of a window among payloads: several of the largest rows.
-const PAYLOAD_WINDOW_BYTES: u64 = 4 << 20;
-/// Bytes on disk of any other window.
+/// Bytes on disk of a range, unless that makes more of them than [`RANGES_MAX`].
+const RANGE_BYTES: u64 = 4 << 20;
+/// Bytes on disk up to which a store is read in full.
+const SMALL_BYTES: u64 = 2 * RANGE_BYTES;
+/// Bytes on disk of a window.
 const WINDOW_BYTES: u64 = 256 << 10;
+/// Blocks of a window among payloads, if that is more, up to [`RANGE_BYTES`]: a large row is a block of its own.
+const WINDOW_BLOCKS: u64 = 16;
+/// Uncompressed bytes of live rows for which one key is kept.
+const BYTES_PER_KEY: u64 = 64 << 10;
 /// Uncompressed bytes after which a window ends early.
 const WINDOW_RAW_BYTES_MAX: u64 = 16 << 20;
 /// Length of the keys that bound ranges: a kind, an interface and a sequence.
@@ -27,6 +33,7 @@ struct Window {
     stored: u64,
     live: u64,
     live_raw: u64,
+    keys: Vec<Vec<u8>>,
 }
 
 impl RocksEngine {
@@ -36,7 +43,7 @@ impl RocksEngine {
         is_replaced: &dyn Fn(&[u8]) -> bool,
     ) -> Result<Vec<RangeEstimate>, StoreError> {
         let total = self.bytes_before(&END);
-        let count = total.div_ceil(PAYLOAD_WINDOW_BYTES).min(RANGES_MAX);
+        let count = total.div_ceil(RANGE_BYTES).min(RANGES_MAX);
         let mut ranges = Vec::new();
         let (mut first, mut offset) = (vec![0], 0);
         for number in 1..=count {
@@ -48,7 +55,11 @@ impl RocksEngine {
             if end <= first || bytes == 0 {
                 continue;
             }
-            let window = self.window_of(&first, &end, (offset, bytes), is_replaced)?;
+            let part = (total > SMALL_BYTES).then(|| self.window_of(offset, bytes));
+            let window = match part.flatten() {
+                Some((from, to)) => self.measure(&from, &to, is_replaced)?,
+                None => self.measure(&first, &end, is_replaced)?,
+            };
             let scaled = |part: u64| {
                 let scaled =
                     u128::from(bytes) * u128::from(part) / u128::from(window.stored.max(1));
@@ -60,6 +71,7 @@ impl RocksEngine {
                 bytes,
                 live_bytes: scaled(window.live),
                 live_raw_bytes: scaled(window.live_raw),
+                sampled_keys: window.keys,
             });
             offset += bytes;
         }
@@ -85,30 +97,25 @@ impl RocksEngine {
         key
     }
 
-    /// Measures a window in the middle of a range that has `bytes` from `offset` on, or all of a small range.
-    fn window_of(
-        &self,
-        first: &[u8],
-        end: &[u8],
-        (offset, bytes): (u64, u64),
-        is_replaced: &dyn Fn(&[u8]) -> bool,
-    ) -> Result<Window, StoreError> {
-        if bytes < 2 * PAYLOAD_WINDOW_BYTES {
-            return self.measure(first, end, is_replaced);
-        }
-        let middle = offset + (bytes - PAYLOAD_WINDOW_BYTES) / 2;
+    /// The bounds of a window in the middle of a range that has `bytes` from `offset` on; `None` if that would be most of
+    /// the range.
+    fn window_of(&self, offset: u64, bytes: u64) -> Option<(Vec<u8>, Vec<u8>)> {
+        let middle = offset + bytes / 2;
         let from = self.key_at(middle);
+        // The window has at least the block that begins there, however large it is.
+        let block_end = self.bytes_before(&bound_after(&from));
+        let block = block_end.saturating_sub(self.bytes_before(&from));
         let length = match from[0] {
-            keys::PAYLOAD..keys::HEADERS => PAYLOAD_WINDOW_BYTES,
+            keys::PAYLOAD..keys::HEADERS => {
+                (block * WINDOW_BLOCKS).clamp(WINDOW_BYTES, RANGE_BYTES)
+            }
             _ => WINDOW_BYTES,
         };
-        // At least the block that begins there, however large it is.
-        let block_end = self.bytes_before(&[&from[..], &END].concat());
-        let to = self.key_at(block_end.max(middle + length));
-        match from < to {
-            true => self.measure(&from, &to, is_replaced),
-            false => self.measure(first, end, is_replaced),
+        if bytes <= length + length / 2 {
+            return None;
         }
+        let to = self.key_at(block_end.max(middle + length.min(bytes / 2)));
+        (from < to).then_some((from, to))
     }
 
     fn measure(
@@ -128,13 +135,18 @@ impl RocksEngine {
         reading.set_iterate_upper_bound(to);
         let mut rows = self.db.raw_iterator_opt(reading);
         rows.seek(from);
-        let mut live_raw = 0;
+        let (mut live_raw, mut keys) = (0, Vec::new());
+        let mut next_key_at = BYTES_PER_KEY;
         while live_raw < WINDOW_RAW_BYTES_MAX
             && let Some((key, value)) = rows.item()
         {
             if !is_replaced(key) {
                 table.put(key, value).map_err(failed())?;
                 live_raw += (key.len() + value.len()) as u64;
+                if live_raw >= next_key_at {
+                    next_key_at = live_raw + BYTES_PER_KEY;
+                    keys.push(key.to_vec());
+                }
             }
             rows.next();
         }
@@ -148,6 +160,18 @@ impl RocksEngine {
             stored: end.saturating_sub(self.bytes_before(from)),
             live: table.file_size(),
             live_raw,
+            keys,
         })
     }
+}
+
+/// The lowest bound above `bound`.
+fn bound_after(bound: &[u8]) -> Vec<u8> {
+    let Some(last) = bound.iter().rposition(|byte| *byte < 0xff) else {
+        return END.to_vec();
+    };
+    let mut next = bound.to_vec();
+    next[last] += 1;
+    next[last + 1..].fill(0);
+    next
 }

@@ -3,6 +3,9 @@
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 
 use super::*;
+use crate::driver::Driver;
+use crate::store::write_buffer::WriteBuffer;
+use std::cell::Cell;
 
 /// Held by each test: open stores are counted for the whole process, which also shares RocksDB's threads.
 static ALONE: Mutex<()> = Mutex::new(());
@@ -177,6 +180,41 @@ fn the_estimate_says_what_a_compaction_leaves() {
             "{case:?}: {live}, {again}"
         );
     }
+}
+
+#[test]
+fn an_estimate_reads_a_sample_and_holds_until_much_is_deleted() {
+    const ROWS: u64 = 32 << 10;
+    let _alone = lock(&ALONE);
+    let directory = tempfile::tempdir().unwrap();
+    let engine = RocksEngine::create(&RocksShared::new(0), &directory.path().join("state"));
+    let engine = Arc::new(engine.unwrap());
+    let key = |sequence: u64| [&[0x60][..], &[7; 16], &sequence.to_be_bytes()].concat();
+    let written = engine.write(&mut |batch| {
+        (0..ROWS).for_each(|sequence| batch.put(&key(sequence), &[1; 1_024]));
+    });
+    written.unwrap();
+    let read = Cell::new(0u64);
+    let ranges = engine.estimate(&|_| {
+        read.set(read.get() + 1);
+        false
+    });
+    let (ranges, read) = (ranges.unwrap(), read.get());
+    assert!((1..ROWS / 8).contains(&read), "{read} rows");
+
+    let buffer = WriteBuffer::new(engine, 1 << 30, Driver::Tasks);
+    let traffic = buffer.write(&mut |batch| {
+        for sequence in ROWS..ROWS + 1_000 {
+            batch.put(&key(sequence), b"payload");
+            batch.delete(&key(sequence));
+        }
+        batch.delete(&key(0));
+    });
+    traffic.unwrap();
+    assert!(!buffer.changes_sample(&ranges));
+    let deleted = buffer.write(&mut |batch| batch.delete_range(&key(0), &key(ROWS / 4)));
+    deleted.unwrap();
+    assert!(buffer.changes_sample(&ranges));
 }
 
 #[test]
