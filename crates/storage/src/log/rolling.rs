@@ -8,7 +8,7 @@ use super::format::{BLOCK, Position, SegmentHeader};
 use super::meta::MetaFile;
 use super::segment::{Segment, Spare, SpareJob, SpareMade, segment_name, spare_name};
 use super::writer::LogWriter;
-use crate::disk::Disk;
+use crate::disk::{Disk, DiskFile};
 use crate::error::LogError;
 use std::sync::Arc;
 
@@ -106,7 +106,7 @@ impl LogWriter {
     /// Turns retired segments that nobody reads any more into spares, or removes them if there are enough.
     pub(super) fn recycle(&mut self) -> Result<(), LogError> {
         let mut changed = false;
-        let mut kept = Vec::new();
+        let (mut kept, mut removed) = (Vec::new(), Vec::new());
         for segment in std::mem::take(&mut self.retired) {
             let segment = match Arc::try_unwrap(segment) {
                 Ok(segment) => segment,
@@ -133,6 +133,7 @@ impl LogWriter {
                 self.disk
                     .remove(&segment.name)
                     .map_err(LogError::io("remove", &segment.name))?;
+                removed.push(segment.file);
             }
         }
         self.retired = kept;
@@ -143,20 +144,35 @@ impl LogWriter {
                 .map_err(LogError::io("sync the directory of", "segments"))?;
             self.count_bytes();
         }
+        self.close_removed(removed);
         Ok(())
     }
 
     /// Removes the unused files, except one for the next segment.
     pub(super) fn remove_spares(&mut self) -> Result<(), LogError> {
         self.recycle()?;
+        let mut removed = Vec::new();
         // Not synced: one that a crash brings back is a spare again.
         for spare in self.spares.split_off(self.spares.len().min(1)) {
             self.disk
                 .remove(&spare.name)
                 .map_err(LogError::io("remove", &spare.name))?;
+            removed.push(spare.file);
         }
+        self.close_removed(removed);
         self.count_bytes();
         Ok(())
+    }
+
+    /// Closes removed files on another thread. That is when the system frees their pages and blocks, and no append should
+    /// wait for it.
+    fn close_removed(&self, files: Vec<Arc<dyn DiskFile>>) {
+        if self.has_thread && !files.is_empty() {
+            // If no thread can be started they are closed here.
+            let _ = std::thread::Builder::new()
+                .name("ordo-log-close".to_owned())
+                .spawn(move || drop(files));
+        }
     }
 
     pub(super) fn count_bytes(&self) {

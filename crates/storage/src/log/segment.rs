@@ -2,7 +2,7 @@
 //!
 //! A spare is filled with zeros before its use, because syncs are slower in a file whose blocks have never been
 //! written. The filling shares the disk with the log's own syncs, so it proceeds in small pieces with pauses between
-//! them.
+//! them, and little faster than the log needs the file: a disk with a limit on its throughput stalls after a burst.
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::LogError;
@@ -16,6 +16,10 @@ const SEGMENT_SUFFIX: &str = ".segment";
 const FILL_BYTES: u64 = 512 << 10;
 /// Longest pause between two of them, so that the file is ready in time where much is written.
 const FILL_PAUSE_MAX: Duration = Duration::from_millis(25);
+/// How many times faster than the log is written a file is filled. It is begun with three quarters of a segment left.
+const FILL_LEAD: u64 = 4;
+/// Most further pauses after a piece while the log is written more slowly than that.
+const FILL_WAITS_MAX: u32 = 10;
 const SPARE_PREFIX: &str = "spare-";
 
 pub(crate) fn segment_name(number: u64) -> String {
@@ -90,13 +94,25 @@ impl SpareJob {
         SpareMade(self.make(|_took| ()))
     }
 
-    /// The same for a thread beside the log, to which it leaves most of the disk's time.
+    /// The same for a thread beside the log, to which it leaves most of the disk's time. `written` returns the
+    /// bytes that the log has written so far.
     #[allow(
         clippy::disallowed_methods,
         reason = "the thread has nothing else to do"
     )]
-    pub(crate) fn run_beside_the_log(self) -> SpareMade {
-        SpareMade(self.make(|took| thread::sleep((took * 3).min(FILL_PAUSE_MAX))))
+    pub(crate) fn run_beside_the_log(self, written: impl Fn() -> u64) -> SpareMade {
+        let mut next_piece_at = written();
+        SpareMade(self.make(|took| {
+            next_piece_at += FILL_BYTES / FILL_LEAD;
+            thread::sleep((took * 3).min(FILL_PAUSE_MAX));
+            for _ in 0..FILL_WAITS_MAX {
+                if written() >= next_piece_at {
+                    return;
+                }
+                thread::sleep(FILL_PAUSE_MAX);
+            }
+            next_piece_at = written();
+        }))
     }
 
     /// Creates the file in its full length without filling it. Syncs cost about twice as much in such a file, until it
@@ -109,8 +125,8 @@ impl SpareJob {
         Ok(Spare { name, file, length })
     }
 
-    /// Creates the file, and calls `pause` after each piece with the time that it took.
-    pub(crate) fn make(self, pause: impl Fn(Duration)) -> Result<Spare, LogError> {
+    /// Creates the file, and calls `pause` between two pieces with the time that the first took.
+    pub(crate) fn make(self, pause: impl FnMut(Duration)) -> Result<Spare, LogError> {
         let Self { disk, name, length } = self;
         let file = disk.create(&name).map_err(LogError::io("create", &name))?;
         if let Err(error) = fill(&*file, &name, length, pause) {
@@ -131,7 +147,7 @@ fn fill(
     file: &dyn DiskFile,
     name: &str,
     length: u64,
-    pause: impl Fn(Duration),
+    mut pause: impl FnMut(Duration),
 ) -> Result<(), LogError> {
     let mut written = 0;
     while written < length {
@@ -142,7 +158,9 @@ fn fill(
             .map_err(LogError::io("fill", name))?;
         file.sync_data().map_err(LogError::io("sync", name))?;
         written = end;
-        pause(began.elapsed());
+        if written < length {
+            pause(began.elapsed());
+        }
     }
     Ok(())
 }

@@ -12,7 +12,12 @@ use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
-use std::time::Instant;
+use std::time::{Duration, Instant};
+
+/// Time from which a step is logged as slow.
+const SLOW: Duration = Duration::from_millis(50);
+/// Least time between two such lines.
+const SLOW_LOGGED_EVERY: Duration = Duration::from_secs(10);
 
 /// The running writer. Dropping it closes the log and waits until everything queued is written.
 pub struct LogThread {
@@ -26,6 +31,7 @@ impl LogWriter {
     /// # Errors
     /// If the system can't start a thread.
     pub fn spawn(mut self) -> io::Result<LogThread> {
+        self.has_thread = true;
         let shared = Arc::clone(&self.shared);
         let thread = thread::Builder::new()
             .name("ordo-log".to_owned())
@@ -47,8 +53,9 @@ impl LogWriter {
 
     fn run(&mut self) {
         let (made_in, made_out) = channel();
+        let mut logged = None;
         loop {
-            match self.step() {
+            match self.timed(Self::step, &mut logged) {
                 Step::Worked => self.look_after_spares(&made_in, &made_out),
                 Step::Idle => {
                     let idle_since = Instant::now();
@@ -57,7 +64,10 @@ impl LogWriter {
                     // A wake-up for work that was already done ends the wait early, and does not mean that the writer
                     // was idle for long.
                     let long_idle = idle_since.elapsed() >= self.idle_marker_after();
-                    if long_idle && self.is_idle() && self.write_marker() == Step::Failed {
+                    if long_idle
+                        && self.is_idle()
+                        && self.timed(Self::write_marker, &mut logged) == Step::Failed
+                    {
                         return;
                     }
                 }
@@ -71,6 +81,26 @@ impl LogWriter {
         }
     }
 
+    /// Takes a step, and logs what it did if it was slow. One sync of a few bytes and nothing else points to the disk.
+    fn timed(&mut self, step: fn(&mut Self) -> Step, logged: &mut Option<Instant>) -> Step {
+        let (syncs, bytes) = (self.shared.syncs(), self.shared.written_bytes());
+        let (generation, began) = (self.meta.meta.generation, Instant::now());
+        let step = step(self);
+        let took = began.elapsed();
+        if took >= SLOW && logged.is_none_or(|at| at.elapsed() >= SLOW_LOGGED_EVERY) {
+            *logged = Some(Instant::now());
+            tracing::info!(
+                seconds = took.as_secs_f32(),
+                syncs = self.shared.syncs() - syncs,
+                bytes = self.shared.written_bytes() - bytes,
+                changed_files = self.meta.meta.generation != generation,
+                preparing_segment = self.spare_is_made,
+                "a write to the log was slow"
+            );
+        }
+        step
+    }
+
     fn is_idle(&self) -> bool {
         let state = self.shared.lock();
         state.queue.is_empty() && !state.closed
@@ -82,10 +112,10 @@ impl LogWriter {
             self.spare_made(made);
         }
         if let Some(job) = self.spare_job() {
-            let made_in = made_in.clone();
+            let (made_in, shared) = (made_in.clone(), Arc::clone(&self.shared));
             let spawned = thread::Builder::new()
                 .name("ordo-log-spare".to_owned())
-                .spawn(move || make(job, &made_in));
+                .spawn(move || make(job, &shared, &made_in));
             if let Err(error) = spawned {
                 tracing::warn!(%error, "cannot start a thread to preallocate a log segment");
             }
@@ -93,9 +123,9 @@ impl LogWriter {
     }
 }
 
-fn make(job: SpareJob, made: &Sender<SpareMade>) {
+fn make(job: SpareJob, log: &SharedLog, made: &Sender<SpareMade>) {
     // The writer may have ended meanwhile; the next start removes the file.
-    let _ = made.send(job.run_beside_the_log());
+    let _ = made.send(job.run_beside_the_log(|| log.written_bytes()));
 }
 
 impl LogThread {

@@ -74,6 +74,8 @@ pub struct LogWriter {
     pub(super) spare_asked: bool,
     /// One is being made.
     pub(super) spare_is_made: bool,
+    /// True if a thread drives it, so that it may start others.
+    pub(super) has_thread: bool,
     pub(super) failed: bool,
 }
 
@@ -132,6 +134,7 @@ impl LogWriter {
             waiting: Vec::new(),
             spare_asked: false,
             spare_is_made: false,
+            has_thread: false,
             failed: false,
         }
     }
