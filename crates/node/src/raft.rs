@@ -1,6 +1,7 @@
 //! Consensus: openraft, configured for Ordo, and the network between nodes.
 
 mod ask_resources;
+mod batching;
 mod calls;
 mod confirmations;
 mod consensus;
@@ -18,6 +19,7 @@ mod snapshot;
 mod succession;
 
 pub(crate) use ask_resources::ask_resources;
+pub(crate) use batching::Batching;
 pub(crate) use calls::{Identified, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, Peers, WINDOW_BYTES, identify};
 pub use consensus::RaftConsensus;
 pub(crate) use convert::bytes_of;

@@ -40,7 +40,7 @@ use crate::ids::draw_uuid;
 use crate::membership::Membership;
 use crate::metrics::Metrics;
 use crate::proposer::WallClock;
-use crate::raft::{PeerNetwork, Peers, Raft, RaftConsensus};
+use crate::raft::{Batching, PeerNetwork, Peers, Raft, RaftConsensus};
 use crate::transport::peer_dialer::PeerDialer;
 use crate::transport::security::Security;
 use consensus::{refuse_rollback, start_raft};
@@ -54,6 +54,7 @@ use servers::Servers;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use storage::{Threads, open_storage};
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -213,7 +214,8 @@ impl Basis {
             metrics.connections.clone(),
         );
         let security = Security::new(Arc::clone(&config), files, metrics.connections.clone());
-        let peers = Peers::new(dialer, Arc::clone(&identity), &config.peers);
+        let batching = Batching::new(Duration::from_millis(config.raft.batch_delay_ms));
+        let peers = Peers::new(dialer, Arc::clone(&identity), &config.peers, batching);
         peers.divergence.load()?;
         peers.rebuilding.load()?;
         Ok(Self {

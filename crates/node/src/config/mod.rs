@@ -123,6 +123,9 @@ pub struct RaftTiming {
     pub keep_entries: u64,
     /// Interval between two comparisons of the replicas' states, in milliseconds; 0 if this node takes part in none.
     pub compare_interval_ms: u64,
+    /// Time for which a leader gathers entries for a follower that the quorum does not need, in milliseconds; 0 if every
+    /// follower gets each entry at once.
+    pub batch_delay_ms: u64,
 }
 
 /// The default cap of dead letters: at under 90 bytes each they take at most a third of the memory.
@@ -176,6 +179,7 @@ impl Default for RaftTiming {
             log_bytes: 1_024 * MIB,
             keep_entries: 5_000,
             compare_interval_ms: 3_600_000,
+            batch_delay_ms: 20,
         }
     }
 }

@@ -130,6 +130,7 @@ fn raft(mut table: Table<'_>) -> RaftTiming {
     let log_bytes = table.size("log_bytes", 512 * MIB..=u64::MAX);
     let keep_entries = table.number("keep_entries", 0..=100_000_000);
     let compare_interval_ms = table.duration("compare_interval_ms", 0..=30 * 24 * 3_600_000);
+    let batch_delay_ms = table.duration("batch_delay_ms", 0..=100);
     table.finish();
     let default = RaftTiming::default();
     RaftTiming {
@@ -140,6 +141,7 @@ fn raft(mut table: Table<'_>) -> RaftTiming {
         log_bytes: log_bytes.unwrap_or(default.log_bytes),
         keep_entries: keep_entries.unwrap_or(default.keep_entries),
         compare_interval_ms: compare_interval_ms.unwrap_or(default.compare_interval_ms),
+        batch_delay_ms: batch_delay_ms.unwrap_or(default.batch_delay_ms),
     }
 }
 

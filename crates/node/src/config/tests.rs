@@ -223,6 +223,10 @@ fn each_wrong_value_is_named_with_its_place_and_what_is_allowed() {
             "raft.election_ms_min is 200; allowed: at least 3 times raft.heartbeat_ms (100)",
         ),
         (
+            "raft.batch_delay_ms = 101",
+            "raft.batch_delay_ms is 101 (node.toml); allowed: a number of milliseconds from 0 to 100",
+        ),
+        (
             "raft.compare_interval_ms = 60",
             "raft.compare_interval_ms is 60; allowed: at least 1000, or 0 to turn comparisons off",
         ),

@@ -1,5 +1,6 @@
 //! Channels to the other nodes: one for each purpose, kept over changes of term.
 
+use super::batching::Batching;
 use super::confirmations::Confirmations;
 use super::convert;
 use super::fence::Fences;
@@ -64,6 +65,7 @@ pub(crate) struct Peers {
     /// Log positions that the other nodes have shown.
     pub(crate) fences: Fences,
     pub(crate) confirmations: Confirmations,
+    pub(crate) batching: Batching,
     pub(crate) levels: Levels,
     pub(crate) divergence: Arc<Divergence>,
     pub(crate) rebuilding: Arc<Rebuilding>,
@@ -81,6 +83,7 @@ impl Peers {
         dialer: Arc<PeerDialer>,
         identity: Arc<Identity>,
         configured: &[PeerConfig],
+        batching: Batching,
     ) -> Self {
         let configured = configured
             .iter()
@@ -95,6 +98,7 @@ impl Peers {
             identity,
             fences: Fences::default(),
             confirmations: Confirmations::default(),
+            batching,
             cut: LogCut::default(),
             channels: Arc::default(),
             places: Arc::default(),
@@ -370,7 +374,12 @@ mod tests {
             None,
             Default::default(),
         );
-        let peers = Peers::new(dialer, Arc::new(identity), &[configured]);
+        let peers = Peers::new(
+            dialer,
+            Arc::new(identity),
+            &[configured],
+            Batching::new(Duration::ZERO),
+        );
         let mut client = peers.client(2, "member:1", Purpose::Log).unwrap();
         let call = client.identify(proto::IdentifyRequest {});
         assert!(call.await.is_err());

@@ -1,6 +1,7 @@
 //! openraft's calls to the other nodes.
 
 use super::ask_resources::ask_over;
+use super::batching::{COMMIT_WAIT, Follower};
 use super::calls::{Peers, Purpose, within};
 use super::confirmations::Confirmations;
 use super::convert;
@@ -44,9 +45,7 @@ const STALL: Duration = Duration::from_secs(10);
 /// Time that opening a stream of appends may take, the connection included.
 const OPEN: Duration = Duration::from_secs(2);
 
-/// Time for which a follower may learn late that an entry is committed.
-const COMMIT_WAIT: Duration = Duration::from_millis(10);
-/// Time for which a newer commit index waits although entries go out that could bring it.
+/// Least time for which a newer commit index waits although entries go out that could bring it.
 const COMMIT_EVERY: Duration = Duration::from_millis(5);
 
 type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
@@ -251,10 +250,16 @@ impl PeerLink {
         let supported = supported.map_err(unsupported)?;
         let readable = move |request: &_| levels.check_entries(node_id, supported, request);
         readable(&first).map_err(unsupported)?;
+        let batching = &self.peers.batching;
+        let follower = batching.follower(node_id);
         let requests = {
+            let batches = Box::pin(Arc::clone(&follower).batches(input));
             let (log, cut) = (self.log.clone(), self.peers.cut.clone());
             stream::once(async { first })
-                .chain(LateCommits::stream(input))
+                .chain(LateCommits::stream(
+                    batches,
+                    COMMIT_EVERY.max(batching.delay),
+                ))
                 .take_while(move |request| ready(!cut.has(request) && readable(request).is_ok()))
                 .map(move |request| {
                     // Without a session nobody waits for the answer.
@@ -276,6 +281,7 @@ impl PeerLink {
         let session = Session {
             answers,
             unanswered,
+            follower,
             confirmations: self.peers.confirmations.clone(),
             vote,
             fence: Arc::clone(&self.fence),
@@ -313,6 +319,8 @@ fn until_dropped<S: Stream>(requests: S) -> (impl Stream<Item = S::Item>, DropGu
 /// openraft takes an answer to a later request for those before it.
 struct LateCommits<S> {
     input: Fuse<S>,
+    /// Time for which a commit index is new enough.
+    every: Duration,
     /// The index that the follower knows, and until when that is new enough.
     sent: Option<(Option<LogId>, Instant)>,
     /// A request without entries that brings a newer one, and when it has to go out.
@@ -323,9 +331,10 @@ impl<S> LateCommits<S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
-    fn stream(input: S) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> {
+    fn stream(input: S, every: Duration) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> {
         let commits = Self {
             input: input.fuse(),
+            every,
             sent: None,
             later: None,
         };
@@ -345,10 +354,10 @@ where
             let due = later.as_ref().map_or(now + COMMIT_WAIT, |(_, due)| *due);
             match next {
                 Some(request) if request.entries.is_empty() => self.later = Some((request, due)),
-                Some(request) => return Some(self.with_entries(request, now, due)),
+                Some(request) => return Some(self.with_entries(request, now)),
                 None => {
                     let (request, _) = later?;
-                    self.sent = Some((request.leader_commit, now + COMMIT_EVERY));
+                    self.sent = Some((request.leader_commit, now + self.every));
                     return Some(request);
                 }
             }
@@ -356,12 +365,11 @@ where
     }
 
     /// What a request with entries says of the commit index: what the follower knows, if that is new enough. Then a
-    /// request without entries has to follow until `due`.
+    /// request without entries follows, unless more entries do.
     fn with_entries(
         &mut self,
         mut request: AppendEntriesRequest<TypeConfig>,
         now: Instant,
-        due: Instant,
     ) -> AppendEntriesRequest<TypeConfig> {
         match (&self.sent, request.entries.last()) {
             (Some((sent, until)), Some(last)) if now < *until => {
@@ -371,10 +379,10 @@ where
                     entries: Vec::new(),
                     leader_commit: request.leader_commit,
                 };
-                self.later = Some((later, due));
+                self.later = Some((later, now + COMMIT_WAIT));
                 request.leader_commit = *sent;
             }
-            _ => self.sent = Some((request.leader_commit, now + COMMIT_EVERY)),
+            _ => self.sent = Some((request.leader_commit, now + self.every)),
         }
         request
     }
@@ -385,6 +393,7 @@ struct Session {
     answers: Streaming<proto::AppendResponse>,
     /// When each unanswered request was sent. They are answered in order.
     unanswered: mpsc::UnboundedReceiver<Instant>,
+    follower: Arc<Follower>,
     confirmations: Confirmations,
     vote: LeaderId,
     fence: Arc<Fence>,
@@ -442,6 +451,9 @@ impl Session {
             Ok(result) => {
                 let follows = !matches!(result, Err(StreamAppendError::HigherVote(_)));
                 let result = self.fenced(result);
+                if let Ok(Ok(Some(matched))) = &result {
+                    self.follower.acknowledged(matched.index);
+                }
                 if let (Ok(sent), true) = (sent, follows && result.is_ok()) {
                     self.confirmations.record(self.to.node_id, self.vote, sent);
                 }
@@ -550,6 +562,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         req: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.peers.batching.suspend();
         let (mut client, request) = (
             self.client()?,
             self.request(convert::transfer_to_proto(&req))?,
@@ -632,7 +645,10 @@ mod tests {
             index
         });
         let began = Instant::now();
-        let output = LateCommits::stream(Box::pin(input.map(sent).chain(stream::pending())));
+        let output = LateCommits::stream(
+            Box::pin(input.map(sent).chain(stream::pending())),
+            COMMIT_EVERY,
+        );
         let output: Vec<_> = output
             .take(21)
             .map(|request| (request, began.elapsed()))

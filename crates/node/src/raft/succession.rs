@@ -4,10 +4,13 @@
 
 use super::handle::Raft;
 use openraft::async_runtime::WatchReceiver;
+use ordo_storage::LogId;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// Least time between the candidacies of two followers: the first one should win, and not share the votes.
 const APART_MIN: Duration = Duration::from_millis(100);
@@ -20,6 +23,8 @@ pub(crate) struct Succession {
     raft: Raft,
     /// Number of streams that have ended. Only the last end counts.
     ended: Arc<AtomicU64>,
+    /// Changes when a candidate asks whose log is shorter than this node's.
+    outranked: watch::Sender<()>,
 }
 
 /// A stream of appends, while it lasts.
@@ -34,6 +39,7 @@ impl Succession {
         Self {
             raft,
             ended: Arc::default(),
+            outranked: watch::Sender::new(()),
         }
     }
 
@@ -43,6 +49,14 @@ impl Succession {
             succession: self.clone(),
             node_id,
             requests: 0,
+        }
+    }
+
+    /// Notes a candidate whose log ends at `last`. One that got its entries in batches may lack some, and then this node
+    /// does not leave it the time to win.
+    pub(crate) fn asked_by(&self, last: Option<LogId>) {
+        if last < self.raft.data_metrics().borrow_watched().last_log {
+            self.outranked.send_replace(());
         }
     }
 
@@ -56,10 +70,12 @@ impl Succession {
         };
         let config = self.raft.config();
         let apart = APART_MIN.max(Duration::from_millis(config.election_timeout_min / 4));
-        let wait = Duration::from_millis(config.election_timeout_max) + MARGIN + apart * place;
-        let this = self.clone();
+        let first_at = Instant::now() + Duration::from_millis(config.election_timeout_max) + MARGIN;
+        let (this, mut outranked) = (self.clone(), self.outranked.subscribe());
         runtime.spawn(async move {
-            tokio::time::sleep(wait).await;
+            sleep_until(first_at + apart * place.saturating_sub(1)).await;
+            // Either way it is this node's turn.
+            let _ = timeout_at(first_at + apart * place, outranked.changed()).await;
             // Unless another one stands already.
             if this.ended.load(Ordering::Acquire) == ended && this.place_behind(leader).is_some() {
                 // Fails only if consensus has stopped.

@@ -64,7 +64,8 @@ pub(super) fn spawn(
     if access::is_needed(context) {
         tasks.spawn(access::run(Arc::clone(context), closing.clone()).map(Ok));
     }
-    tasks.spawn(watch_raft(context.raft.clone(), closing.clone()));
+    let batching = context.peers.batching.clone();
+    tasks.spawn(watch_raft(context.raft.clone(), batching, closing.clone()));
     if context.security.has_files() {
         let watch = tls::run(Arc::clone(context));
         tasks.spawn(

@@ -1,22 +1,29 @@
 //! Watches consensus from beside it.
 
 use crate::error::ServeError;
-use crate::raft::Raft;
-use openraft::RaftMetrics;
-use openraft::alias::WatchReceiverOf;
+use crate::raft::{Batching, Raft};
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::Fatal;
 use ordo_storage::TypeConfig;
 use tokio_util::sync::CancellationToken;
 
-/// Logs changes of leadership, and returns an error when consensus stops by itself.
-pub(super) async fn watch_raft(raft: Raft, closing: CancellationToken) -> Result<(), ServeError> {
+/// Logs changes of leadership, tells `batching` the voters, and returns an error when consensus stops by itself.
+pub(super) async fn watch_raft(
+    raft: Raft,
+    batching: Batching,
+    closing: CancellationToken,
+) -> Result<(), ServeError> {
     let mut metrics = raft.server_metrics();
-    let mut all = raft.metrics();
+    // Only read at the end: these change several times for each entry.
+    let all = raft.metrics();
     let mut last = None;
     loop {
         let (leader, term) = {
             let metrics = metrics.borrow_watched();
+            let members = &metrics.membership_config;
+            let is_settled = *members == metrics.committed_membership_config
+                && members.membership().get_joint_config().len() == 1;
+            batching.set_voters(members.voter_ids().filter(|_| is_settled).collect());
             (metrics.current_leader, metrics.vote.leader_id.term)
         };
         if last != Some((leader, term)) {
@@ -34,7 +41,6 @@ pub(super) async fn watch_raft(raft: Raft, closing: CancellationToken) -> Result
                     return Err(stopped(&all.borrow_watched().running_state));
                 }
             }
-            fatal = wait_fatal(&mut all) => return Err(fatal),
         }
     }
 }
@@ -46,18 +52,5 @@ fn stopped(state: &RunningState) -> ServeError {
         Err(Fatal::StorageError(error)) => ServeError::Storage(error.to_string()),
         Err(error) => ServeError::Raft(error.to_string()),
         Ok(()) => ServeError::Raft("its task is gone".to_owned()),
-    }
-}
-
-async fn wait_fatal(
-    metrics: &mut WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>,
-) -> ServeError {
-    loop {
-        if metrics.borrow_watched().running_state.is_err() {
-            return stopped(&metrics.borrow_watched().running_state);
-        }
-        if metrics.changed().await.is_err() {
-            return stopped(&metrics.borrow_watched().running_state);
-        }
     }
 }
