@@ -18,5 +18,7 @@ with expected as (
     select format('%s deliveries had the contents of other messages', wrong) from delivered where wrong > 0
     union all
     select format('%s messages are left in stage %s', count(*), stage) from message group by stage
+    union all
+    select format('%s of 2 standbys follow the primary', count(*)) from pg_stat_replication having count(*) <> 2
 )
 select what from problem limit 10;

@@ -40,7 +40,8 @@ with finished as materialized (
     set messages = delivered.messages + found.messages, wrong = delivered.wrong + found.wrong
     from (
         select count(*) as messages, count(*) filter (
-            where substr(payload, 1, 8) <> int8send((sequence - 1) * :interfaces + interface)
+            where substr(payload, 1, 8) <> label((sequence - 1) * :interfaces + interface)
+                or octet_length(payload) <> :payload_bytes
         ) as wrong
         from removed
     ) found
@@ -49,12 +50,14 @@ with finished as materialized (
 select
     (select count(*) from finished) as finished,
     string_agg(payload, '' order by interface, sequence) filter (where not is_skipped) as payloads,
-    coalesce(array_agg(due) filter (where :rate > 0 and not is_skipped), '{}') as due
+    coalesce(array_agg(due) filter (where :rate > 0 and not is_skipped), '{}') as due,
+    clock_timestamp() as received
 from removed \gset
 commit;
 \if :finished = 0
 \sleep :pause ms
 \elif :rate > 0
 insert into latency
-select extract(epoch from clock_timestamp() - due) * 1000 from unnest(:due::timestamptz[]) due;
+select extract(epoch from :received::timestamptz - due) * 1000, extract(epoch from statement_timestamp() - due) * 1000
+from unnest(:due::timestamptz[]) due;
 \endif

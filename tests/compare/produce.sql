@@ -1,17 +1,17 @@
 -- A producer: hands over messages that are due, at most a batch in one go. Messages go to the interfaces in turn,
 -- and each producer has interfaces of its own (:share of them), so that none waits for another one's counters. :sent is
 -- how many it has sent, and :start when the first one was due.
-\if :sent = 0
-select bytes from filler \gset
+\if :has_bytes = 0
+select bytes, 1 as has_bytes from filler \gset
 \endif
 \set share (:interfaces - :client_id + :producers - 1) / :producers
-select least(
-    :messages,
-    sum(messages) + :in_flight,
-    case when :rate > 0 then (extract(epoch from clock_timestamp()) - :start) * :rate end
-)::bigint as due
-from delivered \gset
 \set next :sent / :share * :interfaces + :sent % :share * :producers + :client_id
+-- The last batch may exceed the limit of messages in flight, so that batches are full.
+select case
+    when elapsed < 0 or :next::bigint >= (select sum(messages) from delivered) + :in_flight then 0
+    else least(messages, case when :rate > 0 then floor(elapsed * :rate) + 1 end)
+end::bigint as due
+from plan, (select extract(epoch from clock_timestamp()) - :start as elapsed) clock \gset
 \if :next < :due
 with due as (
     select number % :interfaces as interface, min(number) as first, count(*) as messages
@@ -30,7 +30,9 @@ with due as (
     insert into message (interface, sequence, due, payload)
     select id, last_sequence + nth,
         case when :rate > 0 then to_timestamp(:start + number::float8 / :rate) else clock_timestamp() end,
-        int8send(number) || substr(:bytes::bytea, (row_number() over () % :payloads)::integer * 248 + 1, 248)
+        label(number) || substr(
+            :bytes::text, (row_number() over () % :payloads)::integer * (:payload_bytes - 8) + 1, :payload_bytes - 8
+        )
     from counted, generate_series(1, messages) nth, lateral (select first + (nth - 1) * :interfaces as number) message
     returning id
 )

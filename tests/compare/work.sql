@@ -1,7 +1,8 @@
--- A worker of one stage. It has its messages for as long as its transaction: if it dies, others get them at once.
+-- A worker of the stages from :stage to :last. It has its messages for as long as its transaction: if it dies, others
+-- get them at once.
 begin;
 with claimed as materialized (
-    select ctid as place, payload, :stage = 2 and fails(interface, sequence) as fails
+    select ctid as place, payload, 2 between :stage and :last and fails(interface, sequence) as fails
     from message
     where stage = :stage
     order by stage, id
@@ -17,7 +18,7 @@ select
 from claimed \gset
 -- Here it would do its work, and now it reports what came of it.
 \if :claimed > 0
-update message set stage = stage + 1, failed_tries = 0 where ctid = any(:done::tid[]);
+update message set stage = :last + 1, failed_tries = 0 where ctid = any(:done::tid[]);
 \endif
 \if :failures > 0
 -- After three tries a message is finished: it will be skipped.
