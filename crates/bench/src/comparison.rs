@@ -12,8 +12,9 @@ pub struct Comparison {
     pub ok: bool,
     /// Throughput of the secure side, divided by that of the plaintext side.
     throughput_ratio: Option<f64>,
-    /// The secure side's p50 minus the plaintext side's, until a message is accepted and until it is delivered.
+    /// The secure side's p50 minus the plaintext side's, until a message is accepted, delivered and acknowledged.
     ack_p50_difference_ms: Option<f64>,
+    delivery_p50_difference_ms: Option<f64>,
     e2e_p50_difference_ms: Option<f64>,
     plaintext: Figures,
     secure: Figures,
@@ -36,6 +37,7 @@ struct Figures {
     /// Messages delivered per second; in the mode `ingest`, messages accepted.
     msgs_s: Option<f64>,
     ack_p50_ms: Option<f64>,
+    delivery_p50_ms: Option<f64>,
     e2e_p50_ms: Option<f64>,
     /// CPU time of the nodes and this program together.
     cpu_us_per_msg: Option<f64>,
@@ -63,6 +65,7 @@ impl Comparison {
             ok: runs.iter().all(|run| run.report.ok),
             throughput_ratio: throughputs.map(|(secure, plaintext)| rounded(secure / plaintext)),
             ack_p50_difference_ms: difference(|figures| figures.ack_p50_ms),
+            delivery_p50_difference_ms: difference(|figures| figures.delivery_p50_ms),
             e2e_p50_difference_ms: difference(|figures| figures.e2e_p50_ms),
             plaintext,
             secure,
@@ -79,6 +82,7 @@ impl Figures {
         Self {
             msgs_s: of_all(|report| report.e2e_msgs_s.or(Some(report.acked_msgs_s))),
             ack_p50_ms: of_all(|report| Some(report.ack_latency?.p50_ms)),
+            delivery_p50_ms: of_all(|report| Some(report.delivery_latency?.p50_ms)),
             e2e_p50_ms: of_all(|report| Some(report.e2e_latency?.p50_ms)),
             cpu_us_per_msg: of_all(|report| Some(report.cpu_us_per_msg.values().sum())),
         }
@@ -102,6 +106,7 @@ impl Row for FiguresRow {
         ">messages/s",
         ">accepted p50 ms",
         ">delivered p50 ms",
+        ">acknowledged p50 ms",
         ">CPU us/message",
     ];
 
@@ -110,6 +115,7 @@ impl Row for FiguresRow {
         let figures = [
             figures.msgs_s,
             figures.ack_p50_ms,
+            figures.delivery_p50_ms,
             figures.e2e_p50_ms,
             figures.cpu_us_per_msg,
         ];
@@ -135,11 +141,14 @@ impl Card for Comparison {
         let difference = |ms: Option<f64>| {
             ms.map_or_else(String::new, |ms| format!("{ms:+.3} ms with TLS and roles"))
         };
+        let options = self.runs.first().map(|run| run.report.options.join(" "));
         vec![
             ("result", result),
+            ("options", options.unwrap_or_default()),
             ("throughput", throughput.unwrap_or_default()),
             ("accepted p50", difference(self.ack_p50_difference_ms)),
-            ("delivered p50", difference(self.e2e_p50_difference_ms)),
+            ("delivered p50", difference(self.delivery_p50_difference_ms)),
+            ("acknowledged p50", difference(self.e2e_p50_difference_ms)),
         ]
     }
 
@@ -193,7 +202,7 @@ mod tests {
         assert_eq!(json["plaintext"]["msgs_s"], 1_000.0);
         assert_eq!(json["runs"][1]["secure"], true);
         assert_eq!(json["runs"][1]["e2e_msgs_s"], 800.0);
-        assert!(comparison.ok && comparison.properties()[1].1.starts_with("90.0%"));
+        assert!(comparison.ok && comparison.properties()[2].1.starts_with("90.0%"));
     }
 
     #[test]

@@ -115,6 +115,8 @@ impl Source {
     ) {
         let schedule = &self.schedule;
         let mut next = schedule.first();
+        // The payload of a message for which the producer had no room: making a large one again takes long.
+        let mut refused = None;
         while next < schedule.end() && !stop.is_cancelled() {
             let now = schedule.elapsed();
             let due = schedule.due_by(now);
@@ -122,8 +124,8 @@ impl Source {
             let mut together = Vec::new();
             while next < due.min(allowed) && together.len() < TOGETHER_MAX {
                 schedule.sending(next, schedule.elapsed());
-                let message =
-                    Message::new(payloads.make(next)).with_id(self.workload.message_id(next));
+                let payload = refused.take().unwrap_or_else(|| payloads.make(next));
+                let message = Message::new(payload.clone()).with_id(self.workload.message_id(next));
                 let interface = self.workload.interface(next);
                 let producer = &self.producers[interface % self.producers.len()];
                 match producer.try_enqueue(&self.workload.names()[interface], message) {
@@ -131,7 +133,10 @@ impl Source {
                         number: next,
                         receipt,
                     }),
-                    Err(SendError::QueueFull { .. }) => break,
+                    Err(SendError::QueueFull { .. }) => {
+                        refused = Some(payload);
+                        break;
+                    }
                     Err(error) => {
                         self.progress
                             .wrong(format!("message {next} was not sent: {error}"));

@@ -5,6 +5,7 @@ use ordo_cli_support::nodes::{Nodes, Security};
 use ordo_client::proto::{Role, RoleGrant};
 use ordo_client::{Admin, Cluster};
 
+use super::scenario::Scenario;
 use super::workload::Workload;
 
 /// The only destination of the benchmark's interfaces.
@@ -28,13 +29,14 @@ impl Identities {
         }
     }
 
-    /// Creates a token for each role and stage, which is allowed nothing else. The interfaces must exist.
+    /// Creates a token for each role and stage, which is allowed nothing else; workers of chained stages may serve all
+    /// stages. The interfaces must exist.
     pub async fn create(
         nodes: &Nodes,
         security: &Security,
         admin: &Admin,
         workload: &Workload,
-        stages: u32,
+        scenario: &Scenario,
     ) -> Result<Self> {
         let client = async |role: Role, stage: String, destination: &str| {
             let grant = RoleGrant {
@@ -49,8 +51,12 @@ impl Identities {
             nodes.connect_with(credentials)
         };
         let mut workers = Vec::new();
-        for number in 1..=stages {
-            workers.push(client(Role::Worker, workload.stage(number), "").await?);
+        for number in 1..=scenario.stages {
+            let stage = match scenario.chained {
+                true => String::new(),
+                false => workload.stage(number),
+            };
+            workers.push(client(Role::Worker, stage, "").await?);
         }
         Ok(Self {
             producer: client(Role::Producer, String::new(), "").await?,

@@ -4,6 +4,7 @@
 //! on purpose, since it shares the machine with what it measures, and it checks every delivery: a wrong run has no figures
 //! worth having.
 
+mod backups;
 mod checker;
 mod comparison;
 mod counters;
@@ -12,7 +13,9 @@ mod identities;
 mod kills;
 mod latency;
 mod limits;
+mod preload;
 mod progress;
+mod quarters;
 mod report;
 mod scenario;
 mod schedule;
@@ -27,6 +30,7 @@ mod workload;
 use std::io::IsTerminal;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Result;
 use futures_util::future::LocalBoxFuture;
@@ -39,6 +43,7 @@ use rand::Rng;
 
 use comparison::{Comparison, Run};
 use latency::Latencies;
+use preload::Preload;
 use report::Report;
 use scenario::Scenario;
 use step::Clients;
@@ -51,7 +56,8 @@ use workload::Workload;
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "Latency is measured from a message's scheduled send time, which avoids coordinated \
-                  omission. A delivery counts once its checkpoint is on disk on a quorum. The exit status is 1 if \
+                  omission. A message is delivered when the consumer has it, and acknowledged when its checkpoint \
+                  is on disk on a quorum. The rate counts acknowledged messages. The exit status is 1 if \
                   any message was lost, duplicated, out of order or corrupted."
 )]
 pub struct Args {
@@ -108,7 +114,7 @@ async fn measure_and_report(global: &Global, args: Args) -> Result<ExitCode> {
     };
     let (measured, ended) = match scenario.tls {
         true => compare(scenario.pairs, &bar, on_a_cluster).await?,
-        false => on_a_cluster(false).await?,
+        false => on_a_cluster(scenario.secure).await?,
     };
     bar.finish_and_clear();
     let judged = measured.and_then(|measured| match measured {
@@ -178,14 +184,30 @@ async fn measure(
         let sweep = Sweep::run(&mut clients, scenario, bar).await?;
         return Ok(Measured::Sweep(sweep));
     }
+    let mut preload = None;
+    if let Some(messages) = scenario.preload {
+        bar.set_message("preloading");
+        let step = clients.step(messages, 0, bar).await?;
+        let took = step.took();
+        let mut report = Report::of(step, None, scenario.payload);
+        if !report.ok {
+            report.problems.insert(0, "during --preload:".to_owned());
+            return Ok(Measured::Once(report));
+        }
+        bar.set_message("waiting for compactions to settle");
+        let quiet = Duration::from_secs(scenario.settle);
+        preload = Some(Preload::settle(clients.meter(), quiet, messages, took).await?);
+    }
     bar.set_message("");
     let progress = clients.progress();
     let mut standstills = Latencies::default();
-    let step = tokio::select! {
+    let mut step = tokio::select! {
         step = clients.step(scenario.messages, scenario.rate, bar) => step?,
         Err(error) = target.kill_leaders(&progress, scenario.kills, &mut standstills) => return Err(error),
     };
+    step.problems.extend(target.backup_problem().await?);
     let mut report = Report::of(step, limits, scenario.payload);
+    report.preload = preload;
     report.after_kills(scenario.kills, &standstills);
     Ok(Measured::Once(report))
 }

@@ -9,20 +9,31 @@ use serde::Serialize;
 
 use super::latency::{Latencies, LatencySummary};
 use super::limits::{Limits, Reached};
+use super::preload::Preload;
 use super::step::Step;
 use super::usage::ProcessUsage;
 
 /// What was measured in one step. Times of a core and bytes are divided by the number of messages, whatever became of them.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
+    /// Which of `--chained`, `--secure` and `--backup` were given.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub options: Vec<&'static str>,
+    /// What the cluster was filled with before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub preload: Option<Preload>,
     /// Messages whose deliveries were acknowledged with a durable checkpoint, each second; skip markers count, too. `None` if
     /// messages were only accepted.
     pub e2e_msgs_s: Option<f64>,
     /// Messages accepted each second.
     pub acked_msgs_s: f64,
+    /// `e2e_msgs_s`, or without it `acked_msgs_s`, for each quarter of the messages.
+    pub quarters_msgs_s: Vec<f64>,
     /// From when a message was due until its producer had the answer.
     pub ack_latency: Option<LatencySummary>,
-    /// From when a message was due until its checkpoint was durable; of those that were delivered.
+    /// From when a message was due until the consumer had it.
+    pub delivery_latency: Option<LatencySummary>,
+    /// From when a message was due until the consumer's acknowledgement was committed; of those that were delivered.
     pub e2e_latency: Option<LatencySummary>,
     /// Time from each kill of a leader until deliveries went on.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -31,6 +42,8 @@ pub struct Report {
     pub machine_cpu_us_per_msg: f64,
     /// Time of each node and of this program, which is producer, workers and consumer.
     pub cpu_us_per_msg: BTreeMap<String, f64>,
+    /// The same time as a share of one core, on average over the step.
+    pub core_percent: BTreeMap<String, f64>,
     /// Memory of each node at the end.
     pub rss_mib: BTreeMap<String, f64>,
     /// What each node wrote to its disk: the log, and the state before its tables are merged.
@@ -82,6 +95,8 @@ impl Report {
         };
         let of_each = |cpu: Duration| rounded(cpu.as_secs_f64() * 1e6 / messages);
         let processes = usage.processes.iter();
+        let seconds = step.took().as_secs_f64().max(f64::EPSILON);
+        let percent = |cpu: Duration| rounded(100.0 * cpu.as_secs_f64() / seconds);
         let commands = counts.commands.zip(counts.entries);
         let mut problems = step.problems;
         let (arrived, accepted) = (step.delivered + step.skipped, step.answers.accepted);
@@ -93,19 +108,30 @@ impl Report {
             problems.push(format!("{arrived} deliveries arrived for {sent} messages"));
         }
         Self {
+            options: step.options,
+            preload: None,
             e2e_msgs_s: step
                 .received
                 .as_ref()
                 .map(|received| a_second(arrived, received.took)),
             acked_msgs_s: a_second(accepted, step.answers.took),
+            quarters_msgs_s: step.quarters,
             ack_latency: step.answers.latencies.summary(),
+            delivery_latency: step
+                .received
+                .as_ref()
+                .and_then(|received| received.arrivals.summary()),
             e2e_latency: step
                 .received
                 .and_then(|received| received.latencies.summary()),
             standstill: None,
             machine_cpu_us_per_msg: of_each(usage.machine_cpu),
             cpu_us_per_msg: processes
+                .clone()
                 .map(|process| (process.name.clone(), of_each(process.cpu)))
+                .collect(),
+            core_percent: processes
+                .map(|process| (process.name.clone(), percent(process.cpu)))
                 .collect(),
             rss_mib: nodes(|node| Some(node.rss_bytes as f64 / f64::from(1 << 20))),
             disk_bytes_per_msg: bytes_of_nodes(&counts.written_bytes),
@@ -194,6 +220,8 @@ impl Card for Report {
             value.map_or_else(String::new, |value| format!("{} {unit}", decimals(value)))
         };
         let (delivered, skipped) = (HumanCount(self.delivered), HumanCount(self.skipped));
+        let quarters = self.quarters_msgs_s.iter().map(|rate| decimals(*rate));
+        let quarters = quarters.reduce(|earlier, rate| format!("{earlier}, {rate}"));
         vec![
             (
                 "result",
@@ -205,10 +233,19 @@ impl Card for Report {
                     (false, _) => format!("FAILED:\n{}", self.problems.join("\n")),
                 },
             ),
+            ("options", self.options.join(" ")),
+            (
+                "preload",
+                self.preload.as_ref().map(Preload::text).unwrap_or_default(),
+            ),
             ("delivered", figure(self.e2e_msgs_s, "messages per second")),
             (
                 "accepted",
                 figure(Some(self.acked_msgs_s), "messages per second"),
+            ),
+            (
+                "quarters",
+                quarters.map_or_else(String::new, |rates| rates + " messages per second"),
             ),
             (
                 "CPU",
@@ -219,6 +256,7 @@ impl Card for Report {
                 ),
             ),
             ("per process", each(&self.cpu_us_per_msg, "µs per message")),
+            ("load", each(&self.core_percent, "percent of a core")),
             ("disk", each(&self.disk_bytes_per_msg, "bytes per message")),
             (
                 "compaction",
@@ -237,7 +275,8 @@ impl Card for Report {
     fn below(&self) -> Option<String> {
         let rows = [
             ("accepted", self.ack_latency),
-            ("delivered", self.e2e_latency),
+            ("delivered", self.delivery_latency),
+            ("acknowledged", self.e2e_latency),
             ("delivery gap after a leader kill", self.standstill),
         ];
         let rows = rows.into_iter();
@@ -273,14 +312,19 @@ pub(crate) mod tests {
         };
         let mut latencies = Latencies::default();
         latencies.record(Duration::from_millis(5));
+        let mut arrivals = Latencies::default();
+        arrivals.record(Duration::from_millis(2));
         Step {
+            options: Vec::new(),
             messages: 1_000,
+            quarters: vec![500.0; 4],
             answers: Answers {
                 latencies: latencies.clone(),
                 accepted: 1_000,
                 took: Duration::from_secs(1),
             },
             received: Some(Received {
+                arrivals,
                 latencies,
                 took: Duration::from_secs(2),
             }),
@@ -310,10 +354,13 @@ pub(crate) mod tests {
         let expected = serde_json::json!({
             "e2e_msgs_s": 500.0,
             "acked_msgs_s": 1_000.0,
+            "quarters_msgs_s": [500.0, 500.0, 500.0, 500.0],
             "ack_latency": report["ack_latency"],
+            "delivery_latency": report["delivery_latency"],
             "e2e_latency": report["e2e_latency"],
             "machine_cpu_us_per_msg": 100.0,
             "cpu_us_per_msg": { "node1": 30.0, "bench": 20.0 },
+            "core_percent": { "node1": 1.5, "bench": 1.0 },
             "rss_mib": { "node1": 3.0 },
             "disk_bytes_per_msg": { "node1": 500.0 },
             "compaction_bytes_per_msg": { "node1": 200.0 },
@@ -325,7 +372,8 @@ pub(crate) mod tests {
             "ok": true,
         });
         assert_eq!(report, expected);
-        for latency in ["ack_latency", "e2e_latency"] {
+        assert_eq!(report["delivery_latency"]["max_ms"], 2.0);
+        for latency in ["ack_latency", "delivery_latency", "e2e_latency"] {
             let fields: Vec<_> = report[latency].as_object().unwrap().keys().collect();
             assert_eq!(fields, ["max_ms", "p50_ms", "p90_ms", "p999_ms", "p99_ms"]);
         }

@@ -14,6 +14,9 @@ const SUBSCRIBED_MAX: u32 = 100_000;
 const FAILING_STAGE: u32 = 2;
 /// Bytes of a payload that an interface takes by default.
 const PAYLOAD_BYTES_MAX: u64 = 1 << 20;
+/// Messages that are in flight by default, and the bytes that their payloads may have.
+const IN_FLIGHT: u64 = 50_000;
+const IN_FLIGHT_BYTES: u64 = 256 << 20;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Scenario {
@@ -41,15 +44,33 @@ pub struct Scenario {
     /// Messages to send per second, regardless of responses; 0 sends as fast as possible.
     #[arg(long, value_name = "COUNT", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_000_000))]
     pub rate: u64,
-    /// Maximum number of messages in flight. Time spent waiting for this limit counts as latency.
-    #[arg(long, value_name = "COUNT", default_value_t = 50_000, value_parser = clap::value_parser!(u64).range(1..))]
-    pub in_flight: u64,
+    /// Maximum number of messages in flight; by default 50,000, or fewer if their payloads would exceed 256 MiB. Time
+    /// spent waiting for this limit counts as latency.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    in_flight: Option<u64>,
     /// How far messages are processed.
     #[arg(long, value_enum, default_value_t)]
     pub mode: Mode,
     /// Number of stages.
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=32))]
     pub stages: u32,
+    /// Chain every stage to the one before it. There are as many workers as otherwise, and each serves all stages.
+    #[arg(long)]
+    pub chained: bool,
+    /// Require TLS and roles.
+    #[arg(long, conflicts_with_all = ["tls", "existing"])]
+    pub secure: bool,
+    /// Let the nodes write an encrypted backup and the log archive, beside their data.
+    #[arg(long, conflicts_with_all = ["sweep", "existing"])]
+    pub backup: bool,
+    /// First send this many messages as fast as possible, and wait until the nodes' compactions have settled. Their
+    /// records stay, and they are checked but not measured.
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=300_000_000), conflicts_with_all = ["sweep", "kills", "existing"])]
+    pub preload: Option<u64>,
+    /// With --preload: how long no node may compact or use a quarter of a core, in seconds or with a unit. If they are
+    /// still busy after about 3 minutes, the measurement begins and says so.
+    #[arg(long, value_name = "TIME", default_value_t = 20, value_parser = whole_seconds, requires = "preload")]
+    pub settle: u64,
 
     /// Measure the maximum rate, then latencies at rates from 10 per second up to that maximum.
     #[arg(long, conflicts_with = "rate")]
@@ -121,6 +142,10 @@ pub enum Mode {
 impl Scenario {
     /// Refuses what no cluster would do, before one is started.
     pub fn check(&self) -> Result<(), UsageError> {
+        if self.chained && (self.stages == 1 || self.mode == Mode::Ingest) {
+            let text = "--chained needs --mode e2e and at least 2 --stages";
+            return Err(UsageError(text.to_owned()));
+        }
         match self.mode == Mode::E2e && self.interfaces > SUBSCRIBED_MAX {
             true => Err(UsageError(format!(
                 "--interfaces is {}; more than {SUBSCRIBED_MAX} need --mode ingest",
@@ -128,6 +153,23 @@ impl Scenario {
             ))),
             false => Ok(()),
         }
+    }
+
+    /// Most messages that may be on their way.
+    pub fn in_flight(&self) -> u64 {
+        let default = IN_FLIGHT.min(IN_FLIGHT_BYTES / self.payload as u64);
+        self.in_flight.unwrap_or(default)
+    }
+
+    /// Names those options that were given and change what the nodes do.
+    pub fn options(&self) -> Vec<&'static str> {
+        let all = [
+            ("--chained", self.chained),
+            ("--secure", self.secure),
+            ("--backup", self.backup),
+        ];
+        let given = all.into_iter().filter(|(_, is_given)| *is_given);
+        given.map(|(name, _)| name).collect()
     }
 
     /// Number of the stage in which chosen messages fail.
@@ -196,6 +238,22 @@ mod tests {
     }
 
     #[test]
+    fn large_payloads_limit_the_messages_in_flight_unless_a_number_is_given() {
+        let in_flight = |line: &[&str]| scenario(line).unwrap().in_flight();
+        assert_eq!(in_flight(&["--payload", "4K"]), 50_000);
+        assert_eq!(in_flight(&["--payload", "512K"]), 512);
+        assert_eq!(in_flight(&["--payload", "1M", "--in-flight", "900"]), 900);
+    }
+
+    #[test]
+    fn a_chain_needs_two_stages_that_run() {
+        let is_allowed = |line: &[&str]| scenario(line).unwrap().check().is_ok();
+        assert!(is_allowed(&["--chained", "--stages", "2"]));
+        assert!(!is_allowed(&["--chained", "--stages", "1"]));
+        assert!(!is_allowed(&["--chained", "--mode", "ingest"]));
+    }
+
+    #[test]
     fn what_contradicts_itself_is_refused() {
         for line in [
             &["--payload", "7"][..],
@@ -213,6 +271,10 @@ mod tests {
             &["--tls", "--plot", "x.svg"],
             &["--tls", "--existing"],
             &["--tls", "--limits"],
+            &["--tls", "--secure"],
+            &["--backup", "--existing"],
+            &["--preload", "5", "--sweep"],
+            &["--settle", "5"],
             &["--tls", "--rate", "5", "--kills", "1"],
         ] {
             assert!(scenario(line).is_err(), "{line:?}");

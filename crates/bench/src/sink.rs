@@ -1,7 +1,7 @@
 //! The receiver: consumers for all interfaces, which check every delivery and acknowledge it.
 //!
 //! One task serves all subscriptions. What it checks of an interface belongs to that interface's future, so a delivery takes
-//! no lock here.
+//! only the lock of the arrivals, which no other task holds during a step.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -21,6 +21,7 @@ use super::workload::Workload;
 /// Receives everything until it is dropped.
 pub struct Sink {
     checkpoints: Arc<Mutex<Checkpoints>>,
+    arrivals: Arc<Mutex<Arrivals>>,
     receiving: JoinHandle<Result<(), ConsumeError>>,
     /// Closes when it is dropped.
     _consumers: Vec<Consumer>,
@@ -38,8 +39,16 @@ struct Checkpoints {
     last: Duration,
 }
 
+/// The step that runs, and how late its messages arrived.
+struct Arrivals {
+    schedule: Arc<Schedule>,
+    latencies: Latencies,
+}
+
 /// What was measured of deliveries in one step.
 pub struct Received {
+    /// Time from when a message was due until the consumer had it; without skip markers.
+    pub arrivals: Latencies,
     /// Time from when a message was due until a checkpoint that covers it was on disk on a quorum. Those that were to fail
     /// are left out: they take as long as their back-offs.
     pub latencies: Latencies,
@@ -63,6 +72,7 @@ impl Sink {
             latencies: Latencies::default(),
             last: Duration::ZERO,
         }));
+        let arrivals = Arc::new(Mutex::new(Arrivals::of(Arc::new(Schedule::begin(0, 0, 0)))));
         let consumers = (1..=consumers).map(|number| {
             // Nobody holds this lock for long.
             let observed = Arc::clone(&checkpoints);
@@ -79,11 +89,18 @@ impl Sink {
             .map(|(interface, name)| {
                 let subscription = consumers[interface % consumers.len()].subscribe(name.as_str());
                 let (workload, progress) = (Arc::clone(workload), Arc::clone(progress));
-                receive(subscription, Checker::new(interface), workload, progress)
+                receive(
+                    subscription,
+                    interface,
+                    workload,
+                    progress,
+                    Arc::clone(&arrivals),
+                )
             })
             .collect();
         Ok(Self {
             checkpoints,
+            arrivals,
             receiving: tokio::spawn(first_error(receiving)),
             _consumers: consumers,
         })
@@ -91,6 +108,7 @@ impl Sink {
 
     /// Measures deliveries of the next step from now on. Those of the last one have all arrived.
     pub fn begin(&self, schedule: &Arc<Schedule>) {
+        *lock(&self.arrivals) = Arrivals::of(Arc::clone(schedule));
         let mut checkpoints = lock(&self.checkpoints);
         checkpoints.schedule = Arc::clone(schedule);
         checkpoints.latencies = Latencies::default();
@@ -101,6 +119,7 @@ impl Sink {
     pub fn received(&self) -> Received {
         let mut checkpoints = lock(&self.checkpoints);
         Received {
+            arrivals: std::mem::take(&mut lock(&self.arrivals).latencies),
             latencies: std::mem::take(&mut checkpoints.latencies),
             took: checkpoints.last,
         }
@@ -170,24 +189,47 @@ impl Checkpoints {
     }
 }
 
-fn lock(checkpoints: &Mutex<Checkpoints>) -> MutexGuard<'_, Checkpoints> {
+impl Arrivals {
+    fn of(schedule: Arc<Schedule>) -> Self {
+        Self {
+            schedule,
+            latencies: Latencies::default(),
+        }
+    }
+
+    fn record(&mut self, number: u64) {
+        let schedule = &self.schedule;
+        // Any other message is a problem, which the checker reports.
+        if (schedule.first()..schedule.end()).contains(&number) {
+            let latency = schedule.elapsed().saturating_sub(schedule.due(number));
+            self.latencies.record(latency);
+        }
+    }
+}
+
+fn lock<T>(measured: &Mutex<T>) -> MutexGuard<'_, T> {
     // After a panic the measurement is lost, and says so.
-    checkpoints.lock().unwrap_or_else(PoisonError::into_inner)
+    measured.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Receives an interface's deliveries, checks them and acknowledges them.
 async fn receive(
     mut subscription: Subscription,
-    mut checker: Checker,
+    interface: usize,
     workload: Arc<Workload>,
     progress: Arc<Progress>,
+    arrivals: Arc<Mutex<Arrivals>>,
 ) -> Result<(), ConsumeError> {
+    let mut checker = Checker::new(interface);
     while let Some(delivery) = subscription.next().await {
         let delivery = delivery?;
         let arrived = Arrived::of(&delivery, &workload);
         let (sequence, message_id) = (delivery.sequence(), delivery.message_id());
         if let Err(problem) = checker.check(&workload, sequence, message_id, arrived) {
             progress.wrong(problem);
+        }
+        if let Arrived::Message(Some(number)) = arrived {
+            lock(&arrivals).record(number);
         }
         let counter = match arrived {
             Arrived::Message(_) => &progress.delivered,

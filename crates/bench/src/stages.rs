@@ -3,7 +3,7 @@
 use std::future::ready;
 use std::sync::Arc;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_cli_support::nodes::create_interface;
 use ordo_client::proto::{InterfaceConfig, StageConfig};
@@ -33,7 +33,17 @@ pub async fn create_interfaces(
     let names = workload.names().iter();
     let calls = names.map(|name| create_interface(admin, name, config.clone()));
     let calls = stream::iter(calls).buffer_unordered(CALLS_MAX);
-    calls.try_for_each(|()| ready(Ok(()))).await
+    calls.try_for_each(|()| ready(Ok(()))).await?;
+    if scenario.chained {
+        // Older nodes ignore the setting.
+        let stored = admin.get_interface(&workload.names()[0]).await?.config;
+        let stages = stored.unwrap_or_default().stages;
+        ensure!(
+            stages.iter().any(StageConfig::chained),
+            "--chained: these nodes do not chain stages; upgrade them"
+        );
+    }
+    Ok(())
 }
 
 /// Deletes all interfaces that there are, with everything in them.
@@ -51,6 +61,7 @@ fn interface_config(workload: &Workload, scenario: &Scenario) -> InterfaceConfig
         name: workload.stage(number),
         max_attempts: scenario.tries,
         backoff_ms: BACKOFF_MS,
+        chained: (scenario.chained && number > 1).then_some(true),
         ..StageConfig::default()
     });
     InterfaceConfig {
@@ -66,7 +77,8 @@ fn interface_config(workload: &Workload, scenario: &Scenario) -> InterfaceConfig
     }
 }
 
-/// Starts the workers of every stage, each with a connection of its own. `clusters` has a client for each stage.
+/// Starts the workers of every stage, each with a connection of its own. `clusters` has a client for each stage. Where
+/// stages are chained, each worker serves the other stages too.
 pub fn start_workers(
     clusters: &[Cluster],
     workload: &Arc<Workload>,
@@ -75,22 +87,24 @@ pub fn start_workers(
     let places =
         (1..=scenario.stages).flat_map(|stage| (1..=scenario.workers).map(move |n| (stage, n)));
     let workers = places.map(|(stage, number)| {
-        let fails_here = stage == scenario.failing_stage();
-        let chosen = Arc::clone(workload);
-        let work = move |assignment: Assignment| {
-            let number = chosen.number_in(assignment.payload());
-            if fails_here && number.is_some_and(|number| chosen.fails(number)) {
-                Outcome::retry("chosen to fail")
-            } else {
-                Outcome::complete()
-            }
-        };
-        let worker = clusters[stage as usize - 1]
+        let mut worker = clusters[stage as usize - 1]
             .worker()
             .name(format!("bench-{stage}-{number}"))
             .interface_prefix(workload.prefix())
-            .concurrency(CONCURRENCY)
-            .stage_sync(workload.stage(stage), work);
+            .concurrency(CONCURRENCY);
+        for served in (1..=scenario.stages).filter(|other| scenario.chained || *other == stage) {
+            let fails_here = served == scenario.failing_stage();
+            let chosen = Arc::clone(workload);
+            let work = move |assignment: Assignment| {
+                let number = chosen.number_in(assignment.payload());
+                if fails_here && number.is_some_and(|number| chosen.fails(number)) {
+                    Outcome::retry("chosen to fail")
+                } else {
+                    Outcome::complete()
+                }
+            };
+            worker = worker.stage_sync(workload.stage(served), work);
+        }
         Ok(worker.start()?)
     });
     workers.collect()

@@ -10,6 +10,7 @@ use tokio::time::sleep;
 
 use super::feed::{Answers, Feed, Source};
 use super::progress::Progress;
+use super::quarters::Quarters;
 use super::scenario::{Mode, Scenario};
 use super::schedule::Schedule;
 use super::sink::{Received, Sink};
@@ -33,13 +34,18 @@ pub struct Clients {
     _workers: Vec<Worker>,
     meter: Meter,
     in_flight_max: u64,
+    options: Vec<&'static str>,
     /// Number of the next step's first message.
     next: u64,
 }
 
 /// What was measured in one step.
 pub struct Step {
+    /// See [`Scenario::options`].
+    pub options: Vec<&'static str>,
     pub messages: u64,
+    /// Messages done per second, in each quarter of them.
+    pub quarters: Vec<f64>,
     pub answers: Answers,
     /// `None` if messages are only accepted.
     pub received: Option<Received>,
@@ -60,7 +66,7 @@ impl Clients {
     ) -> Result<Self> {
         bar.set_message(format!("creating {} interfaces", scenario.interfaces));
         create_interfaces(target.admin(), workload, scenario).await?;
-        let identities = target.identities(workload, scenario.stages).await?;
+        let identities = target.identities(workload, scenario).await?;
         let progress = Arc::new(Progress::default());
         let producer = |_| {
             identities
@@ -87,7 +93,8 @@ impl Clients {
             sink,
             _workers: workers,
             meter: target.meter(scenario)?,
-            in_flight_max: scenario.in_flight,
+            in_flight_max: scenario.in_flight(),
+            options: scenario.options(),
             next: 0,
         };
         bar.set_message("subscribing to them");
@@ -98,6 +105,11 @@ impl Clients {
     /// How far they are.
     pub fn progress(&self) -> Arc<Progress> {
         Arc::clone(&self.progress)
+    }
+
+    /// Reads what the cluster uses.
+    pub fn meter(&self) -> &Meter {
+        &self.meter
     }
 
     async fn subscribed(&mut self) -> Result<()> {
@@ -149,13 +161,16 @@ impl Clients {
             done_when_accepted: self.sink.is_none(),
         };
         let feed = Feed::start(source, payloads)?;
-        let complete = self.done(&schedule, bar).await?;
+        let mut quarters = Quarters::of(messages);
+        let complete = self.done(&schedule, &mut quarters, bar).await?;
         let used = self.meter.end(&begin).await;
         let used = used.context("reading the cluster's resource usage")?;
         let answers = feed.end(!complete).await?;
         let now = counted(&self.progress);
         Ok(Step {
+            options: self.options.clone(),
             messages,
+            quarters: quarters.rates(),
             answers,
             received: self.sink.as_ref().map(Sink::received),
             delivered: now.0 - delivered,
@@ -166,11 +181,18 @@ impl Clients {
     }
 
     /// Waits until the cluster is done with all messages of the schedule; returns false if nothing happens any more before.
-    async fn done(&mut self, schedule: &Schedule, bar: &ProgressBar) -> Result<bool> {
+    async fn done(
+        &mut self,
+        schedule: &Schedule,
+        quarters: &mut Quarters,
+        bar: &ProgressBar,
+    ) -> Result<bool> {
         let mut patience = Patience::new();
         loop {
             let done = Progress::read(&self.progress.done);
-            bar.set_position(done.saturating_sub(schedule.first()));
+            let of_step = done.saturating_sub(schedule.first());
+            bar.set_position(of_step);
+            quarters.look(schedule.elapsed(), of_step);
             if done >= schedule.end() {
                 return Ok(true);
             }

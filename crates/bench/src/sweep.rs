@@ -44,21 +44,26 @@ struct Line {
     value: fn(&Report) -> Option<f64>,
 }
 
-const LINES: [Line; 5] = [
+const LINES: [Line; 6] = [
     Line {
-        label: "delivered, p99.9",
+        label: "acknowledged, p99.9",
         colour: RGBColor(150, 0, 30),
         value: |report| report.e2e_latency.map(|latency| latency.p999_ms),
     },
     Line {
-        label: "delivered, p99",
+        label: "acknowledged, p99",
         colour: RGBColor(230, 80, 40),
         value: |report| report.e2e_latency.map(|latency| latency.p99_ms),
     },
     Line {
-        label: "delivered, p50",
+        label: "acknowledged, p50",
         colour: RGBColor(240, 170, 60),
         value: |report| report.e2e_latency.map(|latency| latency.p50_ms),
+    },
+    Line {
+        label: "delivered, p50",
+        colour: RGBColor(60, 150, 80),
+        value: |report| report.delivery_latency.map(|latency| latency.p50_ms),
     },
     Line {
         label: "accepted, p99",
@@ -185,6 +190,7 @@ impl Row for AtRate {
         ">p99.9 ms",
         ">max ms",
         ">CPU µs per message",
+        ">delivered p50 ms",
     ];
     fn cells(&self) -> Vec<String> {
         let report = &self.report;
@@ -200,7 +206,11 @@ impl Row for AtRate {
         });
         let figures = [self.rate as f64, reached].into_iter().chain(latencies);
         let figures = figures.chain([report.machine_cpu_us_per_msg]);
-        figures.map(decimals).collect()
+        let delivered = report
+            .delivery_latency
+            .map(|latency| decimals(latency.p50_ms));
+        let cells = figures.map(decimals).chain([delivered.unwrap_or_default()]);
+        cells.collect()
     }
 }
 
@@ -211,6 +221,10 @@ impl Card for Sweep {
 
     fn below(&self) -> Option<String> {
         let mut parts = vec![ordo_format::table(&self.rates)];
+        if self.fastest.e2e_latency.is_some() {
+            let text = "The columns p50 to max are the time until a message was acknowledged.";
+            parts.push(text.to_owned());
+        }
         let problems = self.rates.iter().flat_map(|there| &there.report.problems);
         parts.extend(problems.map(|problem| format!("FAILED: {problem}")));
         if self.is_ok() {
@@ -250,13 +264,18 @@ mod tests {
                 max_ms: 4.0 * ms,
             };
             let report = Report {
+                options: Vec::new(),
+                preload: None,
                 e2e_msgs_s: None,
                 acked_msgs_s: 1.0,
+                quarters_msgs_s: Vec::new(),
                 ack_latency: Some(latency),
+                delivery_latency: None,
                 e2e_latency: None,
                 standstill: None,
                 machine_cpu_us_per_msg: 1.0,
                 cpu_us_per_msg: BTreeMap::new(),
+                core_percent: BTreeMap::new(),
                 rss_mib: BTreeMap::new(),
                 disk_bytes_per_msg: BTreeMap::new(),
                 compaction_bytes_per_msg: BTreeMap::new(),
@@ -276,7 +295,7 @@ mod tests {
         plot(&path, &[at(10, 1.5), at(100, 0.0), at(10_000, 20.0)]).unwrap();
         let plot = std::fs::read_to_string(path).unwrap();
         assert!(plot.ends_with("</svg>\n"), "{plot}");
-        assert!(plot.contains("accepted, p99") && !plot.contains("delivered, p99"));
+        assert!(plot.contains("accepted, p99") && !plot.contains("acknowledged, p99"));
         assert!(plot.contains("messages per second"), "{plot}");
     }
 }

@@ -8,6 +8,7 @@ use ordo_cli_support::nodes::{Nodes, Setup};
 use ordo_client::{Admin, Cluster};
 use ordo_wire::limits::METRICS_CACHED_FOR;
 
+use super::backups::Backups;
 use super::counters::{Counters, Counts};
 use super::identities::Identities;
 use super::kills::kill_leaders;
@@ -24,6 +25,8 @@ pub struct Target {
     admin: Admin,
     /// `None` for a cluster that runs already.
     nodes: Option<Nodes>,
+    /// Removed after the nodes have ended.
+    backups: Option<Backups>,
 }
 
 /// Reads what a cluster uses.
@@ -41,10 +44,14 @@ pub struct Reading {
 impl Target {
     /// Finds the cluster or configures one. Nothing is started yet.
     pub fn new(global: &Global, scenario: &Scenario, secure: bool) -> Result<Self> {
+        let within = scenario.data_dir.as_deref();
+        let backups = scenario.backup.then(|| Backups::create(within));
+        let backups = backups.transpose()?;
         let setup = Setup {
             within: scenario.data_dir.clone(),
             program: scenario.ordo.clone(),
             secure,
+            tables: backups.as_ref().map(Backups::table).unwrap_or_default(),
             ..Setup::default()
         };
         let nodes = (!scenario.existing).then(|| Nodes::configure(setup));
@@ -58,6 +65,7 @@ impl Target {
             admin: admin.on_behalf_of(&global.actor, &global.why),
             cluster,
             nodes,
+            backups,
         })
     }
 
@@ -83,13 +91,21 @@ impl Target {
     }
 
     /// Returns the clients for the workload, whose interfaces must exist. On secure nodes each has its own token.
-    pub async fn identities(&self, workload: &Workload, stages: u32) -> Result<Identities> {
+    pub async fn identities(&self, workload: &Workload, scenario: &Scenario) -> Result<Identities> {
         if let Some(nodes) = &self.nodes
             && let Some(security) = nodes.security()
         {
-            return Identities::create(nodes, security, &self.admin, workload, stages).await;
+            return Identities::create(nodes, security, &self.admin, workload, scenario).await;
         }
-        Ok(Identities::shared(&self.cluster, stages))
+        Ok(Identities::shared(&self.cluster, scenario.stages))
+    }
+
+    /// Says what is wrong with the backups, if they were asked for and something is.
+    pub async fn backup_problem(&self) -> Result<Option<String>> {
+        match &self.backups {
+            Some(backups) => backups.problem(&self.admin).await,
+            None => Ok(None),
+        }
     }
 
     pub fn admin(&self) -> &Admin {

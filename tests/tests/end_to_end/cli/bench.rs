@@ -14,8 +14,18 @@ async fn every_delivery_is_checked_and_everything_is_measured() {
         "50",
         "--payload",
         "100",
+        "--preload",
+        "500",
+        "--settle",
+        "1",
     ];
-    let report = bench(directory.path(), &args).await;
+    let options = ["--chained", "--secure", "--backup"];
+    let report = bench(directory.path(), &[&args[..], &options].concat()).await;
+    assert_eq!(report["options"], serde_json::json!(options), "{report}");
+    assert_eq!(report["preload"]["messages"], 500, "{report}");
+    assert_eq!(report["preload"]["settled"], true, "{report}");
+    let quarters = report["quarters_msgs_s"].as_array().unwrap();
+    assert_eq!(quarters.len(), 4, "{report}");
     let count = |field: &str| report[field].as_u64().unwrap();
     assert_eq!(report["ok"], true, "{report}");
     assert_eq!(count("delivered") + count("skipped"), 4_000, "{report}");
@@ -31,12 +41,16 @@ async fn every_delivery_is_checked_and_everything_is_measured() {
     ] {
         assert!(report[field].as_f64().unwrap() > 0.0, "{field}: {report}");
     }
-    for latency in ["ack_latency", "e2e_latency"] {
+    for latency in ["ack_latency", "delivery_latency", "e2e_latency"] {
         let latencies = ["p50_ms", "p90_ms", "p99_ms", "p999_ms", "max_ms"]
             .map(|field| report[latency][field].as_f64().unwrap());
         assert!(latencies[0] > 0.0 && latencies.is_sorted(), "{report}");
     }
+    // Each message is delivered before it is acknowledged.
+    let p50 = |latency: &str| report[latency]["p50_ms"].as_f64().unwrap();
+    assert!(p50("delivery_latency") <= p50("e2e_latency"), "{report}");
     for (field, processes) in [
+        ("core_percent", 4),
         ("cpu_us_per_msg", 4),
         ("rss_mib", 3),
         ("disk_bytes_per_msg", 3),
@@ -61,6 +75,7 @@ async fn ingest_alone_is_measured_without_deliveries() {
     assert_eq!(report["ok"], true, "{report}");
     assert_eq!(report["delivered"], 0, "{report}");
     assert!(report["e2e_msgs_s"].is_null() && report["e2e_latency"].is_null());
+    assert!(report["delivery_latency"].is_null(), "{report}");
     // They are due within half a second, and none is sent before.
     let accepted = report["acked_msgs_s"].as_f64().unwrap();
     assert!(accepted > 0.0 && accepted < 4_100.0, "{report}");

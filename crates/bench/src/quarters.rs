@@ -1,0 +1,65 @@
+//! The rate in each quarter of a step, which shows whether a rate is sustained.
+
+use std::time::Duration;
+
+use super::report::rounded;
+
+const PARTS: usize = 4;
+
+/// Finds the times at which each quarter of the messages was done.
+#[derive(Debug)]
+pub struct Quarters {
+    /// Messages in a quarter.
+    each: f64,
+    /// The last look: seconds since the start, and messages done.
+    last: (f64, f64),
+    /// Seconds from the start to the end of each finished quarter.
+    ends: Vec<f64>,
+}
+
+impl Quarters {
+    pub fn of(messages: u64) -> Self {
+        Self {
+            each: messages as f64 / PARTS as f64,
+            last: (0.0, 0.0),
+            ends: Vec::new(),
+        }
+    }
+
+    /// Notes how many messages are done by `now`. Between two looks, the rate is taken to be even.
+    pub fn look(&mut self, now: Duration, done: u64) {
+        let (now, done) = (now.as_secs_f64(), done as f64);
+        let (before, done_before) = std::mem::replace(&mut self.last, (now, done));
+        for quarter in self.ends.len() + 1..=PARTS {
+            let end = self.each * quarter as f64;
+            if end <= done {
+                let part = (end - done_before) / (done - done_before);
+                self.ends.push(before + part * (now - before));
+            }
+        }
+    }
+
+    /// Messages per second in each finished quarter.
+    pub fn rates(&self) -> Vec<f64> {
+        let starts = std::iter::once(&0.0).chain(&self.ends);
+        let times = starts.zip(&self.ends).map(|(start, end)| end - start);
+        let rates = times.map(|seconds| rounded(self.each / seconds.max(f64::EPSILON)));
+        rates.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_quarter_has_its_own_rate_also_if_several_end_between_two_looks() {
+        let mut quarters = Quarters::of(400);
+        for (seconds, done) in [(0, 0), (1, 200), (2, 200), (3, 300)] {
+            quarters.look(Duration::from_secs(seconds), done);
+        }
+        assert_eq!(quarters.rates(), [200.0, 200.0, 50.0]);
+        quarters.look(Duration::from_secs(13), 400);
+        assert_eq!(quarters.rates(), [200.0, 200.0, 50.0, 10.0]);
+    }
+}
