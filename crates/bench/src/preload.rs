@@ -39,7 +39,7 @@ impl Preload {
     ) -> Result<Self> {
         let (start, pause) = (Instant::now(), quiet / LOOKS);
         let mut quiet_looks = 0;
-        while quiet_looks < LOOKS && start.elapsed() < BUSY_MAX + 2 * quiet {
+        while quiet_looks < LOOKS && (quiet_looks > 0 || start.elapsed() < BUSY_MAX) {
             let begin = meter.begin().await?;
             sleep(pause).await;
             quiet_looks = match is_quiet(&meter.end(&begin).await?, pause) {

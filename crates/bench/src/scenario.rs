@@ -68,7 +68,7 @@ pub struct Scenario {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=300_000_000), conflicts_with_all = ["sweep", "kills", "existing"])]
     pub preload: Option<u64>,
     /// With --preload: how long no node may compact or use a quarter of a core, in seconds or with a unit. If they are
-    /// still busy after about 3 minutes, the measurement begins and says so.
+    /// still busy after 3 minutes, the measurement begins and says so.
     #[arg(long, value_name = "TIME", default_value_t = 20, value_parser = whole_seconds, requires = "preload")]
     pub settle: u64,
 
