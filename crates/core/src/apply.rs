@@ -9,6 +9,7 @@ mod answer;
 mod audit;
 mod bodies;
 mod cancel;
+mod chain;
 mod checkpoint;
 mod context;
 mod correct;

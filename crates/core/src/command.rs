@@ -33,7 +33,7 @@ pub use migration::{
 pub use order::{AbandonOrder, AddItems, BeginOrder, ExpireOrder, FinishOrder, NewItem};
 pub use producer::{Ingest, RefuseIngest, SetProducerSequence};
 pub use restore::{MarkReceived, ReleaseInterfaces, Restore};
-pub use stage::{ExpireDeadline, Loss, Outcome, ProbeStage, Report};
+pub use stage::{ChainedOutcome, ExpireDeadline, Loss, Outcome, ProbeStage, Report};
 
 use crate::ids::{ClusterTime, InterfaceId, WallTime};
 use crate::level::FeatureLevel;

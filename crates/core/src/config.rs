@@ -128,6 +128,9 @@ pub struct StageConfig {
     /// The longest pause between two probes while the stage is suspended, in milliseconds.
     #[serde(skip, default = "pause_ms_max")]
     pub pause_ms_max: u32,
+    /// True if a worker may run it on the uncommitted result of the stage before it. Since feature level 4.
+    #[serde(skip)]
+    pub chained: bool,
 }
 
 /// One named receiver.
@@ -203,6 +206,7 @@ impl StageConfig {
             work_ms_max: 0,
             deadline_ms: DEADLINE_MS_DEFAULT,
             pause_ms_max: PAUSE_MS_MAX_DEFAULT,
+            chained: false,
         }
     }
 }
@@ -405,7 +409,7 @@ impl InterfaceConfig {
             let of = format!("{}: ", new.name);
             if let Some(old) = old.stages.iter().find(|old| old.name == new.name) {
                 compare!(changes, of, old, new: max_attempts max_losses lease_ms backoff_ms backoff_ms_max work_ms_max
-                    deadline_ms pause_ms_max);
+                    deadline_ms pause_ms_max chained);
             }
         }
         for new in &new.destinations {
@@ -492,7 +496,11 @@ impl InterfaceConfig {
     /// Names a setting in use that needs feature level 4.
     #[must_use]
     pub fn setting_of_level_4(&self) -> Option<&'static str> {
-        (!self.kept_headers.is_empty()).then_some("kept_headers")
+        let has_chain = || self.stages.iter().any(|stage| stage.chained);
+        match self.kept_headers.is_empty() {
+            true => has_chain().then_some("a chained stage"),
+            false => Some("kept_headers"),
+        }
     }
 
     /// The number of the destination called `name`.
@@ -518,6 +526,10 @@ impl StageConfig {
         let of = format!("stages[{i}].");
         validate_name(&format!("{of}name"), &self.name, NAME_BYTES_MAX)?;
         check_range!(of, self.max_attempts, 1, ATTEMPTS_MAX)?;
+        if self.chained && i == 0 {
+            let allowed = "false, because the first stage has no stage before it";
+            return Err(ConfigError::new(format!("{of}chained"), true, allowed));
+        }
         check_range!(of, self.max_losses, 1, LOSSES_MAX)?;
         check_range!(of, self.lease_ms, LEASE_MS_MIN, LEASE_MS_MAX)?;
         check_range!(of, self.backoff_ms, 0, BACKOFF_MS_MAX)?;

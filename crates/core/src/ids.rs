@@ -266,6 +266,11 @@ impl DestinationSet {
     pub const fn insert(&mut self, destination: DestinationNumber) {
         self.0 |= 1 << destination.0;
     }
+
+    /// Removes `destination`, which must be below 16.
+    pub(crate) const fn remove(&mut self, destination: DestinationNumber) {
+        self.0 &= !(1 << destination.0);
+    }
 }
 
 impl FromIterator<DestinationNumber> for DestinationSet {

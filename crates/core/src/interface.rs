@@ -69,6 +69,7 @@ use crate::ids::{
 use crate::level::FeatureLevel;
 use crate::remembered::Remembered;
 use crate::session::Session;
+use crate::terms::BlockAbsence;
 pub(crate) use dirty::{Dirty, Saved};
 use extras::ExtrasParts;
 use serde::{Deserialize, Serialize};
@@ -137,6 +138,8 @@ pub struct Interface {
     pub activity: Activity,
     /// True while it is switched back: its new messages belong to another system.
     pub forwarding: bool,
+    /// What the finished messages of the current block of the search index lack.
+    pub(crate) block: BlockAbsence,
     /// Producers' sessions, the most recently active last.
     pub(crate) sessions: Vec<Session>,
     /// The last finished messages, for deduplication.
@@ -226,6 +229,7 @@ impl Interface {
             config_version: 1,
             activity: Activity::default(),
             forwarding: false,
+            block: BlockAbsence::default(),
             first_sequence: Sequence::first(),
             config: Arc::new(config),
             last_sequence: Sequence::ZERO,
@@ -378,6 +382,13 @@ impl Interface {
         self.stages.get(&stage)?.outage.as_ref()
     }
 
+    /// True if a chain may go on to a stage: it is chained, and not suspended.
+    #[must_use]
+    pub fn chains_to(&self, stage: StageNumber) -> bool {
+        let config = self.config.stages.get(usize::from(stage.0));
+        config.is_some_and(|config| config.chained) && self.outage(stage).is_none()
+    }
+
     /// The message with which a suspended stage is tried now.
     #[must_use]
     pub fn probe(&self, stage: StageNumber) -> Option<Sequence> {
@@ -487,6 +498,10 @@ impl Interface {
             .iter()
             .map(|destination| state_of(&destination.name))
             .collect();
+        let names = config.destinations.iter().map(|there| &there.name);
+        if !names.eq(self.config.destinations.iter().map(|there| &there.name)) {
+            self.block = BlockAbsence::default();
+        }
         self.config = Arc::new(config);
         self.config_version += 1;
         self.touch_config();

@@ -42,8 +42,8 @@ mod watch;
 pub use apply::{made_text, note_text};
 pub use audit::{AuditChain, AuditHash, AuditHead, AuditRow};
 pub use command::{
-    AbandonOrder, AccessChange, AddItems, Answer, AnswerKind, BeginOrder, Cancel, ChangeAccess,
-    Command, Continue, CreateInterface, Decision, DeleteInterface, DiscardDeadLetter,
+    AbandonOrder, AccessChange, AddItems, Answer, AnswerKind, BeginOrder, Cancel, ChainedOutcome,
+    ChangeAccess, Command, Continue, CreateInterface, Decision, DeleteInterface, DiscardDeadLetter,
     DiscardDeadLetters, Edit, EndDeliveryHold, Entry, ExpireDeadline, ExpireOrder, FinishOrder,
     ForgetFinished, Grant, GrantEnd, HashState, Header, HoldDelivery, Ingest, InterfaceStart, Loss,
     MarkReceived, NewItem, NoteDelivery, Operate, Outcome, ProbeStage, QuarantineInterface,
@@ -86,7 +86,7 @@ pub use rules::{Production, Rules};
 pub use session::UnreceivedAnswer;
 pub use shared_history::{SharedHistory, SharedInterface};
 pub use state::{HeldInterfaces, State};
-pub use terms::IndexKey;
+pub use terms::{BlockAbsence, INDEX_BLOCK, IndexKey};
 pub use timings::{BUCKET_BOUNDS_MS, Durations, Timings};
 pub use variants::Variant;
 pub use watch::{WatchEvent, WatchGroup, WatchKind, WatchRow};

@@ -112,6 +112,7 @@ impl Loader {
                 interface.failures_in_a_row = row.failures_in_a_row;
                 interface.clock = row.clock;
                 interface.activity = row.activity;
+                interface.block = row.block;
                 interface.bodies_forgotten_through = row.bodies_forgotten_through;
                 interface.sessions = sessions(&row.sessions);
                 if (row.redrives, row.key_holds) != (0, 0) {

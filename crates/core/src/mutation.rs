@@ -20,7 +20,7 @@ use crate::interface::{
 use crate::level::FeatureLevel;
 use crate::limits::DESTINATIONS_MAX;
 use crate::session::UnreceivedAnswer;
-use crate::terms::IndexKey;
+use crate::terms::{BlockAbsence, IndexKey};
 use crate::variants::Variant;
 use crate::watch::WatchRow;
 use bytes::Bytes;
@@ -312,6 +312,9 @@ pub struct CountersRow {
     /// When it last accepted and delivered a message. Since feature level 3.
     #[serde(skip)]
     pub activity: Activity,
+    /// What the current block of the search index lacks. Since feature level 4.
+    #[serde(skip)]
+    pub block: BlockAbsence,
 }
 
 /// A producer's session on an interface.

@@ -134,6 +134,11 @@ pub enum Reply {
         /// False if it was already so.
         changed: bool,
     },
+    /// Answers a `Report` with a chain, whose own outcome was recorded.
+    Chained {
+        /// Number of the chain's outcomes that were recorded too.
+        recorded: u32,
+    },
 }
 
 /// Reason why a command changed nothing. The texts are for people: they name the value and what would be right.

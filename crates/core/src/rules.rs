@@ -98,6 +98,13 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
         entered <= given
     }
 
+    /// Returns true if the chained outcomes of a report count: its own outcome was `accepted`, so they are based on the
+    /// result that the message has (guarantee 11).
+    #[must_use]
+    fn chain_goes_on(&self, accepted: bool) -> bool {
+        accepted
+    }
+
     /// Returns true if a payload with this row (0 for the ingest, n for stage n - 1) is the one that entered a stage:
     /// neither that stage nor a later one wrote it (guarantees 10 and 11).
     #[must_use]

@@ -188,6 +188,7 @@ impl CountersRow {
                 .has_work_left
                 .then(|| interface.finished_through()),
             activity: interface.activity,
+            block: interface.block,
         }
     }
 }

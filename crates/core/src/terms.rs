@@ -3,10 +3,23 @@
 //!
 //! All have the same size. Those of contents are hashes, so the store's keys contain no patients' data in clear text.
 
-use crate::ids::{MessageId, MessageKey, Sequence};
+use crate::ids::{DestinationNumber, DestinationSet, MessageId, MessageKey, Sequence};
 use crate::interface::Undelivered;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+
+/// Sequences in a block of the search index. Blocks end at the multiples of this number.
+pub const INDEX_BLOCK: u64 = 256;
+
+/// What the finished messages of the current [block](INDEX_BLOCK) lack. Empty if the block's beginning was not noted, or
+/// if the destinations have changed since.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BlockAbsence {
+    /// The destinations that got none of them.
+    pub none_delivered: DestinationSet,
+    /// The destinations that none of them was meant for.
+    pub none_meant_for: DestinationSet,
+}
 
 /// Hash of something that a message can be found by. Nobody can read from it what that was.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -47,6 +60,29 @@ impl IndexKey {
             Undelivered::Cancelled => 3,
             Undelivered::Parked => 4,
         };
+        Self(term)
+    }
+
+    /// No message of the [block](INDEX_BLOCK) that ends with this one was delivered to a destination, or to any. Since
+    /// feature level 4.
+    #[must_use]
+    pub const fn none_delivered(destination: Option<DestinationNumber>) -> Self {
+        match destination {
+            None => Self::of_block(5, DestinationNumber(0)),
+            Some(destination) => Self::of_block(6, destination),
+        }
+    }
+
+    /// No message of the [block](INDEX_BLOCK) that ends with this one was meant for a destination. Since feature level 4.
+    #[must_use]
+    pub const fn none_meant_for(destination: DestinationNumber) -> Self {
+        Self::of_block(7, destination)
+    }
+
+    const fn of_block(kind: u8, destination: DestinationNumber) -> Self {
+        let mut term = [0; 16];
+        term[14] = destination.0;
+        term[15] = kind;
         Self(term)
     }
 

@@ -4,6 +4,7 @@
 use ordo_core::Sequence;
 use ordo_core::limits::FIRST_SEQUENCE_MAX;
 use ordo_test_support::state_machine::bench::Replica;
+use ordo_test_support::state_machine::chains::Chains;
 use ordo_test_support::state_machine::driver::Driver;
 use ordo_test_support::state_machine::key_order::KeyOrder;
 use ordo_test_support::state_machine::ops::{
@@ -292,7 +293,33 @@ fn keyed_step() -> impl Strategy<Value = Step> {
     })
 }
 
+/// Mostly reports, with the probes that end outages.
+fn stage_step() -> impl Strategy<Value = Step> {
+    let probe = Op::Probe {
+        old: false,
+        other: 0,
+    };
+    let op = prop_oneof![4 => report(), 1 => Just(probe)];
+    let in_stage = (keyed_step(), op).prop_map(|(step, op)| Step {
+        ops: vec![(0, op)],
+        ..step
+    });
+    prop_oneof![3 => keyed_step(), 2 => in_stage]
+}
+
 proptest! {
+    #[test]
+    fn a_chain_does_what_its_outcomes_do_one_by_one(
+        shape in shape(),
+        to_the_end in prop::bool::weighted(0.8),
+        steps in prop::collection::vec((stage_step(), prop::collection::vec(what(), 0..4)), 1..40),
+    ) {
+        let mut chains = Chains::new(shape, to_the_end);
+        for (step, then) in &steps {
+            chains.step(step, then);
+        }
+    }
+
     #[test]
     fn the_state_machine_does_what_the_naive_model_does(
         shapes in prop::array::uniform2(shape()),

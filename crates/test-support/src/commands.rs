@@ -59,6 +59,7 @@ pub fn report(interface: InterfaceId, sequence: u64, outcome: Outcome) -> Comman
         stage: StageNumber(0),
         turn: Turn(1),
         outcome,
+        chain: Vec::new(),
     })
 }
 

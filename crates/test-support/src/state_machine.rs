@@ -2,6 +2,7 @@
 //! lockstep, and a small language for scenarios.
 
 pub mod bench;
+pub mod chains;
 pub mod compare;
 pub mod compare_store;
 pub mod compare_watch;

@@ -95,5 +95,6 @@ fn complete(interface: InterfaceId, sequence: Sequence, stage: u8) -> Command {
         stage: StageNumber(stage),
         turn: Turn(u32::from(stage) + 1),
         outcome: completed_for(&[]),
+        chain: Vec::new(),
     })
 }

@@ -8,7 +8,7 @@
 
 use crate::fields::Fields;
 use crate::tags::v1 as tags;
-use crate::v1::{self, work_report};
+use crate::v1::{self, work_chained_outcome, work_report};
 use bytes::{Buf, Bytes};
 use prost::{DecodeError, Message};
 use std::any::Any;
@@ -115,6 +115,16 @@ fn assignment(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkAssignment> 
         stage_generation: of.number(tag::STAGE_GENERATION).try_into().ok()?,
         key: of.slice(tag::KEY, frame),
         idempotency_key: of.slice(tag::IDEMPOTENCY_KEY, frame),
+        chain: of.messages(tag::CHAIN, |of| chained_stage(of, frame)),
+    })
+}
+
+fn chained_stage(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkChainedStage> {
+    use tags::work_chained_stage as tag;
+    Some(v1::WorkChainedStage {
+        stage: of.text(tag::STAGE).to_owned(),
+        idempotency_key: of.slice(tag::IDEMPOTENCY_KEY, frame),
+        stage_generation: of.number(tag::STAGE_GENERATION).try_into().ok()?,
     })
 }
 
@@ -131,6 +141,21 @@ fn report(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkReport> {
             None => of
                 .message(tag::FILTER, filter)
                 .map(work_report::Outcome::Filter),
+        },
+        chain: of.messages(tag::CHAIN, |of| chained_outcome(of, frame)),
+    })
+}
+
+fn chained_outcome(of: &mut Fields<'_>, frame: &Bytes) -> Option<v1::WorkChainedOutcome> {
+    use tags::work_chained_outcome as tag;
+    Some(v1::WorkChainedOutcome {
+        took_ms: of.number(tag::TOOK_MS).try_into().ok()?,
+        stage: of.text(tag::STAGE).to_owned(),
+        outcome: match of.message(tag::COMPLETE, |of| complete(of, frame)) {
+            Some(complete) => Some(work_chained_outcome::Outcome::Complete(complete)),
+            None => of
+                .message(tag::FILTER, filter)
+                .map(work_chained_outcome::Outcome::Filter),
         },
     })
 }
@@ -217,6 +242,15 @@ mod tests {
         let filter = v1::WorkFilter {
             reason: "a test".to_owned(),
         };
+        let chained = [
+            work_chained_outcome::Outcome::Complete(complete.clone()),
+            work_chained_outcome::Outcome::Filter(filter.clone()),
+        ];
+        let chain = chained.map(|outcome| v1::WorkChainedOutcome {
+            took_ms: 7,
+            stage: "route".to_owned(),
+            outcome: Some(outcome),
+        });
         let outcomes = [
             work_report::Outcome::Complete(v1::WorkComplete::default()),
             work_report::Outcome::Complete(complete),
@@ -228,6 +262,7 @@ mod tests {
             stage: "parse".to_owned(),
             turn: 2,
             outcome: Some(outcome),
+            chain: chain.to_vec(),
         });
         is_read_here(&v1::WorkRequest {
             reports: reports.into(),
@@ -273,6 +308,11 @@ mod tests {
             stage_generation: 6,
             key: "patient".into(),
             idempotency_key: vec![7; 16].into(),
+            chain: vec![v1::WorkChainedStage {
+                stage: "route".to_owned(),
+                idempotency_key: vec![8; 16].into(),
+                stage_generation: 9,
+            }],
         };
         is_read_here(&v1::WorkResponse {
             assignments: vec![assignment, v1::WorkAssignment::default()],

@@ -152,6 +152,7 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig
             work_ms_max: stage.work_ms_max,
             deadline_ms: or(stage.deadline_ms, limits::DEADLINE_MS_DEFAULT),
             pause_ms_max: or(stage.pause_ms_max, limits::PAUSE_MS_MAX_DEFAULT),
+            chained: stage.chained.unwrap_or(false),
         }
     });
     let destinations = config
@@ -255,6 +256,8 @@ pub fn interface_config_to_proto(config: &InterfaceConfig) -> v1::InterfaceConfi
         work_ms_max: stage.work_ms_max,
         deadline_ms: stage.deadline_ms,
         pause_ms_max: stage.pause_ms_max,
+        // Absent rather than false, so that entries and rows without it are those of feature level 3.
+        chained: stage.chained.then_some(true),
     });
     let destinations = config
         .destinations

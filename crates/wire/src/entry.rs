@@ -51,6 +51,10 @@ const COMMAND_BYTES: usize = 64;
 pub fn encode(entry: &Entry) -> Bytes {
     let bytes = entry.commands.iter().map(|command| match command {
         Command::Ingest(ingest) => 2 * COMMAND_BYTES + ingest.payload.len(),
+        Command::Report(report) => {
+            let bytes = |outcome| COMMAND_BYTES + frequent::payload_bytes(outcome);
+            report.outcomes().map(bytes).sum()
+        }
         _ => COMMAND_BYTES,
     });
     let mut encoded = Encoded(Vec::with_capacity(COMMAND_BYTES + bytes.sum::<usize>()));

@@ -39,7 +39,7 @@ pub const FRAME_BYTES_TARGET: usize = 1 << 20;
 /// Messages, or reports, that a client puts into one frame. A node estimates a frame's decoded size, and ends the stream
 /// if it is too large; the same goes for the next three.
 pub const FRAME_ITEMS_MAX: usize = 4_096;
-/// Headers, and destinations named by reports, that a client puts into one frame.
+/// Headers, and the destinations and chained outcomes of reports, that a client puts into one frame.
 pub const FRAME_PARTS_MAX: usize = 50_000;
 /// Leases that a worker extends in one frame.
 pub const FRAME_EXTENDS_MAX: usize = 50_000;

@@ -3,15 +3,16 @@
 
 use crate::convert::{digest, header_from_proto};
 use crate::status::Failure;
-use crate::v1::{self, Reason, answer, work_report};
+use crate::v1::{self, Reason, answer, work_chained_outcome, work_report};
 pub use ordo_core::limits::HEADERS_MAX;
 use ordo_core::limits::{
     DEFER_STATE_BYTES_MAX, HEADER_BYTES_MAX, HOLD_MS, KEY_BYTES_MAX, NAME_BYTES_MAX,
     PAYLOAD_BYTES_MAX, POSTPONE_MS_MAX, REASON_BYTES_MAX, STAGES_MAX,
 };
 use ordo_core::{
-    AnswerKind, ConsumerId, DestinationNumber, Digest, Edit, Incarnation, Ingest, InterfaceConfig,
-    InterfaceId, MessageId, MessageKey, Outcome, ProducerSession, Report, Sequence, Turn,
+    AnswerKind, ChainedOutcome, ConsumerId, DestinationNumber, Digest, Edit, Incarnation, Ingest,
+    InterfaceConfig, InterfaceId, MessageId, MessageKey, Outcome, ProducerSession, Report,
+    Sequence, StageNumber, Turn,
 };
 use std::num::NonZeroU64;
 use uuid::Uuid;
@@ -285,7 +286,8 @@ pub fn stages_of(stages: Vec<String>) -> Result<Vec<String>, Failure> {
 }
 
 /// Checks a worker's report on a message of the interface with this name, id and configuration. `jitter` is drawn only
-/// if it is needed.
+/// if it is needed. The chain is cut before its first outcome that is invalid or can't be the message's next step: that
+/// stage is then assigned by itself, and its report gets the refusal.
 ///
 /// # Errors
 /// If it names something that the interface does not have, or is too large.
@@ -293,13 +295,78 @@ pub fn report_of(
     (interface, name): (InterfaceId, &str),
     config: &InterfaceConfig,
     report: v1::WorkReport,
-    jitter: impl FnOnce() -> u16,
+    mut jitter: impl FnMut() -> u16,
 ) -> Result<Report, Failure> {
     let Some(stage) = config.stage_number(&report.stage) else {
         let text = format!("interface {name:?} has no stage {}", quoted(&report.stage));
         return Err(Failure::new(Reason::UnknownStage, text));
     };
-    let outcome = match report.outcome {
+    let outcome = outcome_of(name, config, report.outcome, &mut jitter)?;
+    let chain = match outcome.is_complete() {
+        true => chain_of(name, config, stage, report.chain, jitter),
+        false => Vec::new(),
+    };
+    Ok(Report {
+        interface,
+        sequence: Sequence(report.sequence),
+        stage,
+        turn: Turn(report.turn),
+        outcome,
+        chain,
+    })
+}
+
+/// The valid beginning of a chain that follows the completed `stage`.
+fn chain_of(
+    name: &str,
+    config: &InterfaceConfig,
+    mut stage: StageNumber,
+    reported: Vec<v1::WorkChainedOutcome>,
+    mut jitter: impl FnMut() -> u16,
+) -> Vec<ChainedOutcome> {
+    let following = &config.stages[usize::from(stage.0) + 1..];
+    let mut chain = Vec::with_capacity(reported.len().min(following.len()));
+    for (next, expected) in reported.into_iter().zip(following) {
+        if !expected.chained || next.stage != expected.name {
+            break;
+        }
+        let outcome = next.outcome.map(as_own_outcome);
+        let Ok(outcome) = outcome_of(name, config, outcome, &mut jitter) else {
+            break;
+        };
+        let is_last = !outcome.is_complete();
+        stage = stage.next();
+        chain.push(ChainedOutcome {
+            stage,
+            took_ms: next.took_ms,
+            outcome,
+        });
+        if is_last {
+            break;
+        }
+    }
+    chain
+}
+
+fn as_own_outcome(outcome: work_chained_outcome::Outcome) -> work_report::Outcome {
+    use work_chained_outcome::Outcome as Chained;
+    match outcome {
+        Chained::Complete(it) => work_report::Outcome::Complete(it),
+        Chained::Retry(it) => work_report::Outcome::Retry(it),
+        Chained::Reject(it) => work_report::Outcome::Reject(it),
+        Chained::Filter(it) => work_report::Outcome::Filter(it),
+        Chained::Defer(it) => work_report::Outcome::Defer(it),
+        Chained::Unavailable(it) => work_report::Outcome::Unavailable(it),
+    }
+}
+
+fn outcome_of(
+    name: &str,
+    config: &InterfaceConfig,
+    outcome: Option<work_report::Outcome>,
+    jitter: impl FnOnce() -> u16,
+) -> Result<Outcome, Failure> {
+    Ok(match outcome {
         Some(work_report::Outcome::Complete(complete)) => complete_of(name, config, complete)?,
         Some(work_report::Outcome::Retry(retry)) => Outcome::Retry {
             reason: reason_of(retry.reason)?,
@@ -328,13 +395,6 @@ pub fn report_of(
             reason: reason_of(unavailable.reason)?,
         },
         None => return Err(Failure::field("outcome", "the report has no outcome")),
-    };
-    Ok(Report {
-        interface,
-        sequence: Sequence(report.sequence),
-        stage,
-        turn: Turn(report.turn),
-        outcome,
     })
 }
 

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use ordo_test_support::damage::{Damage, damage};
 use ordo_wire::codec::decode;
-use ordo_wire::v1::{self, work_report};
+use ordo_wire::v1::{self, work_chained_outcome, work_report};
 use proptest::array::{uniform3, uniform4, uniform7};
 use proptest::prelude::*;
 use prost::Message;
@@ -28,12 +28,22 @@ fn assignment() -> impl Strategy<Value = v1::WorkAssignment> {
     let ids = uniform4(bytes());
     let contents = (headers(), bytes(), bytes());
     let numbers = (uniform7(number()), any::<(u64, u64)>());
-    (texts, ids, contents, numbers).prop_map(
+    let chained =
+        (".{0,8}", bytes(), number()).prop_map(|(stage, idempotency_key, stage_generation)| {
+            v1::WorkChainedStage {
+                stage,
+                idempotency_key,
+                stage_generation,
+            }
+        });
+    let chain = prop::collection::vec(chained, 0..3);
+    (texts, ids, contents, numbers, chain).prop_map(
         |(
             (interface, stage),
             [interface_id, message_id, key, idempotency_key],
             contents,
             (n, (sequence, origin)),
+            chain,
         )| {
             v1::WorkAssignment {
                 interface_id,
@@ -54,6 +64,7 @@ fn assignment() -> impl Strategy<Value = v1::WorkAssignment> {
                 stage_generation: n[6],
                 key,
                 idempotency_key,
+                chain,
             }
         },
     )
@@ -61,7 +72,12 @@ fn assignment() -> impl Strategy<Value = v1::WorkAssignment> {
 
 fn assignments() -> impl Strategy<Value = v1::WorkResponse> {
     let assignments = prop::collection::vec(assignment(), 0..4);
-    let result = (0i32..3, ".{0,8}").prop_map(|(reason, text)| v1::WorkResult { reason, text });
+    let result =
+        (0i32..3, ".{0,8}", number()).prop_map(|(reason, text, chain_recorded)| v1::WorkResult {
+            reason,
+            text,
+            chain_recorded,
+        });
     let results = prop::collection::vec(result, 0..3);
     (assignments, results, any::<u64>()).prop_map(|(assignments, results, heartbeat)| {
         v1::WorkResponse {
@@ -90,17 +106,33 @@ fn outcome() -> impl Strategy<Value = Option<work_report::Outcome>> {
     ]
 }
 
+fn chained_outcome() -> impl Strategy<Value = v1::WorkChainedOutcome> {
+    use work_chained_outcome::Outcome as Chained;
+    (number(), ".{0,8}", outcome()).prop_map(|(took_ms, stage, outcome)| v1::WorkChainedOutcome {
+        took_ms,
+        stage,
+        outcome: match outcome {
+            Some(work_report::Outcome::Complete(it)) => Some(Chained::Complete(it)),
+            Some(work_report::Outcome::Filter(it)) => Some(Chained::Filter(it)),
+            Some(work_report::Outcome::Retry(it)) => Some(Chained::Retry(it)),
+            _ => None,
+        },
+    })
+}
+
 fn reports() -> impl Strategy<Value = v1::WorkRequest> {
     let place = (bytes(), any::<u64>(), ".{0,8}", number());
-    let report = (place, outcome()).prop_map(|((interface_id, sequence, stage, turn), outcome)| {
-        v1::WorkReport {
+    let chain = prop::collection::vec(chained_outcome(), 0..3);
+    let report = (place, outcome(), chain).prop_map(
+        |((interface_id, sequence, stage, turn), outcome, chain)| v1::WorkReport {
             interface_id,
             sequence,
             stage,
             turn,
             outcome,
-        }
-    });
+            chain,
+        },
+    );
     let reports = prop::collection::vec(report, 0..4);
     let rest = (
         prop_oneof![4 => Just(0u32), 1 => number()],

@@ -5,10 +5,10 @@ use ordo_core::access::{Role, RoleGrant, TokenHash};
 use ordo_core::limits::FIRST_SEQUENCE_MAX;
 use ordo_core::{
     AbandonOrder, AccessChange, AddItems, Answer, AnswerKind, BeginOrder, BodyId, Cancel,
-    ChangeAccess, ClusterTime, Command, ConsumerId, CreateInterface, DeadLetterKey, Decision,
-    DeleteInterface, DestinationConfig, DestinationNumber, Digest, DiscardDeadLetter, Edit,
-    EndDeliveryHold, Entry, Epoch, ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished, Grant,
-    GrantEnd, Header, HoldDelivery, Incarnation, Ingest, InterfaceConfig, InterfaceId,
+    ChainedOutcome, ChangeAccess, ClusterTime, Command, ConsumerId, CreateInterface, DeadLetterKey,
+    Decision, DeleteInterface, DestinationConfig, DestinationNumber, Digest, DiscardDeadLetter,
+    Edit, EndDeliveryHold, Entry, Epoch, ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished,
+    Grant, GrantEnd, Header, HoldDelivery, Incarnation, Ingest, InterfaceConfig, InterfaceId,
     InterfaceStart, Loss, MarkReceived, MessageId, MessageKey, NewItem, NoteDelivery, OnFailure,
     Operate, Outcome, ProbeStage, ProducerSession, QuarantineInterface, RecordAction,
     RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairInterface,
@@ -97,6 +97,7 @@ fn config() -> impl Strategy<Value = InterfaceConfig> {
         work_ms_max: n[4] % 5,
         deadline_ms,
         pause_ms_max,
+        chained: n[0].is_multiple_of(2),
     });
     let destination = ("[a-z]{1,8}", any::<(u32, u32)>(), on_failure());
     let destination = destination.prop_map(|(name, n, on_failure)| DestinationConfig {
@@ -178,9 +179,9 @@ fn ingests() -> impl Strategy<Value = Command> {
     prop_oneof![ingest, refuse, set]
 }
 
-fn reports() -> impl Strategy<Value = Command> {
+fn stage_outcome() -> impl Strategy<Value = Outcome> {
     let destinations = prop::collection::vec(destination(), 0..4);
-    let outcome = prop_oneof![
+    prop_oneof![
         (
             prop::option::of(payload()),
             headers(),
@@ -204,19 +205,37 @@ fn reports() -> impl Strategy<Value = Command> {
                 reason,
             }
         }),
-    ];
+    ]
+}
+
+fn reports() -> impl Strategy<Value = Command> {
+    // Mostly `complete`, which is written without prost.
+    let outcome = || {
+        let some = prop::collection::vec(stage_outcome(), 1..8);
+        some.prop_map(|mut some| {
+            some.swap_remove(some.iter().position(Outcome::is_complete).unwrap_or(0))
+        })
+    };
+    let chained =
+        (any::<(u8, u32)>(), outcome()).prop_map(|((stage, took_ms), outcome)| ChainedOutcome {
+            stage: StageNumber(stage),
+            took_ms,
+            outcome,
+        });
+    let chain = prop::collection::vec(chained, 0..3);
     let place = || (interface(), sequence(), any::<u8>(), any::<u32>());
-    let report = (place(), outcome).prop_map(|(place, outcome)| {
+    let report = (place(), outcome(), chain).prop_map(|(place, outcome, chain)| {
         Command::Report(Report {
             interface: place.0,
             sequence: place.1,
             stage: StageNumber(place.2),
             turn: Turn(place.3),
             outcome,
+            chain,
         })
     });
-    let loss = (place(), ".{0,8}", any::<(bool, bool)>()).prop_map(
-        |(place, reason, (timed_out, excused))| {
+    let loss = (place(), ".{0,8}", any::<(bool, bool, bool)>()).prop_map(
+        |(place, reason, (timed_out, excused, chain))| {
             Command::Loss(Loss {
                 interface: place.0,
                 sequence: place.1,
@@ -225,6 +244,7 @@ fn reports() -> impl Strategy<Value = Command> {
                 reason,
                 timed_out,
                 excused,
+                chain,
             })
         },
     );
@@ -723,7 +743,7 @@ fn text(command: &Command) -> String {
             c.key.as_ref().map(MessageKey::bytes)
         ),
         Command::Report(c) => {
-            let outcome = match &c.outcome {
+            let outcomes = c.outcomes().map(|outcome| match outcome {
                 Outcome::Complete {
                     payload,
                     headers,
@@ -742,8 +762,8 @@ fn text(command: &Command) -> String {
                     generation,
                     reason,
                 } => format!("{after_ms} {generation} {reason:?}"),
-            };
-            format!("{c:?} {outcome}")
+            });
+            format!("{c:?} {:?}", outcomes.collect::<Vec<_>>())
         }
         Command::Resolve(c) => format!("{c:?} {:?}", contents(&c.decision)),
         Command::ResolveKey(c) => {

@@ -227,3 +227,53 @@ fn the_requests_of_a_migration_are_checked_at_their_limits() {
     assert_eq!(refusal(2, 5_001, 16), Some(Reason::TooLarge));
     assert_eq!(refusal(1, 1, 15), Some(Reason::InvalidField));
 }
+
+#[test]
+fn a_chain_is_cut_before_the_first_outcome_that_cannot_count() {
+    use v1::work_chained_outcome::Outcome::{Complete, Filter};
+    let stage = |name: &str, chained| v1::StageConfig {
+        name: name.to_owned(),
+        chained: Some(chained),
+        ..v1::StageConfig::default()
+    };
+    let config = |stages| {
+        interface_config_from_proto(v1::InterfaceConfig {
+            stages,
+            ..v1::InterfaceConfig::default()
+        })
+    };
+    let error = config(vec![stage("a", true)]).unwrap_err();
+    assert_eq!(error.field, "stages[0].chained");
+    let stages = [("a", false), ("b", true), ("c", true), ("d", false)];
+    let config = config(stages.map(|(name, chained)| stage(name, chained)).into()).unwrap();
+    let done = || Complete(v1::WorkComplete::default());
+    let invalid = Complete(v1::WorkComplete {
+        destinations: vec!["nowhere".to_owned()],
+        ..v1::WorkComplete::default()
+    });
+    let filter = Filter(v1::WorkFilter::default());
+    for (reported, expected) in [
+        (
+            vec![("b", done()), ("c", done()), ("d", done())],
+            vec![1, 2],
+        ),
+        (vec![("b", done()), ("c", invalid)], vec![1]),
+        (vec![("b", filter), ("c", done())], vec![1]),
+        (vec![("c", done())], vec![]),
+    ] {
+        let chained = |(stage, outcome): (&str, _)| v1::WorkChainedOutcome {
+            took_ms: 0,
+            stage: stage.to_owned(),
+            outcome: Some(outcome),
+        };
+        let report = v1::WorkReport {
+            stage: "a".to_owned(),
+            outcome: Some(work_report::Outcome::Complete(v1::WorkComplete::default())),
+            chain: reported.into_iter().map(chained).collect(),
+            ..v1::WorkReport::default()
+        };
+        let report = report_of((InterfaceId(Uuid::nil()), "lab"), &config, report, || 0).unwrap();
+        let stages: Vec<u8> = report.chain.iter().map(|next| next.stage.0).collect();
+        assert_eq!(stages, expected);
+    }
+}

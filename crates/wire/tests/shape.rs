@@ -77,7 +77,14 @@ fn stages_leases_reports_and_their_parts_are_counted() {
         destinations: many(2),
         ..Default::default()
     };
+    let chained = v1::WorkChainedOutcome {
+        outcome: Some(v1::work_chained_outcome::Outcome::Complete(
+            complete.clone(),
+        )),
+        ..Default::default()
+    };
     let report = v1::WorkReport {
+        chain: vec![chained],
         outcome: Some(v1::work_report::Outcome::Complete(complete)),
         ..Default::default()
     };
@@ -87,7 +94,7 @@ fn stages_leases_reports_and_their_parts_are_counted() {
         extends: many(4),
         ..Default::default()
     };
-    assert_weight(&request, &shape::WORK, ITEM + 7 * LEASE + 3 * HEADER + 2);
+    assert_weight(&request, &shape::WORK, ITEM + 7 * LEASE + 7 * HEADER + 2);
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! assignment, and `pending_mut` refuses those that are out of date (guarantee 11). Only `complete` also counts from an
 //! earlier turn in the same stage, because the work has been done.
 
+use super::chain::InChain;
 use super::dead_letter::Failure;
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Header, Loss, Outcome, Report};
@@ -33,28 +34,10 @@ impl CommandContext<'_> {
             stage: command.stage,
             turn: command.turn,
         };
-        match command.outcome {
-            Outcome::Complete {
-                payload,
-                headers,
-                destinations,
-                key,
-            } => context.complete(assigned, payload, headers, &destinations, key)?,
-            Outcome::Retry { reason, jitter } => context.retry(assigned, reason, jitter)?,
-            Outcome::Reject { reason } => context.reject(assigned, reason)?,
-            Outcome::Filter { reason } => context.filter(assigned, reason)?,
-            Outcome::Defer { after_ms, state } => context.defer(assigned, after_ms, &state)?,
-            Outcome::Unavailable {
-                after_ms,
-                generation,
-                reason,
-            } => {
-                context.unavailable(assigned, after_ms, generation, reason)?;
-                return Ok(Reply::Done);
-            }
+        if !command.chain.is_empty() && context.level >= FeatureLevel::V4 {
+            return context.report_chain(assigned, command.outcome, command.chain);
         }
-        // Whatever else a probe came to: what its stage waited for is there.
-        context.probe_succeeded(assigned);
+        context.record_outcome(assigned, command.outcome, None)?;
         Ok(Reply::Done)
     }
 
@@ -65,8 +48,11 @@ impl CommandContext<'_> {
             stage: command.stage,
             turn: command.turn,
         };
-        if command.excused && context.level >= FeatureLevel::V3 {
-            context.excuse(assigned, command.reason)?;
+        if command.chain && context.level >= FeatureLevel::V4 {
+            context.lose_chain(assigned, command.reason, command.timed_out)?;
+            context.end_probe(assigned);
+        } else if command.excused && context.level >= FeatureLevel::V3 {
+            context.excuse(assigned, EventKind::Lost, command.reason)?;
             context.end_probe(assigned);
         } else {
             context.lose(assigned, command.reason, command.timed_out)?;
@@ -77,6 +63,35 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
+    /// Applies one stage's outcome. After a `complete` within a chain, the caller emits the work for the next stage.
+    pub(super) fn record_outcome(
+        &mut self,
+        assigned: Assigned,
+        outcome: Outcome,
+        in_chain: Option<InChain>,
+    ) -> Result<(), Refusal> {
+        match outcome {
+            Outcome::Complete {
+                payload,
+                headers,
+                destinations,
+                key,
+            } => self.complete(assigned, payload, headers, &destinations, key, in_chain)?,
+            Outcome::Retry { reason, jitter } => self.retry(assigned, reason, jitter)?,
+            Outcome::Reject { reason } => self.reject(assigned, reason)?,
+            Outcome::Filter { reason } => self.filter(assigned, reason)?,
+            Outcome::Defer { after_ms, state } => self.defer(assigned, after_ms, &state)?,
+            Outcome::Unavailable {
+                after_ms,
+                generation,
+                reason,
+            } => return self.unavailable(assigned, after_ms, generation, reason),
+        }
+        // Whatever else a probe came to: what its stage waited for is there.
+        self.probe_succeeded(assigned);
+        Ok(())
+    }
+
     /// The message that was assigned, if it is PENDING in that stage and a report from that turn `counts`.
     pub(super) fn pending_mut(
         &mut self,
@@ -117,6 +132,7 @@ impl InterfaceContext<'_> {
         headers: Vec<Header>,
         destinations: &[DestinationNumber],
         key: Option<MessageKey>,
+        in_chain: Option<InChain>,
     ) -> Result<(), Refusal> {
         let (sequence, rules, now) = (assigned.sequence, self.rules, self.clock.wall_time);
         let (id, stages) = (self.interface.id, self.interface.config.stages.len());
@@ -155,9 +171,10 @@ impl InterfaceContext<'_> {
         if !destinations.is_empty() {
             slot.destinations = destinations.iter().copied().collect::<DestinationSet>();
         }
-        let entered_ms = slot.last_progress().0;
-        let took_ms = (slot.origin() == sequence).then(|| now.0.saturating_sub(entered_ms));
-        slot.advance_stage(stages, now);
+        let entered = slot.last_progress();
+        let ended = in_chain.map_or(now, |in_chain| in_chain.ended.max(entered));
+        let took_ms = (slot.origin() == sequence).then(|| ended.0.saturating_sub(entered.0));
+        slot.advance_stage(stages, ended);
         let ready = slot.status == Status::Ready;
         if let Some(outages) = outages {
             slot.past.set_outages_before(outages);
@@ -171,10 +188,8 @@ impl InterfaceContext<'_> {
                 .change_made(sequence, |slot| slot.details_mut().key = Some(key));
         }
         if let Some(payload) = payload {
-            self.put(
-                Key::Payload(id, body),
-                Row::Payload(PayloadRow { row, payload }),
-            );
+            let payload = Row::Payload(PayloadRow { row, payload });
+            self.put_payload(Key::Payload(id, body), payload, in_chain);
         }
         if !headers.is_empty() {
             self.put_headers(sequence, body, row, headers);
@@ -188,6 +203,7 @@ impl InterfaceContext<'_> {
         }
         match ready {
             true => self.release(),
+            false if in_chain.is_some() => {}
             false => self.work(sequence),
         }
         Ok(())
@@ -255,11 +271,16 @@ impl InterfaceContext<'_> {
     }
 
     /// Ends a turn without counting anything against the message. Its history still says why.
-    fn excuse(&mut self, assigned: Assigned, reason: String) -> Result<(), Refusal> {
+    pub(super) fn excuse(
+        &mut self,
+        assigned: Assigned,
+        kind: EventKind,
+        reason: String,
+    ) -> Result<(), Refusal> {
         let slot = self.current_mut(assigned)?;
         slot.turn = slot.turn.next();
         let (sequence, stage) = (assigned.sequence, self.stage_name(assigned.stage));
-        self.event(sequence, EventKind::Lost, stage, reason);
+        self.event(sequence, kind, stage, reason);
         self.interface.touch_slot(sequence);
         self.work(sequence);
         Ok(())

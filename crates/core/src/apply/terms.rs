@@ -6,10 +6,12 @@
 use super::InterfaceContext;
 use crate::command::{Edit, Header, Ingest};
 use crate::config::InterfaceConfig;
-use crate::ids::{MessageId, MessageKey, Sequence};
+use crate::ids::{DestinationSet, MessageId, MessageKey, Sequence};
+use crate::interface::destination_number;
 use crate::level::FeatureLevel;
+use crate::limits::DESTINATIONS_MAX;
 use crate::mutation::{Key, Mutation, Record, Row};
-use crate::terms::IndexKey;
+use crate::terms::{BlockAbsence, INDEX_BLOCK, IndexKey};
 
 /// Terms go by many hours at once, a sixteenth of the time that records are kept: a question looks into each part.
 fn hours_together(config: &InterfaceConfig) -> u32 {
@@ -62,7 +64,52 @@ impl InterfaceContext<'_> {
                 terms.push(term);
             }
         }
+        self.note_in_block(sequence, record, &mut terms);
         self.index(sequence, terms);
+    }
+
+    /// Notes a finished message in its block. The last one adds the terms of what the whole block lacks, so ordinary
+    /// traffic writes none.
+    fn note_in_block(&mut self, sequence: Sequence, record: &Record, terms: &mut Vec<IndexKey>) {
+        let (block, destinations) = (&mut self.interface.block, &self.interface.destinations);
+        let numbers = || (0..destinations.len()).map(destination_number);
+        // A message that was released before a destination got its number names the destinations by their old numbers.
+        if sequence.0 % INDEX_BLOCK == 1 && destinations.iter().all(|it| it.since < sequence) {
+            block.none_delivered = numbers().collect();
+            block.none_meant_for = block.none_delivered;
+        }
+        if *block == BlockAbsence::default() {
+            return;
+        }
+        // It finishes after the removal of a destination that it names, and that may have got it.
+        let mut removed = (destinations.len()..DESTINATIONS_MAX).map(destination_number);
+        if record.destinations != DestinationSet::ALL
+            && removed.any(|number| record.destinations.contains(number))
+        {
+            *block = BlockAbsence::default();
+            return;
+        }
+        for number in numbers().filter(|number| record.destinations.contains(*number)) {
+            block.none_meant_for.remove(number);
+            if record.undelivered(number).is_none() {
+                block.none_delivered.remove(number);
+            }
+        }
+        if !sequence.0.is_multiple_of(INDEX_BLOCK) {
+            return;
+        }
+        let block = std::mem::take(block);
+        if block.none_delivered == numbers().collect::<DestinationSet>() {
+            terms.push(IndexKey::none_delivered(None));
+        }
+        for number in numbers() {
+            if block.none_delivered.contains(number) {
+                terms.push(IndexKey::none_delivered(Some(number)));
+            }
+            if block.none_meant_for.contains(number) {
+                terms.push(IndexKey::none_meant_for(number));
+            }
+        }
     }
 
     /// Makes a message one that is found by these terms.

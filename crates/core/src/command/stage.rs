@@ -21,6 +21,26 @@ pub struct Report {
     pub turn: Turn,
     /// The result.
     pub outcome: Outcome,
+    /// The results of the chained stages that the worker ran next, in order. Ignored below feature level 4.
+    pub chain: Vec<ChainedOutcome>,
+}
+
+impl Report {
+    /// Its own result, and then those of its chain.
+    pub fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
+        std::iter::once(&self.outcome).chain(self.chain.iter().map(|next| &next.outcome))
+    }
+}
+
+/// The result of a stage that ran on the result of the stage before it, in the same assignment.
+#[derive(Clone, Debug)]
+pub struct ChainedOutcome {
+    /// The stage.
+    pub stage: StageNumber,
+    /// Time from the end of the stage before it to its own end, in milliseconds.
+    pub took_ms: u32,
+    /// The result.
+    pub outcome: Outcome,
 }
 
 /// The results that a worker may report.
@@ -73,6 +93,14 @@ pub enum Outcome {
     },
 }
 
+impl Outcome {
+    /// True if the stage is done.
+    #[must_use]
+    pub const fn is_complete(&self) -> bool {
+        matches!(self, Self::Complete { .. })
+    }
+}
+
 impl fmt::Debug for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -104,6 +132,9 @@ pub struct Loss {
     /// True if the worker lost its access: the message is assigned again, and no loss is counted. Ignored below feature
     /// level 3.
     pub excused: bool,
+    /// True if the assignment had a chain, so that any of its stages may be the cause: no loss is counted, and the
+    /// message runs stage by stage from now on. Ignored below feature level 4.
+    pub chain: bool,
 }
 
 /// Tries a suspended stage with one message, after the pause. Proposed by the leader, which assigns only that message then.

@@ -188,6 +188,7 @@ mod tests {
                     destinations: Vec::new(),
                     key: None,
                 },
+                chain: Vec::new(),
             }),
             Command::Answer(Answer {
                 interface,

@@ -186,6 +186,17 @@ impl Slot {
         self.past.outages_before()
     }
 
+    /// True once a chain was lost with it: it is assigned for one stage at a time, so that a loss is charged to its stage.
+    #[must_use]
+    pub fn is_unchained(&self) -> bool {
+        self.past.is_unchained()
+    }
+
+    /// Makes it [unchained](Self::is_unchained).
+    pub fn unchain(&mut self) {
+        self.past.change(|past| past.is_unchained = true);
+    }
+
     /// What it shares with other messages of one patient or order.
     #[must_use]
     pub fn key(&self) -> Option<&MessageKey> {

@@ -35,6 +35,7 @@ pub(crate) struct Long {
     pub(crate) turn_entered: Turn,
     pub(crate) outages_before: u32,
     pub(crate) setbacks: Setbacks,
+    pub(crate) is_unchained: bool,
 }
 
 /// What went wrong with a message, or delays it. These are read as if they were fields of its [`Slot`](super::Slot).
@@ -79,7 +80,8 @@ impl Long {
             times,
         };
         let is_plain = self.redrive_of.is_none() && self.setbacks == Setbacks::NONE;
-        (is_plain && self.turn_entered == short.turn_entered()).then_some(short)
+        (is_plain && !self.is_unchained && self.turn_entered == short.turn_entered())
+            .then_some(short)
     }
 }
 
@@ -113,6 +115,10 @@ impl SlotHistory {
         }
     }
 
+    pub(crate) fn is_unchained(&self) -> bool {
+        matches!(self, Self::Long(long) if long.is_unchained)
+    }
+
     #[inline]
     pub(crate) fn setbacks(&self) -> &Setbacks {
         match self {
@@ -128,6 +134,7 @@ impl SlotHistory {
             turn_entered: self.turn_entered(),
             outages_before: self.outages_before(),
             setbacks: *self.setbacks(),
+            is_unchained: self.is_unchained(),
         }
     }
 
@@ -190,7 +197,8 @@ mod tests {
 
     #[test]
     fn it_keeps_what_it_is_given_in_either_form() {
-        let changes: [fn(&mut Long); 8] = [
+        let changes: [fn(&mut Long); 9] = [
+            |past| past.is_unchained = true,
             |past| past.redrive_of = Some(DeadLetterKey::of(Sequence(7))),
             |past| past.turn_entered = Turn(99),
             |past| past.outages_before = u16::MAX.into(),

@@ -81,6 +81,8 @@ impl From<SlotRow> for Slot {
                 losses: row.losses,
                 rejected: row.rejected,
             },
+            // The store has it as the row's version.
+            is_unchained: false,
         };
         Self {
             message_id: row.message_id,

@@ -2,11 +2,11 @@
 
 use ordo_core::limits::{KEPT_HEADERS_MAX, TRIES_MAX};
 use ordo_core::{
-    ClusterTime, Command, Entry, EventKind, FeatureLevel, InterfaceConfig, Key, RaiseLevel, Row,
-    WallTime,
+    ClusterTime, Command, DestinationNumber, Entry, EventKind, FeatureLevel, INDEX_BLOCK, IndexKey,
+    InterfaceConfig, Key, RaiseLevel, Row, WallTime,
 };
 use ordo_test_support::state_machine::bench::Replica;
-use ordo_test_support::state_machine::scenario::{Scenario, play, play_on, run};
+use ordo_test_support::state_machine::scenario::{Scenario, Words, play, play_on, run};
 
 fn at_level_3() -> Scenario {
     let (mut scenario, level) = (Scenario::default(), FeatureLevel::V3);
@@ -344,4 +344,58 @@ fn a_long_outage_leaves_its_last_attempts_and_says_so() {
         "1 his 13 down (only the last 8 attempts are kept)"
     );
     assert_eq!(attempts[TRIES_MAX - 1], "1 his 20 down");
+}
+
+#[test]
+fn a_block_has_terms_for_what_none_of_its_messages_had() {
+    let mut scenario = play(
+        "
+        raise                           -> done
+        interface lab stages=check to=his,ris granted -> version 1
+    ",
+    );
+    let mut commands = Vec::new();
+    for sequence in 1..=4 * INDEX_BLOCK {
+        let report = match sequence {
+            257..=512 => format!("complete {sequence} check for=his"),
+            // The only delivery of the third block.
+            768 => "complete 768 check".to_owned(),
+            _ => format!("filter {sequence} check"),
+        };
+        for line in [format!("ingest m{sequence}"), report] {
+            commands.push(scenario.command(&Words::of(&line)));
+        }
+    }
+    let entry = Entry {
+        cluster_time: ClusterTime(0),
+        wall_time: WallTime(0),
+        position: scenario.bench.next_position(),
+        commands,
+        level: FeatureLevel::V4,
+    };
+    scenario.bench.apply(&entry, Replica::Gathers);
+    // The second replica restarts within the first block. The destinations change within the fourth.
+    play_on(
+        &mut scenario,
+        "
+        ack his 1024                    -> checkpoint 1024
+        ack ris 100                     -> checkpoint 100
+        ack ris 800                     -> checkpoint 800
+        update version=1 stages=check to=his,ris,lis -> version 2
+        ack ris 1024                    -> checkpoint 1024
+    ",
+    );
+    let terms = scenario.bench.store.terms(scenario.interface().id);
+    let (his, ris) = (DestinationNumber(0), DestinationNumber(1));
+    for (term, expected) in [
+        (IndexKey::none_delivered(None), &[256][..]),
+        (IndexKey::none_delivered(Some(his)), &[256]),
+        (IndexKey::none_delivered(Some(ris)), &[256, 512]),
+        (IndexKey::none_meant_for(his), &[]),
+        (IndexKey::none_meant_for(ris), &[512]),
+    ] {
+        let found = terms.iter().filter(|(there, _)| *there == term);
+        let found: Vec<u64> = found.map(|(_, sequence)| sequence.0).collect();
+        assert_eq!(found, expected, "{term:?}");
+    }
 }

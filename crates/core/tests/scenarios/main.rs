@@ -1,6 +1,7 @@
 //! Scripted scenarios, by subject. `ordo_test_support::state_machine::scenario` describes their language.
 
 mod browsing;
+mod chains;
 mod corrections;
 mod delivery;
 mod destination_keys;

@@ -12,8 +12,8 @@
 //! byte) and [`MARK`]; an ingested payload that happens to end in the mark is followed by 0 and the mark.
 
 use ordo_core::{
-    ConfigRow, CountersRow, Destination, DestinationDetails, DestinationExtension, DestinationSet,
-    Details, Key, PayloadRow, Receiver, Record, Row, Sequence, Slot, Variant,
+    BlockAbsence, ConfigRow, CountersRow, Destination, DestinationDetails, DestinationExtension,
+    DestinationSet, Details, Key, PayloadRow, Receiver, Record, Row, Sequence, Slot, Variant,
 };
 use ordo_wire::convert::{interface_config_from_entry, interface_config_to_proto};
 use ordo_wire::v1;
@@ -49,6 +49,10 @@ const DESTINATION_WITH_HOLD: u8 = 6;
 const CONFIG_WITH_MIGRATION: u8 = 4;
 /// Those two fields of an interface that has neither.
 const NO_MIGRATION: (Sequence, bool) = (Sequence::first(), false);
+/// Version of counters whose extension is followed by what the current block of the search index lacks.
+const COUNTERS_WITH_BLOCK: u8 = 5;
+/// Version of the slot of a message that runs stage by stage. It has the fields of an extended slot.
+const SLOT_UNCHAINED: u8 = 5;
 /// The highest version of any kind.
 const HIGHEST: u8 = 6;
 /// Marks the end of a payload that is followed by a row number. Random bytes, drawn once.
@@ -79,9 +83,7 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
         Row::Restored(row) => encode_fields(row, out),
         Row::LaterEdits(row) => encode_fields(row, out),
         Row::Quarantine(row) => encode_fields(row, out),
-        Row::Counters(row) => {
-            encode_extended(row, COUNTERS, &(row.work_left_after, row.activity), out)
-        }
+        Row::Counters(row) => encode_counters(row, out),
         Row::Hours(row) => encode_fields(row, out),
         Row::Stage(row) => encode_fields(row, out),
         Row::Destination(row) => encode_destination(row, out),
@@ -94,7 +96,7 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
             out.extend_from_slice(payload);
         }
         Row::DeadLetter(row) => encode_grown(row, DEAD_LETTER, out),
-        Row::Slot(row) => encode_extended(row, SLOT, &parked_for(row.details.as_deref()), out),
+        Row::Slot(row) => encode_slot(row, out),
         Row::UnreceivedAnswer(row) => encode_fields(row, out),
         Row::Variant(row) => encode_extended(row, &[], &row.retained_since, out),
         Row::Edits(row) => encode_fields(row, out),
@@ -135,11 +137,7 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
         Key::Restored(..) => Row::Restored(decode_fields(bytes)?),
         Key::LaterEdits(..) => Row::LaterEdits(decode_fields(bytes)?),
         Key::Quarantine(..) => Row::Quarantine(decode_fields(bytes)?),
-        Key::Counters(..) => Row::Counters(decode_extended(
-            bytes,
-            COUNTERS,
-            |row: &mut CountersRow, extension| (row.work_left_after, row.activity) = extension,
-        )?),
+        Key::Counters(..) => Row::Counters(decode_counters(bytes)?),
         Key::Hours(..) | Key::TermHours(..) | Key::WatchHours => Row::Hours(decode_fields(bytes)?),
         Key::Stage(..) => Row::Stage(decode_fields(bytes)?),
         Key::Destination(..) => Row::Destination(decode_destination(bytes)?),
@@ -152,9 +150,7 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
         }
         Key::OrderPart(..) => Row::OrderPart(bytes.to_vec().into()),
         Key::DeadLetter(..) => Row::DeadLetter(decode_grown(bytes, DEAD_LETTER)?),
-        Key::Slot(..) => Row::Slot(decode_extended(bytes, SLOT, |row: &mut Slot, set| {
-            row.details.get_or_insert_default().parked_for = set
-        })?),
+        Key::Slot(..) => Row::Slot(decode_slot(bytes)?),
         Key::UnreceivedAnswer(..) => Row::UnreceivedAnswer(decode_fields(bytes)?),
         Key::Variant(..) => {
             Row::Variant(decode_extended(bytes, &[], |row: &mut Variant, since| {
@@ -250,6 +246,50 @@ fn decode_config(bytes: &[u8]) -> Result<ConfigRow, RowError> {
         }
         _ => decode_fields(bytes),
     }
+}
+
+fn encode_counters(row: &CountersRow, out: &mut Vec<u8>) {
+    let extension = (row.work_left_after, row.activity);
+    if row.block == BlockAbsence::default() {
+        return encode_extended(row, COUNTERS, &extension, out);
+    }
+    encode_fields(&(row, extension, row.block), out);
+    out[0] = COUNTERS_WITH_BLOCK;
+}
+
+fn decode_counters(bytes: &[u8]) -> Result<CountersRow, RowError> {
+    let extend = |row: &mut CountersRow, extension| (row.work_left_after, row.activity) = extension;
+    let Some(fields) = bytes.strip_prefix(&[COUNTERS_WITH_BLOCK]) else {
+        return decode_extended(bytes, COUNTERS, extend);
+    };
+    let (mut row, extension, block): (CountersRow, _, BlockAbsence) = read(fields, bytes.len())?;
+    if block == BlockAbsence::default() {
+        return Err(RowError::Unreadable(bytes.len()));
+    }
+    extend(&mut row, extension);
+    Ok(CountersRow { block, ..row })
+}
+
+fn encode_slot(row: &Slot, out: &mut Vec<u8>) {
+    let extension = parked_for(row.details.as_deref());
+    if !row.is_unchained() {
+        return encode_extended(row, SLOT, &extension, out);
+    }
+    encode_fields(&(row, extension), out);
+    out[0] = SLOT_UNCHAINED;
+}
+
+fn decode_slot(bytes: &[u8]) -> Result<Slot, RowError> {
+    let extend = |row: &mut Slot, set| row.details.get_or_insert_default().parked_for = set;
+    let Some(fields) = bytes.strip_prefix(&[SLOT_UNCHAINED]) else {
+        return decode_extended(bytes, SLOT, extend);
+    };
+    let (mut row, set): (Slot, DestinationSet) = read(fields, bytes.len())?;
+    if set != DestinationSet::NONE {
+        extend(&mut row, set);
+    }
+    row.unchain();
+    Ok(row)
 }
 
 fn encode_destination(row: &Destination, out: &mut Vec<u8>) {

@@ -456,6 +456,7 @@ fn report(random: &mut Random, interface: &Interface) -> Option<Command> {
         stage: slot.stage,
         turn: slot.turn,
         outcome,
+        chain: Vec::new(),
     }))
 }
 
@@ -472,6 +473,7 @@ fn loss(random: &mut Random, interface: &Interface) -> Option<Command> {
         reason: "gone".to_owned(),
         timed_out: false,
         excused: false,
+        chain: false,
     }))
 }
 

@@ -72,6 +72,7 @@ pub fn report_command(there: &Interface, which: u16, off: Off, what: What) -> Co
                 reason,
                 timed_out,
                 excused,
+                chain: false,
             });
         }
     };
@@ -81,6 +82,7 @@ pub fn report_command(there: &Interface, which: u16, off: Off, what: What) -> Co
         stage,
         turn,
         outcome,
+        chain: Vec::new(),
     })
 }
 

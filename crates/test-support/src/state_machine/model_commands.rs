@@ -181,7 +181,8 @@ impl Model {
     }
 
     fn create(&mut self, c: &CreateInterface) -> Result<Reply, Refusal> {
-        if let Some(setting) = c.start.setting_of_level_4() {
+        let setting = c.start.setting_of_level_4();
+        if let Some(setting) = setting.or_else(|| c.config.setting_of_level_4()) {
             return needs(FeatureLevel::V4, setting);
         }
         if self

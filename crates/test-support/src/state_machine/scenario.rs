@@ -28,7 +28,8 @@
 //!                                               resolve_key .. for=his, held for=his, lose|timeout|end .. excused
 //! restore INCARNATION | release [ingest] [delivery] | received DESTINATION SEQUENCE      at level 3
 //! hold [for=his] [reason=..] | end_hold [for=his] [turn=..] | first SEQUENCE | switch back|over      at level 4, like
-//!                                               interface .. held first= keep=header,..
+//!                                               interface .. held first= keep=header,.. chained=stage,..
+//! complete SEQUENCE STAGE .. then complete|retry|.. SEQUENCE STAGE [took=..] ..    lose|timeout .. chain      at level 4
 //! headers SEQUENCE | kept SEQUENCE
 //! watch [all] (since the last time) | find id=a|id_of=SEQUENCE|key=..|header=k:v|origin=SEQUENCE|outcome=failed
 //! ```
@@ -41,13 +42,13 @@ use super::bench::{Bench, Replica};
 use super::scenario_config::config;
 use ordo_core::limits::HOLD_MS;
 use ordo_core::{
-    Answer, AnswerKind, BodyId, Cancel, ClusterTime, Command, ConsumerId, CreateInterface,
-    DeadLetterKey, Decision, DeleteInterface, DestinationNumber, Digest, DiscardDeadLetter, Edit,
-    Entry, Epoch, ExpireDeadline, ForgetFinished, Grant, GrantEnd, Header, Incarnation, Ingest,
-    Interface, InterfaceId, Loss, MessageId, MessageKey, NoteDelivery, Outcome, ProbeStage,
-    ProducerSession, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, Reply, Report, Resend,
-    ResendMessage, Resolve, ResolveKey, ResumeDelivery, RunPosition, Sequence, SetProducerSequence,
-    SkipDelivery, StageNumber, Turn, UpdateInterface, WallTime,
+    Answer, AnswerKind, BodyId, Cancel, ChainedOutcome, ClusterTime, Command, ConsumerId,
+    CreateInterface, DeadLetterKey, Decision, DeleteInterface, DestinationNumber, Digest,
+    DiscardDeadLetter, Edit, Entry, Epoch, ExpireDeadline, ForgetFinished, Grant, GrantEnd, Header,
+    Incarnation, Ingest, Interface, InterfaceId, Loss, MessageId, MessageKey, NoteDelivery,
+    Outcome, ProbeStage, ProducerSession, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest,
+    Reply, Report, Resend, ResendMessage, Resolve, ResolveKey, ResumeDelivery, RunPosition,
+    Sequence, SetProducerSequence, SkipDelivery, StageNumber, Turn, UpdateInterface, WallTime,
 };
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -324,6 +325,7 @@ impl Scenario {
             }
             Reply::OperatorHolds { destinations } => destinations.join(", "),
             Reply::Changed { changed } => format!("changed {changed}"),
+            Reply::Chained { recorded } => format!("done and {recorded} more"),
             Reply::Refused(refusal) => format!("refused: {refusal}"),
         }
     }
@@ -602,7 +604,29 @@ impl Scenario {
         stage.unwrap_or_else(|| StageNumber(name.parse().expect("a stage")))
     }
 
+    /// A report, with the outcomes after each `then` as its chain.
     fn report(&self, words: &Words<'_>) -> Command {
+        let mut parts = words
+            .0
+            .split(|word| *word == "then")
+            .map(|part| Words(part.to_vec()));
+        let mut command = self.single_report(&parts.next().expect("a line has words"));
+        for part in parts {
+            let (Command::Report(first), Command::Report(next)) =
+                (&mut command, self.single_report(&part))
+            else {
+                panic!("only reports form a chain");
+            };
+            first.chain.push(ChainedOutcome {
+                stage: next.stage,
+                took_ms: part.value_number("took").unwrap_or(0),
+                outcome: next.outcome,
+            });
+        }
+        command
+    }
+
+    fn single_report(&self, words: &Words<'_>) -> Command {
         let sequence = Sequence(words.number(1));
         let stage = self.stage(words.at(2));
         let current_generation = || {
@@ -670,6 +694,7 @@ impl Scenario {
                     turn,
                     reason,
                     timed_out: words.at(0) == "timeout",
+                    chain: words.has("chain"),
                     excused: words.has("excused"),
                 });
             }
@@ -680,6 +705,7 @@ impl Scenario {
             stage,
             turn,
             outcome,
+            chain: Vec::new(),
         })
     }
 

@@ -18,6 +18,7 @@ pub fn config(words: &Words<'_>) -> InterfaceConfig {
         stage.pause_ms_max = words
             .value_number("pause_max")
             .unwrap_or(stage.pause_ms_max);
+        stage.chained = words.list("chained").contains(&name);
         config.stages.push(stage);
     }
     if words.value("to").is_some() {

@@ -145,8 +145,13 @@ impl Scenario {
             Status::Parked => format!("parked {stage}"),
         };
         let (turn, attempts, losses) = (slot.turn, slot.attempts, slot.losses);
+        let mark = if slot.is_unchained() {
+            " unchained"
+        } else {
+            ""
+        };
         format!(
-            "{status} turn {turn} attempts {attempts} losses {losses} from {}",
+            "{status} turn {turn} attempts {attempts} losses {losses} from {}{mark}",
             slot.not_before
         )
     }

@@ -12,8 +12,8 @@ use crate::tags::internal::command::{ANSWER, INGEST, REPORT};
 use crate::tags::internal::entry::COMMANDS;
 use bytes::{Buf, Bytes};
 use ordo_core::{
-    Answer, AnswerKind, Command, Epoch, Header, Ingest, MessageId, Outcome, ProducerSession,
-    Report, Sequence, StageNumber, Turn,
+    Answer, AnswerKind, ChainedOutcome, Command, Epoch, Header, Ingest, MessageId, Outcome,
+    ProducerSession, Report, Sequence, StageNumber, Turn,
 };
 use std::num::NonZeroU64;
 
@@ -120,32 +120,43 @@ fn read_report(mut fields: Fields<'_>, entry: &Bytes) -> Option<Command> {
     let sequence = Sequence(fields.number(tag::SEQUENCE));
     let stage = StageNumber(fields.number(tag::STAGE).try_into().ok()?);
     let turn = Turn(fields.number(tag::TURN).try_into().ok()?);
-    let mut complete = Fields(fields.bytes(tag::COMPLETE)?);
+    let outcome = fields.message(tag::COMPLETE, |of| read_complete(of, entry))?;
+    let chain = fields.messages(tag::CHAIN, |of| {
+        Some(ChainedOutcome {
+            stage: StageNumber(of.number(tag::STAGE).try_into().ok()?),
+            outcome: of.message(tag::COMPLETE, |of| read_complete(of, entry))?,
+            took_ms: of.number(tag::TOOK_MS).try_into().ok()?,
+        })
+    });
     fields.end()?;
-    let payload = complete.bytes(tags::complete::PAYLOAD);
-    let headers = complete.messages(tags::complete::HEADERS, header);
-    let mut numbers = complete
-        .bytes(tags::complete::DESTINATIONS)
-        .unwrap_or_default();
-    let key = message_key(complete.bytes(tags::complete::KEY).unwrap_or_default()).ok()?;
-    complete.end()?;
-    let mut destinations = Vec::new();
-    while !numbers.is_empty() {
-        let number = varint(&mut numbers)?.try_into().ok()?;
-        destinations.push(destination(number).ok()?);
-    }
     Some(Command::Report(Report {
         interface,
         sequence,
         stage,
         turn,
-        outcome: Outcome::Complete {
-            payload: payload.map(|payload| entry.slice_ref(payload)),
-            headers,
-            destinations,
-            key,
-        },
+        outcome,
+        chain,
     }))
+}
+
+#[inline]
+fn read_complete(of: &mut Fields<'_>, entry: &Bytes) -> Option<Outcome> {
+    use tags::complete as tag;
+    let payload = of.bytes(tag::PAYLOAD);
+    let headers = of.messages(tag::HEADERS, header);
+    let mut numbers = of.bytes(tag::DESTINATIONS).unwrap_or_default();
+    let key = message_key(of.bytes(tag::KEY).unwrap_or_default()).ok()?;
+    let mut destinations = Vec::new();
+    while !numbers.is_empty() {
+        let number = varint(&mut numbers)?.try_into().ok()?;
+        destinations.push(destination(number).ok()?);
+    }
+    Some(Outcome::Complete {
+        payload: payload.map(|payload| entry.slice_ref(payload)),
+        headers,
+        destinations,
+        key,
+    })
 }
 
 fn header(of: &mut Fields<'_>) -> Option<Header> {
@@ -156,41 +167,65 @@ fn header(of: &mut Fields<'_>) -> Option<Header> {
     })
 }
 
+/// Length of the payload that an outcome sets.
+pub(super) fn payload_bytes(outcome: &Outcome) -> usize {
+    match outcome {
+        Outcome::Complete { payload, .. } => payload.as_ref().map_or(0, Bytes::len),
+        _ => 0,
+    }
+}
+
 fn write_report(to: &mut Encoded, c: &Report) -> bool {
     use tags::report as tag;
+    if !c.outcomes().all(Outcome::is_complete) {
+        return false;
+    }
+    write_command(to, REPORT, c.outcomes().map(payload_bytes).sum(), |to| {
+        to.bytes(tag::INTERFACE_ID, c.interface.0.as_bytes());
+        to.number(tag::SEQUENCE, c.sequence.0);
+        to.number(tag::STAGE, c.stage.0);
+        to.number(tag::TURN, c.turn.0);
+        write_complete(to, &c.outcome);
+        for next in &c.chain {
+            to.message(tag::CHAIN, payload_bytes(&next.outcome), |to| {
+                to.number(tag::STAGE, next.stage.0);
+                write_complete(to, &next.outcome);
+                to.number(tag::TOOK_MS, next.took_ms);
+            });
+        }
+    });
+    true
+}
+
+/// Writes an outcome that is `complete`.
+#[inline]
+fn write_complete(to: &mut Encoded, outcome: &Outcome) {
+    use tags::complete as tag;
     let Outcome::Complete {
         payload,
         headers,
         destinations,
         key,
-    } = &c.outcome
+    } = outcome
     else {
-        return false;
+        return;
     };
-    let payload_bytes = payload.as_ref().map_or(0, Bytes::len);
-    write_command(to, REPORT, payload_bytes, |to| {
-        to.bytes(tag::INTERFACE_ID, c.interface.0.as_bytes());
-        to.number(tag::SEQUENCE, c.sequence.0);
-        to.number(tag::STAGE, c.stage.0);
-        to.number(tag::TURN, c.turn.0);
-        to.message(tag::COMPLETE, payload_bytes, |to| {
-            if let Some(payload) = payload {
-                to.bytes_or_none(tags::complete::PAYLOAD, payload);
-            }
-            to.headers(tags::complete::HEADERS, headers);
-            if !destinations.is_empty() {
-                to.message(tags::complete::DESTINATIONS, 0, |to| {
-                    for destination in destinations {
-                        to.varint(destination.0.into());
-                    }
-                });
-            }
-            if let Some(key) = key {
-                to.bytes(tags::complete::KEY, key.bytes());
-            }
-        });
+    to.message(tags::report::COMPLETE, payload_bytes(outcome), |to| {
+        if let Some(payload) = payload {
+            to.bytes_or_none(tag::PAYLOAD, payload);
+        }
+        to.headers(tag::HEADERS, headers);
+        if !destinations.is_empty() {
+            to.message(tag::DESTINATIONS, 0, |to| {
+                for destination in destinations {
+                    to.varint(destination.0.into());
+                }
+            });
+        }
+        if let Some(key) = key {
+            to.bytes(tag::KEY, key.bytes());
+        }
     });
-    true
 }
 
 fn read_answer(mut fields: Fields<'_>) -> Option<Command> {
@@ -251,17 +286,23 @@ mod tests {
             session: Some((ProducerSession(NonZeroU64::MIN), Sequence(5))),
             key: key.clone(),
         });
+        let outcome = Outcome::Complete {
+            payload: Some(payload),
+            headers,
+            destinations: vec![DestinationNumber(0), DestinationNumber(1)],
+            key,
+        };
         let report = Command::Report(Report {
             interface,
             sequence: Sequence(300),
             stage: StageNumber(1),
             turn: Turn(2),
-            outcome: Outcome::Complete {
-                payload: Some(payload),
-                headers,
-                destinations: vec![DestinationNumber(0), DestinationNumber(1)],
-                key,
-            },
+            outcome: outcome.clone(),
+            chain: vec![ChainedOutcome {
+                stage: StageNumber(2),
+                took_ms: 7,
+                outcome,
+            }],
         });
         let answer = Command::Answer(Answer {
             interface,

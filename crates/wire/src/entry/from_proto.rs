@@ -5,17 +5,17 @@ use crate::convert::{header_from_proto, interface_config_from_entry};
 use crate::internal::v1 as proto;
 use crate::migration::first_sequence_of;
 use ordo_core::{
-    AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, BodyId, Cancel, Command, ConsumerId,
-    Continue, CreateInterface, DeadLetterKey, Decision, DeleteInterface, DestinationNumber, Digest,
-    DiscardDeadLetter, DiscardDeadLetters, Edit, EndDeliveryHold, Epoch, ExpireDeadline,
-    ExpireOrder, FeatureLevel, FinishOrder, ForgetFinished, Grant, GrantEnd, HashState, Header,
-    HoldDelivery, Incarnation, Ingest, InterfaceId, InterfaceStart, Loss, MarkReceived, MessageId,
-    MessageKey, NewItem, NoteDelivery, Operate, Outcome, ProbeStage, ProducerSession,
-    QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter, RedriveDeadLetters,
-    RefuseIngest, ReleaseInterfaces, RepairInterface, Report, Resend, ResendMessage, Resolve,
-    ResolveKey, Restore, ResumeDelivery, Sequence, SetFirstSequence, SetForwarding,
-    SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageNumber, Turn,
-    UpdateInterface, WallTime,
+    AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, BodyId, Cancel, ChainedOutcome,
+    Command, ConsumerId, Continue, CreateInterface, DeadLetterKey, Decision, DeleteInterface,
+    DestinationNumber, Digest, DiscardDeadLetter, DiscardDeadLetters, Edit, EndDeliveryHold, Epoch,
+    ExpireDeadline, ExpireOrder, FeatureLevel, FinishOrder, ForgetFinished, Grant, GrantEnd,
+    HashState, Header, HoldDelivery, Incarnation, Ingest, InterfaceId, InterfaceStart, Loss,
+    MarkReceived, MessageId, MessageKey, NewItem, NoteDelivery, Operate, Outcome, ProbeStage,
+    ProducerSession, QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter,
+    RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairInterface, Report, Resend,
+    ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, Sequence, SetFirstSequence,
+    SetForwarding, SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageNumber,
+    Turn, UpdateInterface, WallTime,
 };
 use std::num::NonZeroU64;
 use uuid::Uuid;
@@ -43,6 +43,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 reason: c.worker,
                 timed_out: c.timed_out,
                 excused: c.excused,
+                chain: c.chain,
             }),
             From::Grant(c) => Command::Grant(Grant {
                 interface: interface(&c.interface_id)?,
@@ -352,9 +353,9 @@ fn ingest_from_proto(c: proto::Ingest) -> Result<Ingest, DecodeError> {
     })
 }
 
-fn report_from_proto(c: proto::Report) -> Result<Report, DecodeError> {
+fn outcome_from_proto(outcome: Option<proto::report::Outcome>) -> Result<Outcome, DecodeError> {
     use proto::report::Outcome as From;
-    let outcome = match c.outcome.ok_or(DecodeError::Field("outcome"))? {
+    Ok(match outcome.ok_or(DecodeError::Field("outcome"))? {
         From::Complete(complete) => Outcome::Complete {
             payload: complete.payload,
             headers: headers(complete.headers),
@@ -380,6 +381,17 @@ fn report_from_proto(c: proto::Report) -> Result<Report, DecodeError> {
             generation: unavailable.generation,
             reason: unavailable.reason,
         },
+    })
+}
+
+fn report_from_proto(c: proto::Report) -> Result<Report, DecodeError> {
+    let outcome = outcome_from_proto(c.outcome)?;
+    let chained = |next: proto::Report| -> Result<_, DecodeError> {
+        Ok(ChainedOutcome {
+            stage: StageNumber(small(next.stage, "stage")?),
+            took_ms: next.took_ms,
+            outcome: outcome_from_proto(next.outcome)?,
+        })
     };
     Ok(Report {
         interface: interface(&c.interface_id)?,
@@ -387,6 +399,7 @@ fn report_from_proto(c: proto::Report) -> Result<Report, DecodeError> {
         stage: StageNumber(small(c.stage, "stage")?),
         turn: Turn(c.turn),
         outcome,
+        chain: c.chain.into_iter().map(chained).collect::<Result<_, _>>()?,
     })
 }
 

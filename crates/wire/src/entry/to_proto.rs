@@ -30,6 +30,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             worker: c.reason.clone(),
             timed_out: c.timed_out,
             excused: c.excused,
+            chain: c.chain,
         }),
         Command::Grant(c) => To::Grant(proto::Grant {
             interface_id: id(c.interface.0),
@@ -325,9 +326,9 @@ fn ingest_to_proto(c: &Ingest) -> proto::Ingest {
     }
 }
 
-fn report_to_proto(c: &Report) -> proto::Report {
+fn outcome_to_proto(outcome: &Outcome) -> proto::report::Outcome {
     use proto::report::Outcome as To;
-    let outcome = match &c.outcome {
+    match outcome {
         Outcome::Complete {
             payload,
             headers,
@@ -361,13 +362,24 @@ fn report_to_proto(c: &Report) -> proto::Report {
             generation: *generation,
             reason: reason.clone(),
         }),
-    };
+    }
+}
+
+fn report_to_proto(c: &Report) -> proto::Report {
+    let chain = c.chain.iter().map(|next| proto::Report {
+        stage: next.stage.0.into(),
+        outcome: Some(outcome_to_proto(&next.outcome)),
+        took_ms: next.took_ms,
+        ..proto::Report::default()
+    });
     proto::Report {
         interface_id: id(c.interface.0),
         sequence: c.sequence.0,
         stage: c.stage.0.into(),
         turn: c.turn.0,
-        outcome: Some(outcome),
+        outcome: Some(outcome_to_proto(&c.outcome)),
+        chain: chain.collect(),
+        took_ms: 0,
     }
 }
 

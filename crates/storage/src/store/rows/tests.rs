@@ -215,6 +215,7 @@ fn counters() -> impl Strategy<Value = (Key, Row)> {
                 bodies_forgotten_through: Sequence(e),
                 work_left_after: Default::default(),
                 activity: Default::default(),
+                block: Default::default(),
             };
             (Key::Counters(ID), Row::Counters(row))
         },
@@ -925,6 +926,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
                 bodies_forgotten_through: Sequence::ZERO,
                 work_left_after: Default::default(),
                 activity: Default::default(),
+                block: Default::default(),
             }),
         ),
         (
@@ -1213,5 +1215,37 @@ fn every_version_of_a_kind_is_read() {
             let read = decode(&key, &of_version(version)).unwrap();
             assert_eq!(bytes_of(&read), of_version(grew.len()), "{key:?} {version}");
         }
+    }
+}
+
+#[test]
+fn a_block_and_a_lost_chain_have_row_versions_of_their_own() {
+    let counters = "09 08 07 06 05 04 03 00 00 00 00 00 00";
+    let hex = format!("05 {counters} 00 000000 03 02");
+    let row = read_hex(&Key::Counters(ID), &hex);
+    assert_eq!(bytes_of(&row), from_hex(&hex));
+    let Row::Counters(mut row) = row else {
+        panic!("another kind of row");
+    };
+    let set = |numbers: &[u8]| numbers.iter().copied().map(DestinationNumber).collect();
+    let block = BlockAbsence {
+        none_delivered: set(&[0, 1]),
+        none_meant_for: set(&[1]),
+    };
+    assert_eq!(std::mem::take(&mut row.block), block);
+    let without = from_hex(&format!("03 {counters}"));
+    assert_eq!(bytes_of(&Row::Counters(row)), without);
+
+    let key = Key::Slot(ID, Sequence(1));
+    let ids = "10 01010101010101010101010101010101 02020202020202020202020202020202";
+    let slot =
+        format!("{ids} 02 ed07 01 00 01 01 04 02 07 01 02 01 01 00 01 01 ffff03 00 00 00 00");
+    for (hex, is_unchained) in [
+        (format!("03 {slot}"), false),
+        (format!("05 {slot} 00"), true),
+    ] {
+        let row = read_hex(&key, &hex);
+        assert_eq!(bytes_of(&row), from_hex(&hex));
+        assert!(matches!(row, Row::Slot(slot) if slot.is_unchained() == is_unchained));
     }
 }

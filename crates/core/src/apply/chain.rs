@@ -1,0 +1,99 @@
+//! Chains: the outcomes of several stages in one report, and the loss of such an assignment.
+//!
+//! Each outcome is applied as a report of its own would be. They share one command because each is based on the one
+//! before it: apart, a later one could be accepted on top of another run of the earlier stage (guarantee 11).
+
+use super::InterfaceContext;
+use super::report::Assigned;
+use crate::command::{ChainedOutcome, Outcome};
+use crate::ids::WallTime;
+use crate::interface::Status;
+use crate::mutation::{EventKind, Key, Mutation, Row};
+use crate::reply::{Refusal, Reply};
+
+/// What an outcome needs to know of the chain that it is part of.
+#[derive(Clone, Copy)]
+pub(super) struct InChain {
+    /// When its stage ended.
+    pub(super) ended: WallTime,
+    /// Position of the chain's first mutation.
+    first_mutation: usize,
+}
+
+impl InterfaceContext<'_> {
+    /// Applies a report's own outcome, and then those of its chain for as long as each is the message's next step.
+    pub(super) fn report_chain(
+        &mut self,
+        mut assigned: Assigned,
+        outcome: Outcome,
+        chain: Vec<ChainedOutcome>,
+    ) -> Result<Reply, Refusal> {
+        let (now, first_mutation) = (self.clock.wall_time, self.mutations.len());
+        let in_chain = |later_ms: u64| InChain {
+            ended: WallTime(now.0.saturating_sub(later_ms)),
+            first_mutation,
+        };
+        let mut later_ms: u64 = chain.iter().map(|next| u64::from(next.took_ms)).sum();
+        let mut completed = outcome.is_complete();
+        let first = self.record_outcome(assigned, outcome, Some(in_chain(later_ms)));
+        completed &= self.rules.chain_goes_on(first.is_ok());
+        let mut recorded = 0;
+        for next in chain {
+            if !completed
+                || next.stage != assigned.stage.next()
+                || !self.interface.chains_to(next.stage)
+            {
+                break;
+            }
+            let Some(slot) = self.interface.slot(assigned.sequence) else {
+                break;
+            };
+            (assigned.stage, assigned.turn) = (next.stage, slot.turn);
+            later_ms -= u64::from(next.took_ms);
+            let completes = next.outcome.is_complete();
+            let result = self.record_outcome(assigned, next.outcome, Some(in_chain(later_ms)));
+            if result.is_err() {
+                break;
+            }
+            completed = completes;
+            recorded += 1;
+        }
+        let slot = self.interface.slot(assigned.sequence);
+        if completed && slot.is_some_and(|slot| slot.status == Status::Pending) {
+            self.work(assigned.sequence);
+        }
+        first.map(|()| Reply::Chained { recorded })
+    }
+
+    /// Stores a stage's payload, in place of one that an earlier stage of its chain was about to store.
+    pub(super) fn put_payload(&mut self, key: Key, row: Row, in_chain: Option<InChain>) {
+        if let Some(in_chain) = in_chain {
+            for mutation in &mut self.mutations[in_chain.first_mutation..] {
+                if let Mutation::Put(there, earlier) = mutation
+                    && *there == key
+                {
+                    *earlier = row;
+                    return;
+                }
+            }
+        }
+        self.put(key, row);
+    }
+
+    /// Ends the turn of a lost chain. Nobody knows which stage was the cause, so nothing is counted.
+    pub(super) fn lose_chain(
+        &mut self,
+        assigned: Assigned,
+        reason: String,
+        timed_out: bool,
+    ) -> Result<(), Refusal> {
+        self.current_mut(assigned)?.unchain();
+        let kind = match timed_out {
+            true => EventKind::TimedOut,
+            false => EventKind::Lost,
+        };
+        let reason =
+            format!("{reason}; a chain counts no loss, and the message now runs stage by stage");
+        self.excuse(assigned, kind, reason)
+    }
+}

@@ -1,0 +1,138 @@
+//! A model of chains: a report with a chain leaves what its outcomes leave as separate reports, up to the first one that
+//! may not follow.
+
+use super::bench::Replica;
+use super::driver::Driver;
+use super::driver_reports::report_command;
+use super::ops::{Off, Op, Shape, Step, What};
+use super::store::pairs;
+use ordo_core::{
+    ChainedOutcome, Command, FeatureLevel, Interface, RaiseLevel, Reply, Report, UpdateInterface,
+};
+
+/// Two states that get the same commands: one gets chains, the other one report for each stage.
+pub struct Chains {
+    chained: Driver,
+    separate: Driver,
+}
+
+impl Chains {
+    /// The second stage of the first interface is chained, and the third if `to_the_end`.
+    pub fn new(shape: Shape, to_the_end: bool) -> Self {
+        let shapes = [Shape { stages: 3, ..shape }; 2];
+        let mut this = Self {
+            chained: Driver::new(shapes),
+            separate: Driver::new(shapes),
+        };
+        let there = interface(&this.chained);
+        let mut config = (*there.config).clone();
+        config.stages[1].chained = true;
+        config.stages[2].chained = to_the_end;
+        let update = Command::UpdateInterface(UpdateInterface {
+            interface: there.id,
+            config_version: there.config_version,
+            config,
+            release_held: false,
+            discard: false,
+        });
+        let level = FeatureLevel::LATEST;
+        this.apply(Command::RaiseLevel(RaiseLevel { level }), Replica::Writes);
+        this.apply(update, Replica::Writes);
+        assert!(interface(&this.chained).config.stages[1].chained);
+        this
+    }
+
+    /// Takes a step on the first interface. A report gets the outcomes of `then` as its chain, and so does a loss.
+    pub fn step(&mut self, step: &Step, then: &[What]) {
+        self.chained.time += step.passed_ms;
+        self.separate.time += step.passed_ms;
+        for (_, op) in &step.ops {
+            let Some(mut command) = self.chained.command(0, op) else {
+                continue;
+            };
+            match (&mut command, op) {
+                (Command::Report(report), Op::Report { which, .. }) => {
+                    let there = interface(&self.chained);
+                    let chained = |(what, stage): (&What, u8)| {
+                        match report_command(there, *which, Off::Stage(stage), *what) {
+                            Command::Report(next) => Some(ChainedOutcome {
+                                stage: next.stage,
+                                took_ms: 0,
+                                outcome: next.outcome,
+                            }),
+                            // This leaves a gap in the chain.
+                            _ => None,
+                        }
+                    };
+                    let stages = report.stage.0 + 1..;
+                    report.chain = then.iter().zip(stages).filter_map(chained).collect();
+                }
+                (Command::Loss(loss), _) => loss.chain = !then.is_empty(),
+                _ => {}
+            }
+            self.apply(command, step.replica);
+        }
+    }
+
+    fn apply(&mut self, command: Command, replica: Replica) {
+        let reply = apply(&mut self.chained, command.clone(), replica);
+        let expected = match command.clone() {
+            Command::Report(report) if !report.chain.is_empty() => self.one_by_one(report),
+            other => apply(&mut self.separate, other, Replica::Gathers),
+        };
+        assert_eq!(reply, expected, "reply to {command:?}");
+        assert_eq!(
+            seen(&self.chained),
+            seen(&self.separate),
+            "after {command:?}"
+        );
+    }
+
+    fn one_by_one(&mut self, mut report: Report) -> Reply {
+        let (driver, chain) = (&mut self.separate, std::mem::take(&mut report.chain));
+        let first = apply(driver, Command::Report(report.clone()), Replica::Gathers);
+        if first != Reply::Done {
+            return first;
+        }
+        let mut recorded = 0;
+        for next in chain {
+            let there = interface(driver);
+            let config = there.config.stages.get(usize::from(next.stage.0));
+            let is_open = config.is_some_and(|it| it.chained) && there.outage(next.stage).is_none();
+            let slot = there.slot(report.sequence);
+            let Some(slot) = slot.filter(|_| is_open && report.outcome.is_complete()) else {
+                break;
+            };
+            (report.stage, report.turn, report.outcome) = (next.stage, slot.turn, next.outcome);
+            if apply(driver, Command::Report(report.clone()), Replica::Gathers) != Reply::Done {
+                break;
+            }
+            recorded += 1;
+        }
+        Reply::Chained { recorded }
+    }
+}
+
+fn interface(driver: &Driver) -> &Interface {
+    let there = driver.bench.state.interface(driver.id(0));
+    there.expect("it is never deleted")
+}
+
+fn apply(driver: &mut Driver, command: Command, replica: Replica) -> Reply {
+    let (position, time) = (driver.bench.next_position(), driver.time);
+    driver
+        .entry(position, time, vec![command], replica)
+        .remove(0)
+}
+
+/// The interface, and the payloads, headers and events of its unfinished messages.
+fn seen(driver: &Driver) -> Vec<String> {
+    let (there, store) = (interface(driver), &driver.bench.store);
+    let messages = there.slots().map(|(sequence, slot)| {
+        let body = store.body(there.id, slot.body, slot.header_rows);
+        let body = body.map(|(payload, headers)| (payload, pairs(&headers)));
+        let row = store.payload_row(there.id, slot.body);
+        format!("{body:?} {row:?} {:?}", store.events(there.id, sequence))
+    });
+    messages.chain([format!("{there:?}")]).collect()
+}
