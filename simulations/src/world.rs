@@ -228,6 +228,8 @@ fn timing(rng: &mut StdRng) -> RaftTiming {
         log_bytes: 512 << 20,
         keep_entries: rng.random_range(0..30),
         compare_interval_ms: 0,
+        // Derived, because another draw would change the rest of every run.
+        batch_delay_ms: [0, 5, 20, 20][election_ms_min as usize % 4],
     }
 }
 
