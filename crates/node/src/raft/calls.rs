@@ -332,6 +332,8 @@ pub(crate) async fn within<T>(
 
 #[cfg(test)]
 mod tests {
+    use crate::raft::Batching;
+    use std::time::Duration;
     #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
     use super::{PeerDialer, Peers, Purpose};
