@@ -332,11 +332,9 @@ pub(crate) async fn within<T>(
 
 #[cfg(test)]
 mod tests {
-    use crate::raft::Batching;
-    use std::time::Duration;
     #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-    use super::{PeerDialer, Peers, Purpose};
+    use super::{Batching, Duration, PeerDialer, Peers, Purpose};
     use crate::config::{Config, PeerConfig};
     use crate::identity::Identity;
     use crate::transport::net::{Dial, Io};
