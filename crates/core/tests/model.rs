@@ -300,11 +300,12 @@ fn stage_step() -> impl Strategy<Value = Step> {
         other: 0,
     };
     let op = prop_oneof![4 => report(), 1 => Just(probe)];
-    let in_stage = (keyed_step(), op).prop_map(|(step, op)| Step {
+    // Boxed, because the unoptimized strategies would overflow the stack.
+    let in_stage = (keyed_step().boxed(), op).prop_map(|(step, op)| Step {
         ops: vec![(0, op)],
         ..step
     });
-    prop_oneof![3 => keyed_step(), 2 => in_stage]
+    prop_oneof![3 => keyed_step().boxed(), 2 => in_stage.boxed()]
 }
 
 proptest! {

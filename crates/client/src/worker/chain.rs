@@ -117,6 +117,12 @@ impl Chain {
         self.size.0 += outcome.body_bytes();
         self.size.1 += outcome.parts() + usize::from(link > 0);
         let fits = self.size.0 <= BODY_BYTES_MAX && self.size.1 <= FRAME_PARTS_MAX;
+        // Headers that a node refuses may be so many that merging them would block the worker, or fill a frame.
+        let is_valid = match outcome.kind() {
+            Some(Kind::Complete(complete)) => check_headers(&complete.headers).is_ok(),
+            _ => true,
+        };
+        let fits = fits && is_valid;
         if !fits && link > 0 {
             // The node assigns this stage again, and its outcome then has a report to itself.
             return None;
@@ -135,8 +141,7 @@ impl Chain {
         let stage = stages.iter().position(|stage| stage.name == next.stage)?;
         match self.outcomes[link].outcome.kind() {
             None => {}
-            // Headers that a node refuses may be so many that merging them would block the worker.
-            Some(Kind::Complete(complete)) if check_headers(&complete.headers).is_ok() => {
+            Some(Kind::Complete(complete)) => {
                 // This copies only if a handler has kept its input.
                 let changes = Arc::make_mut(self.changes.get_or_insert_default());
                 changes.apply(complete, &assigned.headers);

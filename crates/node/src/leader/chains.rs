@@ -7,6 +7,7 @@
 use super::frames::ChainedStage;
 use super::ready_queues::ReadyQueues;
 use super::workers::Worker;
+use ordo_core::limits::LEASE_MS_MIN;
 use ordo_core::{Interface, Slot, StageConfig, StageNumber};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +30,9 @@ pub(super) fn following<'a>(
         queue.is_some_and(|queue| worker.stages.binary_search(queue).is_ok())
     };
     let offered = later.iter().zip(first.0..).take_while(|(stage, number)| {
-        interface.chains_to(StageNumber(*number)) && is_served(stage)
+        // A limit that is shorter than any lease would leave the earlier stages no time to extend theirs.
+        let is_brief = (1..LEASE_MS_MIN).contains(&stage.work_ms_max);
+        interface.chains_to(StageNumber(*number)) && is_served(stage) && !is_brief
     });
     let count = offered.count();
     // A probe tries one stage, and a message that lost a worker must show which stage is the cause.

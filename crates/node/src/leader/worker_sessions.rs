@@ -5,7 +5,7 @@
 //! disconnect nor a change of leader therefore has to count as a loss.
 
 use super::dispatcher::{Dispatcher, current_turn, staged};
-use super::frames::{Freed, HeldAssignment, WorkPush, WorkerHello};
+use super::frames::{Freed, HeldAssignment, RunningStage, WorkPush, WorkerHello};
 use super::leases::Leases;
 use super::now::Now;
 use super::workers::{Held, Worker};
@@ -115,7 +115,9 @@ impl Dispatcher {
                 ..*before
             };
         }
-        held.extend(&interface.config, hold.running.as_ref(), now.cluster);
+        // The count starts again: the stage may have ended long ago, and its report is about to be sent again.
+        let running = hold.running.clone().map(|it| RunningStage { ms: 0, ..it });
+        held.extend(&interface.config, running.as_ref(), now.cluster);
         held.listed_at = held.lease_until;
         worker.holds.add(held.listed_at, hold.message);
         self.held.insert(hold.message, held);

@@ -267,7 +267,7 @@ impl proto::peer_service_server::PeerService for PeerService {
         };
         let request = convert::vote_request(request)?;
         check_vote(from, &request.vote)?;
-        self.succession.asked_by(request.last_log_id);
+        self.succession.asked_by(from.node_id, request.last_log_id);
         let answer = self.raft.pre_vote(request).await.map_err(stopped)?;
         let proto::VoteResponse {
             vote,

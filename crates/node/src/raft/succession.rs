@@ -5,12 +5,11 @@
 use super::handle::Raft;
 use openraft::async_runtime::WatchReceiver;
 use ordo_storage::LogId;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::Instant;
 
 /// Least time between the candidacies of two followers: the first one should win, and not share the votes.
 const APART_MIN: Duration = Duration::from_millis(100);
@@ -21,10 +20,10 @@ const MARGIN: Duration = Duration::from_millis(10);
 #[derive(Clone)]
 pub(crate) struct Succession {
     raft: Raft,
-    /// Number of streams that have ended. Only the last end counts.
-    ended: Arc<AtomicU64>,
-    /// Changes when a candidate asks whose log is shorter than this node's.
-    outranked: watch::Sender<()>,
+    /// Number of candidacies that were planned. Only the last one counts.
+    planned: Arc<AtomicU64>,
+    /// When a leader's last request arrived.
+    heard_at: Arc<Mutex<Instant>>,
 }
 
 /// A stream of appends, while it lasts.
@@ -38,8 +37,8 @@ impl Succession {
     pub(crate) fn new(raft: Raft) -> Self {
         Self {
             raft,
-            ended: Arc::default(),
-            outranked: watch::Sender::new(()),
+            planned: Arc::default(),
+            heard_at: Arc::new(Mutex::new(Instant::now())),
         }
     }
 
@@ -53,31 +52,37 @@ impl Succession {
     }
 
     /// Notes a candidate whose log ends at `last`. One that got its entries in batches may lack some, and then this node
-    /// does not leave it the time to win.
-    pub(crate) fn asked_by(&self, last: Option<LogId>) {
-        if last < self.raft.data_metrics().borrow_watched().last_log {
-            self.outranked.send_replace(());
+    /// does not leave it the time to win, however the leader has failed.
+    pub(crate) fn asked_by(&self, candidate: u64, last: Option<LogId>) {
+        let is_silent = self.heard_at().elapsed() >= self.lease();
+        let leader = self.raft.server_metrics().borrow_watched().current_leader;
+        if let Some(leader) = leader.filter(|_| is_silent && !self.raft.is_leader())
+            && last < self.raft.data_metrics().borrow_watched().last_log
+        {
+            self.stand_after(leader, Duration::ZERO, Some(candidate));
         }
     }
 
-    /// If `leader` leads, and nobody receives anything from it for as long as its lease lasts, this node asks for
-    /// votes. A leader that lives loses nothing: each node refuses for as long as it receives its messages.
-    fn stand_after(&self, leader: u64) {
-        let ended = self.ended.fetch_add(1, Ordering::AcqRel) + 1;
+    /// Asks for votes after `wait` and the turns of those before this node, except `outranked`, if `leader` still leads
+    /// then. A leader that lives loses nothing: each node refuses for as long as it receives its messages.
+    fn stand_after(&self, leader: u64, wait: Duration, outranked: Option<u64>) {
+        let planned = self.planned.fetch_add(1, Ordering::AcqRel) + 1;
         // A node that stops has no runtime any more.
-        let (Some(place), Ok(runtime)) = (self.place_behind(leader), Handle::try_current()) else {
+        let (Some(place), Ok(runtime)) =
+            (self.place_behind(leader, outranked), Handle::try_current())
+        else {
             return;
         };
-        let config = self.raft.config();
-        let apart = APART_MIN.max(Duration::from_millis(config.election_timeout_min / 4));
-        let first_at = Instant::now() + Duration::from_millis(config.election_timeout_max) + MARGIN;
-        let (this, mut outranked) = (self.clone(), self.outranked.subscribe());
+        let apart = APART_MIN.max(Duration::from_millis(
+            self.raft.config().election_timeout_min / 4,
+        ));
+        let this = self.clone();
         runtime.spawn(async move {
-            sleep_until(first_at + apart * place.saturating_sub(1)).await;
-            // Either way it is this node's turn.
-            let _ = timeout_at(first_at + apart * place, outranked.changed()).await;
+            tokio::time::sleep(wait + apart * place).await;
             // Unless another one stands already.
-            if this.ended.load(Ordering::Acquire) == ended && this.place_behind(leader).is_some() {
+            if this.planned.load(Ordering::Acquire) == planned
+                && this.place_behind(leader, None).is_some()
+            {
                 // Fails only if consensus has stopped.
                 let _ = this.raft.trigger().elect(true).await;
             }
@@ -85,19 +90,29 @@ impl Succession {
     }
 
     /// How many others stand before this node when this leader is gone; `None` if it does not lead.
-    fn place_behind(&self, leader: u64) -> Option<u32> {
+    fn place_behind(&self, leader: u64, outranked: Option<u64>) -> Option<u32> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        let before = |id: &u64| *id != leader && *id < metrics.id;
+        let before = |id: &u64| *id != leader && Some(*id) != outranked && *id < metrics.id;
         let voters = metrics.membership_config.voter_ids();
         let place = voters.filter(before).count();
         (metrics.current_leader == Some(leader)).then(|| u32::try_from(place).unwrap_or(u32::MAX))
+    }
+
+    /// Time after a leader's last request in which a node votes for no other.
+    fn lease(&self) -> Duration {
+        Duration::from_millis(self.raft.config().election_timeout_max)
+    }
+
+    fn heard_at(&self) -> MutexGuard<'_, Instant> {
+        self.heard_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl AppendsFrom {
     pub(crate) fn received(&mut self) {
         self.requests += 1;
+        *self.succession.heard_at() = Instant::now();
     }
 }
 
@@ -105,7 +120,8 @@ impl Drop for AppendsFrom {
     fn drop(&mut self) {
         // A heartbeat is a stream of one request.
         if self.requests > 1 {
-            self.succession.stand_after(self.node_id);
+            let wait = self.succession.lease() + MARGIN;
+            self.succession.stand_after(self.node_id, wait, None);
         }
     }
 }
