@@ -1,6 +1,8 @@
-//! A worker's work in progress, and its reports until they are answered. Outlives every stream.
+//! A worker's work in progress: calls the handlers and extends their leases. Outlives every stream.
 
-use super::chain::{Chain, CurrentStage, StageOutcome};
+mod reports;
+
+use super::chain::{Chain, CurrentStage};
 use super::{
     Assignment, Counters, Extensions, Frame, Handler, Outcome, Stage, Working, extend_every,
 };
@@ -8,18 +10,16 @@ use crate::budget::poll_budget;
 use crate::{bytes_of, uuid_of};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use ordo_wire::encoded::{self, Encoded};
-use ordo_wire::limits::{
-    BODY_BYTES_MAX, FRAME_BYTES_TARGET, FRAME_EXTENDS_MAX, FRAME_ITEMS_MAX, FRAME_PARTS_MAX,
-};
-use ordo_wire::v1::{Reason, WorkAssignment, WorkExtend, WorkResult};
+use ordo_wire::limits::{FRAME_EXTENDS_MAX, FRAME_ITEMS_MAX};
+use ordo_wire::v1::{WorkAssignment, WorkExtend};
+use reports::Report;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
+use std::iter;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
-use std::{iter, mem};
 use tokio::time::{Instant, timeout};
 use uuid::Uuid;
 
@@ -55,44 +55,6 @@ impl Held {
 struct Running {
     held: Held,
     chain: Option<Chain>,
-}
-
-/// A finished assignment's report, kept until it is answered.
-struct Report {
-    held: Held,
-    outcome: Outcome,
-    /// The outcomes of the chained stages that followed.
-    chain: Vec<StageOutcome>,
-}
-
-impl Report {
-    /// Turns an outcome that fits into no frame into a failure: it would end every stream it is sent on.
-    fn new(held: Held, outcome: Outcome) -> Self {
-        let (bytes, parts) = (outcome.body_bytes(), outcome.parts());
-        let text = if bytes > BODY_BYTES_MAX {
-            format!("it has {bytes} bytes, past the {BODY_BYTES_MAX} of a frame")
-        } else if parts > FRAME_PARTS_MAX {
-            format!(
-                "it has {parts} headers and destinations, past the {FRAME_PARTS_MAX} of a frame"
-            )
-        } else {
-            return Self {
-                held,
-                outcome,
-                chain: Vec::new(),
-            };
-        };
-        let what = outcome.refusable().unwrap_or("report");
-        Self {
-            held,
-            outcome: Outcome::retry(format!("{what} refused: {text}")),
-            chain: Vec::new(),
-        }
-    }
-
-    fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
-        iter::once(&self.outcome).chain(self.chain.iter().map(|next| &next.outcome))
-    }
 }
 
 /// A handler's future, and the assignment it belongs to.
@@ -328,127 +290,6 @@ impl InFlightWork {
         }
     }
 
-    pub(super) fn has_reports(&self) -> bool {
-        !self.outbox.is_empty()
-    }
-
-    pub(super) fn has_postponed(&self) -> bool {
-        !self.postponed.is_empty()
-    }
-
-    /// Number of reports that no node has answered.
-    pub(super) fn reports_open(&self) -> usize {
-        self.outbox.len() + self.unanswered.len() + self.postponed.len()
-    }
-
-    /// Returns true if nothing is held and every report is answered.
-    pub(super) fn is_clear(&self) -> bool {
-        self.held.is_empty() && self.reports_open() == 0
-    }
-
-    /// Adds the next reports to a frame; they then wait for their results.
-    pub(super) fn next_reports(&mut self, frame: &mut Encoded) {
-        let (mut reports, mut bytes, mut parts) = (0, 0, 0);
-        while reports < FRAME_ITEMS_MAX
-            && let Some(report) = self.outbox.front()
-        {
-            let Report {
-                held,
-                outcome,
-                chain,
-            } = report;
-            bytes += report.outcomes().map(Outcome::body_bytes).sum::<usize>();
-            parts += report.outcomes().map(Outcome::parts).sum::<usize>() + chain.len();
-            let full = bytes > FRAME_BYTES_TARGET || parts > FRAME_PARTS_MAX;
-            if full && reports > 0 {
-                break;
-            }
-            let chain = chain.iter().map(|next| encoded::work::ChainedOutcome {
-                took_ms: next.took_ms,
-                stage: &self.stages[next.stage].name,
-                outcome: next.outcome.kind(),
-                stage_generation: next.generation,
-            });
-            encoded::work::Report {
-                interface_id: held.interface_id,
-                sequence: held.sequence,
-                stage: &self.stages[held.stage].name,
-                turn: held.turn,
-                outcome: outcome.kind(),
-                stage_generation: held.stage_generation,
-            }
-            .write(frame, chain);
-            self.unanswered.extend(self.outbox.pop_front());
-            reports += 1;
-        }
-    }
-
-    /// Handles the result of the first unanswered report; returns false if there is none.
-    pub(super) fn on_result(&mut self, result: WorkResult) -> bool {
-        let Some(report) = self.unanswered.pop_front() else {
-            return false;
-        };
-        let chained = report.chain.len();
-        match result.reason() {
-            Reason::Unspecified => {
-                let recorded = chained.min(result.chain_recorded as usize);
-                Counters::add(&self.counters.recorded, 1 + recorded);
-                Counters::add(&self.counters.stale, chained - recorded);
-            }
-            // A stale or unknown message was settled by another worker; a quarantined one is assigned again after a
-            // repair.
-            Reason::Stale | Reason::UnknownMessage | Reason::Quarantined => {
-                Counters::add(&self.counters.stale, 1 + chained)
-            }
-            Reason::NotLeader
-            | Reason::Superseded
-            | Reason::OutcomeUnknown
-            | Reason::NodeFull
-            | Reason::RateLimited => {
-                self.postponed.push(report);
-            }
-            reason => self.on_refused(report, reason, &result.text),
-        }
-        true
-    }
-
-    /// Handles a report that will never be recorded. An invalid completion or deferral (too large, say) would otherwise
-    /// stay with this worker until its lease is over, and then come back again and again: reported as a retry, it counts
-    /// as an attempt, with a reason that an operator can read. A refusal is about the first outcome, so the retry has no
-    /// chain.
-    fn on_refused(&mut self, report: Report, reason: Reason, text: &str) {
-        Counters::count(&self.counters.refused);
-        Counters::add(&self.counters.stale, report.chain.len());
-        // A denial is no fault of the message, and must not cost it an attempt.
-        let is_denied = reason == Reason::PermissionDenied;
-        let reason = reason.as_str_name();
-        let stage = &self.stages[report.held.stage].name;
-        tracing::warn!(
-            sequence = report.held.sequence,
-            stage,
-            reason,
-            text,
-            "report refused"
-        );
-        if !is_denied && let Some(what) = report.outcome.refusable() {
-            let outcome = Outcome::retry(format!("{what} refused: {text} ({reason})"));
-            self.outbox.push_back(Report::new(report.held, outcome));
-        }
-    }
-
-    /// Sends temporarily refused reports again.
-    pub(super) fn resume_postponed(&mut self) {
-        self.outbox.extend(self.postponed.drain(..));
-    }
-
-    /// Handles the end of the stream: unanswered reports are sent again on the next one. At worst a repeat is stale.
-    pub(super) fn stream_ended(&mut self) {
-        let mut again: VecDeque<Report> = mem::take(&mut self.unanswered);
-        again.extend(self.postponed.drain(..));
-        again.append(&mut self.outbox);
-        self.outbox = again;
-    }
-
     /// Everything that the node thinks this worker holds: work in progress, and finished work that is not recorded.
     pub(super) fn holds(&self) -> Vec<WorkExtend> {
         let reports = self
@@ -498,6 +339,8 @@ mod tests {
     use super::*;
     use bytes::Bytes;
     use ordo_wire::codec::decode;
+    use ordo_wire::encoded::Encoded;
+    use ordo_wire::limits::{BODY_BYTES_MAX, FRAME_PARTS_MAX};
     use ordo_wire::v1::work_report::Outcome as Kind;
     use ordo_wire::v1::{WorkComplete, WorkReport, WorkRequest, WorkUnavailable};
 

@@ -3,9 +3,10 @@
 use super::tests::next_reports;
 use super::*;
 use bytes::Bytes;
+use ordo_wire::limits::{BODY_BYTES_MAX, FRAME_PARTS_MAX};
 use ordo_wire::v1::work_chained_outcome::Outcome as Chained;
 use ordo_wire::v1::work_report::Outcome as Kind;
-use ordo_wire::v1::{Header, WorkChainedStage, WorkReport};
+use ordo_wire::v1::{Header, Reason, WorkChainedStage, WorkReport, WorkResult};
 use std::sync::mpsc;
 use tokio::time::sleep;
 

@@ -1,0 +1,171 @@
+//! A worker's reports, from the end of their handlers until a node has answered them.
+
+use super::{Held, InFlightWork};
+use crate::worker::chain::StageOutcome;
+use crate::worker::{Counters, Outcome};
+use ordo_wire::encoded::{self, Encoded};
+use ordo_wire::limits::{BODY_BYTES_MAX, FRAME_BYTES_TARGET, FRAME_ITEMS_MAX, FRAME_PARTS_MAX};
+use ordo_wire::v1::{Reason, WorkResult};
+use std::collections::VecDeque;
+use std::{iter, mem};
+
+/// A finished assignment's report, kept until it is answered.
+pub(super) struct Report {
+    pub(super) held: Held,
+    pub(super) outcome: Outcome,
+    /// The outcomes of the chained stages that followed.
+    pub(super) chain: Vec<StageOutcome>,
+}
+
+impl Report {
+    /// Turns an outcome that fits into no frame into a failure: it would end every stream it is sent on.
+    pub(super) fn new(held: Held, outcome: Outcome) -> Self {
+        let (bytes, parts) = (outcome.body_bytes(), outcome.parts());
+        let text = if bytes > BODY_BYTES_MAX {
+            format!("it has {bytes} bytes, past the {BODY_BYTES_MAX} of a frame")
+        } else if parts > FRAME_PARTS_MAX {
+            format!(
+                "it has {parts} headers and destinations, past the {FRAME_PARTS_MAX} of a frame"
+            )
+        } else {
+            return Self {
+                held,
+                outcome,
+                chain: Vec::new(),
+            };
+        };
+        let what = outcome.refusable().unwrap_or("report");
+        Self {
+            held,
+            outcome: Outcome::retry(format!("{what} refused: {text}")),
+            chain: Vec::new(),
+        }
+    }
+
+    fn outcomes(&self) -> impl Iterator<Item = &Outcome> {
+        iter::once(&self.outcome).chain(self.chain.iter().map(|next| &next.outcome))
+    }
+}
+
+impl InFlightWork {
+    pub(in crate::worker) fn has_reports(&self) -> bool {
+        !self.outbox.is_empty()
+    }
+
+    pub(in crate::worker) fn has_postponed(&self) -> bool {
+        !self.postponed.is_empty()
+    }
+
+    /// Number of reports that no node has answered.
+    pub(in crate::worker) fn reports_open(&self) -> usize {
+        self.outbox.len() + self.unanswered.len() + self.postponed.len()
+    }
+
+    /// Returns true if nothing is held and every report is answered.
+    pub(in crate::worker) fn is_clear(&self) -> bool {
+        self.held.is_empty() && self.reports_open() == 0
+    }
+
+    /// Adds the next reports to a frame; they then wait for their results.
+    pub(in crate::worker) fn next_reports(&mut self, frame: &mut Encoded) {
+        let (mut reports, mut bytes, mut parts) = (0, 0, 0);
+        while reports < FRAME_ITEMS_MAX
+            && let Some(report) = self.outbox.front()
+        {
+            let Report {
+                held,
+                outcome,
+                chain,
+            } = report;
+            bytes += report.outcomes().map(Outcome::body_bytes).sum::<usize>();
+            parts += report.outcomes().map(Outcome::parts).sum::<usize>() + chain.len();
+            let full = bytes > FRAME_BYTES_TARGET || parts > FRAME_PARTS_MAX;
+            if full && reports > 0 {
+                break;
+            }
+            let chain = chain.iter().map(|next| encoded::work::ChainedOutcome {
+                took_ms: next.took_ms,
+                stage: &self.stages[next.stage].name,
+                outcome: next.outcome.kind(),
+                stage_generation: next.generation,
+            });
+            encoded::work::Report {
+                interface_id: held.interface_id,
+                sequence: held.sequence,
+                stage: &self.stages[held.stage].name,
+                turn: held.turn,
+                outcome: outcome.kind(),
+                stage_generation: held.stage_generation,
+            }
+            .write(frame, chain);
+            self.unanswered.extend(self.outbox.pop_front());
+            reports += 1;
+        }
+    }
+
+    /// Handles the result of the first unanswered report; returns false if there is none.
+    pub(in crate::worker) fn on_result(&mut self, result: WorkResult) -> bool {
+        let Some(report) = self.unanswered.pop_front() else {
+            return false;
+        };
+        let chained = report.chain.len();
+        match result.reason() {
+            Reason::Unspecified => {
+                let recorded = chained.min(result.chain_recorded as usize);
+                Counters::add(&self.counters.recorded, 1 + recorded);
+                Counters::add(&self.counters.stale, chained - recorded);
+            }
+            // A stale or unknown message was settled by another worker; a quarantined one is assigned again after a
+            // repair.
+            Reason::Stale | Reason::UnknownMessage | Reason::Quarantined => {
+                Counters::add(&self.counters.stale, 1 + chained)
+            }
+            Reason::NotLeader
+            | Reason::Superseded
+            | Reason::OutcomeUnknown
+            | Reason::NodeFull
+            | Reason::RateLimited => {
+                self.postponed.push(report);
+            }
+            reason => self.on_refused(report, reason, &result.text),
+        }
+        true
+    }
+
+    /// Handles a report that will never be recorded. An invalid completion or deferral (too large, say) would otherwise
+    /// stay with this worker until its lease is over, and then come back again and again: reported as a retry, it counts
+    /// as an attempt, with a reason that an operator can read. A refusal is about the first outcome, so the retry has no
+    /// chain.
+    fn on_refused(&mut self, report: Report, reason: Reason, text: &str) {
+        Counters::count(&self.counters.refused);
+        Counters::add(&self.counters.stale, report.chain.len());
+        // A denial is no fault of the message, and must not cost it an attempt.
+        let is_denied = reason == Reason::PermissionDenied;
+        let reason = reason.as_str_name();
+        let stage = &self.stages[report.held.stage].name;
+        tracing::warn!(
+            sequence = report.held.sequence,
+            stage,
+            reason,
+            text,
+            "report refused"
+        );
+        if !is_denied && let Some(what) = report.outcome.refusable() {
+            let outcome = Outcome::retry(format!("{what} refused: {text} ({reason})"));
+            self.outbox.push_back(Report::new(report.held, outcome));
+        }
+    }
+
+    /// Sends temporarily refused reports again.
+    pub(in crate::worker) fn resume_postponed(&mut self) {
+        self.outbox.extend(self.postponed.drain(..));
+    }
+
+    /// Handles the end of the stream: unanswered reports are sent again on the next one. At worst a repeat is stale.
+    pub(in crate::worker) fn stream_ended(&mut self) {
+        let mut again: VecDeque<Report> = mem::take(&mut self.unanswered);
+        again.extend(self.postponed.drain(..));
+        again.append(&mut self.outbox);
+        self.outbox = again;
+    }
+}
