@@ -51,5 +51,5 @@ pub use store::warm::BodyLocation;
 pub use store::{StateStore, StoreOptions, StoreStats};
 pub use types::{
     Entry, EntryData, EntryPayload, EntryReply, LeaderId, LogId, Member, Membership, Snapshot,
-    SnapshotDirectory, SnapshotMeta, StoredMembership, TypeConfig, Vote,
+    SnapshotDirectory, SnapshotMeta, StoredMembership, TypeConfig, Vote, entry_bytes,
 };

@@ -40,6 +40,15 @@ pub type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 /// A snapshot: its metadata and its directory.
 pub type Snapshot = openraft::alias::SnapshotOf<TypeConfig, SnapshotDirectory>;
 
+/// Size of an entry's commands in bytes.
+#[must_use]
+pub fn entry_bytes(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(data) => data.0.len(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
+    }
+}
+
 /// Encoded protobuf of one proposal. The log and the network carry it without looking inside.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct EntryData(pub Bytes);

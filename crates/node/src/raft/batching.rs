@@ -10,7 +10,7 @@
 use super::PAYLOAD_ENTRIES_MAX;
 use futures_util::stream::{self, Fuse, Stream, StreamExt};
 use openraft::raft::AppendEntriesRequest;
-use ordo_storage::{EntryPayload, TypeConfig};
+use ordo_storage::{TypeConfig, entry_bytes};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -246,11 +246,7 @@ impl<S: Stream<Item = Request> + Unpin> Batches<S> {
         }
         let committed = request.leader_commit.map_or(0, |id| id.index);
         self.uncommitted.retain(|(index, _)| *index > committed);
-        let bytes = request.entries.iter().map(|entry| match &entry.payload {
-            EntryPayload::Normal(data) => data.0.len(),
-            EntryPayload::Blank | EntryPayload::Membership(_) => 0,
-        });
-        bytes.sum()
+        request.entries.iter().map(entry_bytes).sum()
     }
 }
 
@@ -258,7 +254,7 @@ impl<S: Stream<Item = Request> + Unpin> Batches<S> {
 mod tests {
     use super::*;
     use openraft::vote::RaftLeaderId;
-    use ordo_storage::{Entry, LeaderId, LogId, Vote};
+    use ordo_storage::{Entry, EntryPayload, LeaderId, LogId, Vote};
 
     const MS: Duration = Duration::from_millis(1);
     const DELAY: Duration = Duration::from_millis(20);

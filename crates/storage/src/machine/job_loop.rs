@@ -5,7 +5,6 @@
 //! blocks the loop, and most messages are delivered before they would cost a row. To keep the pause short, most rows
 //! are saved ahead of it, in parts, while the queue is empty.
 
-use super::raft::entry_bytes;
 use super::requested_hash::HashWaiter;
 use super::{ApplyBatch, MachineOptions, Observer, Step, View};
 use crate::error::StoreError;
@@ -13,7 +12,7 @@ use crate::store::StateStore;
 use crate::store::hash::{StateHash, Throttle, hash};
 use crate::store::meta::Applied;
 use crate::store::snapshots::{Adopted, ReplacedStore};
-use crate::types::{Entry, EntryPayload, EntryReply, StoredMembership, TypeConfig};
+use crate::types::{Entry, EntryPayload, EntryReply, StoredMembership, TypeConfig, entry_bytes};
 use openraft::storage::ApplyResponder;
 use ordo_core::{Command, Effect, Mutation, Reply, State, invariants};
 use std::fmt;

@@ -10,8 +10,7 @@ use crate::error::StoreError;
 use crate::snapshot::manifest::{Manifest, SnapshotFile};
 use crate::store::StateStore;
 use crate::types::{
-    Entry, EntryPayload, LogId, Snapshot, SnapshotDirectory, SnapshotMeta, StoredMembership,
-    TypeConfig,
+    LogId, Snapshot, SnapshotDirectory, SnapshotMeta, StoredMembership, TypeConfig, entry_bytes,
 };
 use futures_util::{FutureExt, Stream, StreamExt};
 use openraft::OptionalSend;
@@ -167,14 +166,6 @@ impl<E: Send + 'static> Machine<E> {
             batch.push(next);
         }
         Ok(batch)
-    }
-}
-
-/// Size of an entry's commands in bytes.
-pub(super) fn entry_bytes(entry: &Entry) -> usize {
-    match &entry.payload {
-        EntryPayload::Normal(data) => data.0.len(),
-        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     }
 }
 
