@@ -87,6 +87,7 @@ struct Raft {
     log_bytes: u64,
     keep_entries: u64,
     compare_interval_ms: u64,
+    batch_delay_ms: u64,
 }
 
 impl From<Config> for Checked {
@@ -129,6 +130,7 @@ impl From<Config> for Checked {
                 log_bytes: raft.log_bytes,
                 keep_entries: raft.keep_entries,
                 compare_interval_ms: raft.compare_interval_ms,
+                batch_delay_ms: raft.batch_delay_ms,
             },
         }
     }
