@@ -115,8 +115,12 @@ impl Dispatcher {
                 ..*before
             };
         }
-        // The count starts again: the stage may have ended long ago, and its report is about to be sent again.
-        let running = hold.running.clone().map(|it| RunningStage { ms: 0, ..it });
+        // With a new leader the count starts again: the stage may have ended long ago, and its report is about to be sent
+        // again.
+        let running = hold.running.clone().map(|it| match before {
+            Some(_) => it,
+            None => RunningStage { ms: 0, ..it },
+        });
         held.extend(&interface.config, running.as_ref(), now.cluster);
         held.listed_at = held.lease_until;
         worker.holds.add(held.listed_at, hold.message);

@@ -83,7 +83,7 @@ fn report_two(world: &mut World, worker: &TestWorker, held: &Assignment, outcome
 }
 
 #[test]
-fn a_chain_ends_before_a_stage_that_is_not_chained_or_not_served() {
+fn a_chain_ends_before_a_stage_that_is_not_chained_not_served_or_too_brief() {
     let offered = |config, stages: &[&str]| {
         let mut worker = join(&mut world(config), 1, stages, Vec::new());
         chain_of(&worker.given()[0]).join(" ")
@@ -94,6 +94,10 @@ fn a_chain_ends_before_a_stage_that_is_not_chained_or_not_served() {
     let mut config = chained();
     config.stages[1].chained = false;
     assert_eq!(offered(config, &STAGES), "");
+    // Its limit would be the lease of the whole chain, too short for an extension to arrive.
+    let mut config = chained();
+    config.stages[2].work_ms_max = 99;
+    assert_eq!(offered(config, &STAGES), "enrich");
 
     let mut older = world(chained()).join(1, &STAGES, 1);
     assert_eq!(older.given()[0].chain, None);
@@ -192,6 +196,30 @@ fn a_hold_tells_a_new_leader_of_a_chain_and_of_the_time_that_is_left() {
     world.pass(1);
     assert!(world.slot(1).is_unchained());
     assert_eq!(world.losses(1, Sequence(1)), 0);
+}
+
+#[test]
+fn only_a_new_leader_counts_the_time_of_the_running_stage_again() {
+    for (changes_leader, left_ms) in [(false, 500), (true, 2_000)] {
+        let mut config = chained();
+        config.stages[1].work_ms_max = 2_000;
+        let mut world = world(config);
+        let held = join(&mut world, 1, &STAGES, Vec::new()).given().remove(0);
+        world.pass(1_600);
+        if changes_leader {
+            world.change_leader();
+        }
+        let _worker = join(
+            &mut world,
+            1,
+            &STAGES,
+            vec![running(&held, "enrich", 1_500)],
+        );
+        world.pass(left_ms - 1);
+        assert_eq!(world.slot(1).turn, held.turn);
+        world.pass(1);
+        assert!(world.slot(1).is_unchained());
+    }
 }
 
 #[test]
