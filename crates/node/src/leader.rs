@@ -29,6 +29,7 @@ mod round_robin;
 mod sequence_set;
 mod service_order;
 mod stage_timers;
+mod subscriptions;
 #[cfg(test)]
 mod tests;
 mod worker_pools;

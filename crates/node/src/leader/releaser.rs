@@ -11,6 +11,7 @@ use super::frames::{DeliverPush, SubscribeEvent};
 use super::holds::Holds;
 use super::memory::READ_AHEAD;
 use super::now::Now;
+use super::subscriptions::Subscriptions;
 use crate::fixed_map::FixedMap;
 use crate::ids::{DestinationKey, SessionId, SubscriptionKey};
 use crate::limits::QUORUM_RECHECK;
@@ -40,14 +41,14 @@ const NEXT_TICK: Duration = Duration::from_millis(1);
 #[derive(Debug, Default)]
 pub(crate) struct Releaser {
     queues: FixedMap<DestinationKey, DeliveryQueue>,
-    /// Delivery queue of each subscription.
-    subscriptions: FixedMap<SubscriptionKey, DestinationKey>,
+    subscriptions: Subscriptions,
     /// The last sequence that may have been sent to a destination that has no queue now, if not everything up to there
     /// was acknowledged.
     sent: FixedMap<DestinationKey, Sequence>,
     suspended: Deadlines<ClusterTime, DestinationKey>,
     holds: Holds,
     continuations: Continuations,
+    /// The next look at each holder, until it is found served: from then on its stream is watched.
     deadlines: Deadlines<Instant, DestinationKey>,
     /// Queues that may have something to send.
     changed: Vec<DestinationKey>,
@@ -203,12 +204,13 @@ impl Releaser {
             Err((reason, text)) => return subscriber.end(reason, text),
         };
         let subscription = subscriber.key;
-        if self.subscriptions.contains_key(&subscription) {
+        if self.subscriptions.contains(subscription) {
             let number = subscription.number;
             let text = format!("subscription {number} is already open on this stream");
             return subscriber.end(Reason::InvalidField, text);
         }
-        self.subscriptions.insert(subscription, key);
+        self.subscriptions
+            .insert(subscription, key, &subscriber.last_seen);
         let queue = self.queue(interface, key, now);
         if queue.given_back == Some(subscriber.consumer) {
             // The consumer wants the grant again: should its stream break, it is waited for like any other.
@@ -221,13 +223,13 @@ impl Releaser {
                     queue
                         .subscribers
                         .insert(at.min(queue.subscribers.len()), subscriber);
-                    self.subscriptions.remove(&old.key);
+                    self.subscriptions.remove(old.key);
                     let text = "this subscription was replaced by a newer one of the same consumer";
                     old.end(Reason::Replaced, text);
                 }
             }
             None if queue.subscribers.len() >= CONSUMERS_MAX => {
-                self.subscriptions.remove(&subscription);
+                self.subscriptions.remove(subscription);
                 let text = format!(
                     "the destination already has {CONSUMERS_MAX} consumers, which is the limit"
                 );
@@ -240,7 +242,7 @@ impl Releaser {
 
     /// Ends a subscription, and gives its grant back or its place in the queue up.
     pub(crate) fn unsubscribe(&mut self, state: &State, subscription: SubscriptionKey, now: Now) {
-        let Some(key) = self.subscriptions.remove(&subscription) else {
+        let Some(key) = self.subscriptions.remove(subscription) else {
             return;
         };
         let Some(queue) = self.queues.get_mut(&key) else {
@@ -263,7 +265,7 @@ impl Releaser {
     pub(crate) fn leave(&mut self, state: &State, session: SessionId, numbers: &[u32], now: Now) {
         for number in numbers.iter().copied() {
             let subscription = SubscriptionKey { session, number };
-            let Some(key) = self.subscriptions.remove(&subscription) else {
+            let Some(key) = self.subscriptions.remove(subscription) else {
                 continue;
             };
             let Some(queue) = self.queues.get_mut(&key) else {
@@ -323,7 +325,7 @@ impl Releaser {
             None => (Reason::UnknownInterface, "the interface was deleted"),
         };
         for subscriber in queue.subscribers {
-            self.subscriptions.remove(&subscriber.key);
+            self.subscriptions.remove(subscriber.key);
             subscriber.end(reason, text);
         }
         self.deadlines.clear(key);
@@ -362,7 +364,7 @@ impl Releaser {
             return;
         }
         if let Some(gone) = here.and_then(|at| queue.remove(at)) {
-            self.subscriptions.remove(&gone.key);
+            self.subscriptions.remove(gone.key);
             let text = format!("no heartbeat for {} s", SILENCE_MAX.as_secs());
             gone.end(Reason::Epoch, text);
         }
@@ -475,7 +477,7 @@ impl Releaser {
             return;
         };
         if let Some(gone) = queue.remove(at) {
-            self.subscriptions.remove(&gone.key);
+            self.subscriptions.remove(gone.key);
             gone.end(reason_of(refusal), refusal.to_string());
         }
     }
@@ -500,27 +502,29 @@ impl Releaser {
         while let Some(key) = self.suspended.pop_due(now.cluster) {
             self.note_change(key);
         }
-        let due = std::iter::from_fn(|| self.deadlines.pop_due(now.instant));
+        let due = std::iter::from_fn(|| {
+            let holder = self.deadlines.pop_due(now.instant);
+            holder.or_else(|| self.subscriptions.pop_silent(now.instant))
+        });
         let due: Vec<_> = due.take(DUE_AT_ONCE).collect();
         for keys in due.chunks(READ_AHEAD) {
             self.read_all_ahead(state, keys);
             for key in keys.iter().copied() {
-                match self.served_until(state, key) {
-                    Some(silent_at) if silent_at > now.instant => {
-                        self.deadlines.set(key, silent_at);
-                    }
-                    _ => self.settle(state, key, now),
+                match self.served_on(state, key, now) {
+                    Some(session) => self.subscriptions.watch(session),
+                    None => self.settle(state, key, now),
                 }
             }
         }
     }
 
-    /// Until when the holder of a grant may be silent, if it is here and has what it asked for.
-    fn served_until(&self, state: &State, key: DestinationKey) -> Option<Instant> {
+    /// The stream of a grant's holder, if it is here, is not silent, and has what it asked for.
+    fn served_on(&self, state: &State, key: DestinationKey, now: Now) -> Option<SessionId> {
         let holder = find(state, key)?.1.holder.as_ref()?;
         let queue = self.queues.get(&key)?;
         let there = queue.subscribers.get(queue.of_consumer(holder.consumer)?)?;
-        (there.phase != GrantPhase::Waiting).then(|| there.last_seen.at() + SILENCE_MAX)
+        let is_heard = there.last_seen.at() + SILENCE_MAX > now.instant;
+        (is_heard && there.phase != GrantPhase::Waiting).then_some(there.key.session)
     }
 
     /// Sends what fits, in the queues that changed. Without a valid quorum lease nothing is sent.
@@ -552,7 +556,8 @@ impl Releaser {
     /// The next time at which there is work to do even if nothing else happens, by either clock.
     pub(crate) fn next(&self, now: Now) -> (Option<Instant>, Option<ClusterTime>) {
         let held_back = (!self.changed.is_empty()).then(|| now.instant + QUORUM_RECHECK);
-        let silent = self.deadlines.next();
+        let streams = self.subscriptions.next(now.instant);
+        let silent = self.deadlines.next().into_iter().chain(streams).min();
         let silent = silent.map(|at| at.max(now.instant + NEXT_TICK));
         (
             silent.into_iter().chain(held_back).min(),

@@ -214,6 +214,57 @@ fn thousands_of_holders_that_are_due_at_once_do_not_hold_the_leader_up() {
     assert_eq!(held(&world), 0);
 }
 
+#[tokio::test(start_paused = true)]
+async fn the_grants_of_a_stream_are_visited_again_only_when_it_falls_silent() {
+    const GRANTS: u32 = 600;
+    let mut world = World::new(&[]);
+    let (session, last_seen) = (SessionId::next(), LastSeen::now());
+    let (push, _pushes) = unbounded_channel();
+    for number in 1..=GRANTS {
+        let (id, name) = (Uuid::from_u128(number.into()), format!("i-{number}"));
+        world.apply(vec![create(
+            InterfaceId(id),
+            &name,
+            InterfaceConfig::default(),
+        )]);
+        let event = SubscribeEvent {
+            key: SubscriptionKey { session, number },
+            interface: name,
+            destination: "default".to_owned(),
+            consumer: ConsumerId(Uuid::from_u128(1)),
+            name: "consumer".to_owned(),
+            credits: 0,
+            credit_bytes: 0,
+            position: None,
+            last_seen: Arc::clone(&last_seen),
+            push: push.clone(),
+        };
+        world.releaser.subscribe(&world.state, event, world.now);
+    }
+    world.round();
+    let held = |world: &World| {
+        let holds = |interface: &&Interface| interface.destinations[0].holder.is_some();
+        world.state.interfaces().filter(holds).count()
+    };
+    // The first visit takes two ticks. After that, one tick has nothing left to do.
+    for ticks in [2, 1, 1] {
+        tokio::time::advance(SILENCE_MAX).await;
+        last_seen.touch();
+        world.now.instant = Instant::now();
+        (0..ticks).for_each(|_| world.pass(0));
+        let (next, _) = world.releaser.next(world.now);
+        assert_eq!(next, Some(world.now.instant + SILENCE_MAX));
+    }
+    world.pass(SILENCE_MAX.as_millis() as u64 - 1);
+    assert_eq!(held(&world), 600);
+    world.pass(1);
+    assert_eq!(held(&world), 100, "the rest has to wait");
+    let (next, _) = world.releaser.next(world.now);
+    assert_eq!(next, Some(world.now.instant + Duration::from_millis(1)));
+    world.pass(1);
+    assert_eq!(held(&world), 0);
+}
+
 #[test]
 fn a_silent_consumer_loses_its_grant_though_its_stream_is_open() {
     let mut world = direct();
