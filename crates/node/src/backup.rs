@@ -27,7 +27,6 @@ use scheduler::Scheduler;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
 use uploader::Uploader;
 
 /// Interval at which the tasks look for work.
@@ -151,7 +150,7 @@ async fn observe(context: &Context, status: &BackupStatus, log: &Log) {
         let unarchived = log.bytes_from(status.archive_next_index().unwrap_or(0));
         let gauge = &context.metrics.backup.archive_retained_bytes;
         gauge.set(gauge_of(unarchived));
-        sleep(TICK).await;
+        context.tick(TICK).await;
     }
 }
 

@@ -25,8 +25,9 @@ use ordo_wire::lease::BEGIN_WITHIN;
 use rand::rngs::StdRng;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 use tokio::sync::{Semaphore, oneshot};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
@@ -78,6 +79,8 @@ pub struct Context {
     pub stop: CancellationToken,
     /// Cancelled with `stop`, or before it while leadership is handed over: the node is not ready from then on.
     pub(crate) stopping: CancellationToken,
+    /// The origin of [`Self::tick`].
+    pub(crate) started: Instant,
     /// Set once the node has caught up after its start.
     pub(crate) has_caught_up: AtomicBool,
 }
@@ -124,6 +127,15 @@ impl Context {
             answer
         };
         tokio::task::spawn_blocking(read).await.ok()
+    }
+
+    /// Waits for the next multiple of `period` since the node's start. Loops that poll wake the node together this way,
+    /// and at a low load a wake-up costs more than what they do.
+    pub(crate) async fn tick(&self, period: Duration) {
+        let now = Instant::now();
+        let passed = (now - self.started).as_nanos() % period.as_nanos();
+        let passed = Duration::from_nanos(u64::try_from(passed).unwrap_or_default());
+        sleep_until(now + (period - passed)).await;
     }
 
     /// Waits until a quorum has confirmed that no other leader was elected before `at`. Never returns on a node that

@@ -269,6 +269,7 @@ impl Basis {
             security: self.security,
             stopping: stop.child_token(),
             stop,
+            started: tokio::time::Instant::now(),
             has_caught_up: false.into(),
         }
     }

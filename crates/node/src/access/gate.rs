@@ -17,6 +17,7 @@ use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -40,6 +41,8 @@ pub(crate) struct Gate {
     wall: WallClock,
     metrics: Arc<Metrics>,
     pub(super) view: watch::Sender<View>,
+    /// Set by a caller that waits for a newer copy.
+    is_awaited: AtomicBool,
     usage: Arc<Usage>,
     failures: Mutex<Failures>,
     denials: Mutex<Denials>,
@@ -69,6 +72,7 @@ impl Gate {
         let certificate = certificate.map(|name| (format!("{CERTIFICATE_PREFIX}{name}"), None));
         Ok(Arc::new(Self {
             mode: config.mode,
+            is_awaited: AtomicBool::new(false),
             first_admins: token.into_iter().chain(certificate).collect(),
             restores: Restores::new(Arc::clone(&metrics)),
             verifier: config
@@ -118,9 +122,15 @@ impl Gate {
 
     /// Waits until this node has applied all that was acknowledged before `at`.
     pub(crate) async fn confirmed_since(&self, at: Instant) {
+        self.is_awaited.store(true, Ordering::Relaxed);
         let mut view = self.view.subscribe();
         // The sender is part of `self`.
         let _ = view.wait_for(|view| view.confirmed_at >= Some(at)).await;
+    }
+
+    /// Returns true if a caller has waited for a newer copy since the last call.
+    pub(crate) fn take_awaited(&self) -> bool {
+        self.is_awaited.swap(false, Ordering::Relaxed)
     }
 
     /// The time by which credentials expire.

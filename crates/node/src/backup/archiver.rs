@@ -98,13 +98,13 @@ impl<'a> Archiver<'a> {
             if !leads && !self.status.stands_in() {
                 (self.cursor, self.backoff) = (None, None);
                 self.status.set_archive_error(None);
-                sleep(TICK).await;
+                self.context.tick(TICK).await;
                 continue;
             }
             self.responsible_at = Some(Instant::now());
             match self.step(leads).await {
                 Ok(true) => {}
-                Ok(false) => sleep(TICK).await,
+                Ok(false) => self.context.tick(TICK).await,
                 Err(error) => sleep(self.failed(&error)).await,
             }
         }

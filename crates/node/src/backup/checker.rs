@@ -12,7 +12,7 @@ use ordo_backup::{Checked, Writer};
 use ordo_wire::internal::v1::RepositoryCheck;
 use ordo_wire::v1::LastBackup;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 /// The interval of checks is that of the archive, within these limits.
 const CHECK_EVERY_MIN: Duration = Duration::from_secs(2);
@@ -66,10 +66,10 @@ impl<'a> Checker<'a> {
         let every = Duration::from_millis(status.config.archive_interval_ms);
         let every = every.clamp(CHECK_EVERY_MIN, CHECK_EVERY_MAX);
         while self.context.identity.cluster_id().is_none() {
-            sleep(TICK).await;
+            self.context.tick(TICK).await;
         }
         loop {
-            sleep(TICK).await;
+            self.context.tick(TICK).await;
             let (checks, backup) = (status.checks(), status.last_backup());
             let has_succeeded = match checks {
                 true => self.check().await,
@@ -86,7 +86,7 @@ impl<'a> Checker<'a> {
                 && status.checks() == checks
                 && (!checks || status.last_backup() == backup)
             {
-                sleep(TICK).await;
+                self.context.tick(TICK).await;
             }
         }
     }

@@ -63,7 +63,7 @@ impl<'a> Scheduler<'a> {
     async fn wait_for_turn(&mut self) {
         let mut chosen_at = None;
         loop {
-            sleep(TICK).await;
+            self.context.tick(TICK).await;
             if self.status.gap_to_check().is_some() {
                 return;
             }

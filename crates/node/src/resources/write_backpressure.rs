@@ -1,29 +1,26 @@
 //! Watches whether the state's disk keeps up, so that ingest is refused before changes that wait for it take too much
 //! memory: a refused message comes again, and reports and acknowledgements need little.
 
-use crate::resources::admission::Admission;
-use ordo_storage::StateStore;
+use crate::context::Context;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 /// Interval between two looks at the disk. Less than a table of changes is written in that time.
 const EVERY: Duration = Duration::from_millis(100);
 
-/// Tells `admission` when the disk does not keep up, and keeps compactions within its free space, until `stop` is cancelled.
-pub(crate) async fn watch(store: StateStore, admission: Arc<Admission>, stop: CancellationToken) {
-    let mut ticks = interval(EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+/// Tells admission control when the disk does not keep up, and keeps compactions within its free space, until `stop` is
+/// cancelled.
+pub(crate) async fn watch(context: Arc<Context>, stop: CancellationToken) {
     let mut was_behind = false;
     loop {
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            _ = ticks.tick() => {}
+            () = context.tick(EVERY) => {}
         }
         // While RocksDB takes a new table file it answers nobody, and an async thread must not wait for that.
-        let asked = store.clone();
+        let asked = context.store.clone();
         let behind = tokio::task::spawn_blocking(move || {
             asked.regulate_compaction();
             asked.behind()
@@ -40,6 +37,6 @@ pub(crate) async fn watch(store: StateStore, admission: Arc<Admission>, stop: Ca
                 None => tracing::info!("the disk keeps up again"),
             }
         }
-        admission.set_behind(behind);
+        context.admission.set_behind(behind);
     }
 }

@@ -16,6 +16,9 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 const TICK: Duration = Duration::from_millis(400);
+/// Least interval between confirmations while they succeed and no caller waits for one. Each costs the leader a round
+/// of heartbeats.
+const CONFIRM_EVERY: Duration = Duration::from_secs(1);
 /// Time that a follower has to apply what the leader has. After that the confirmation would be of no use.
 const APPLIED_WITHIN: Duration = Duration::from_secs(4);
 /// Least time between two flushes for changed tokens and grants.
@@ -47,7 +50,7 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
 
 async fn recheck(context: &Context) {
     loop {
-        sleep(TICK).await;
+        context.tick(TICK).await;
         context.gate.recheck();
     }
 }
@@ -56,7 +59,7 @@ async fn recheck(context: &Context) {
 /// without a quorum, and a node may be far behind.
 async fn confirm(context: &Context) {
     loop {
-        let asked = Instant::now();
+        let (asked, mut pause) = (Instant::now(), Duration::ZERO);
         if let Ok(index) = context.forwarder().forward(Vec::new()).await {
             let wait = context.raft.wait(Some(APPLIED_WITHIN));
             if wait
@@ -65,9 +68,13 @@ async fn confirm(context: &Context) {
                 .is_ok()
             {
                 context.gate.confirm(asked);
+                pause = CONFIRM_EVERY;
             }
         }
-        sleep(TICK).await;
+        context.tick(TICK).await;
+        while !context.gate.take_awaited() && asked.elapsed() < pause {
+            context.tick(TICK).await;
+        }
     }
 }
 
@@ -76,7 +83,7 @@ async fn confirm(context: &Context) {
 async fn flush(context: &Context) {
     let mut flushed = context.gate.access();
     loop {
-        sleep(TICK).await;
+        context.tick(TICK).await;
         let access = context.gate.access();
         // A failure of storage stops the node by itself.
         if !Arc::ptr_eq(&access, &flushed) && context.machine.save().await.is_ok() {
@@ -90,7 +97,7 @@ async fn flush(context: &Context) {
 async fn submit(context: &Context) {
     let (mut rows, mut throttle) = (Vec::new(), LogThrottle::default());
     loop {
-        sleep(TICK).await;
+        context.tick(TICK).await;
         if let (Some(_), Some(command)) = (context.proposer.run(), first_admins(context)) {
             // It is proposed again for as long as it is due.
             let _ = timeout(APPLIED_WITHIN, context.proposer.propose_one(command)).await;

@@ -10,7 +10,6 @@ use openraft::async_runtime::WatchReceiver;
 use ordo_storage::log::Log;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 /// Interval between two looks at the log.
@@ -30,15 +29,13 @@ const HELD_UP_MAX: u32 = 20;
 pub(super) async fn watch(context: Arc<Context>, log: Log, stop: CancellationToken) {
     let (raft, peers, store) = (&context.raft, &context.peers, &context.store);
     let log_bytes = context.config.raft.log_bytes;
-    let mut ticks = interval(EVERY);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let (mut asked_at, mut held_up) = (None, 0);
     let mut routine_upto = None;
     loop {
         tokio::select! {
             biased;
             () = stop.cancelled() => return,
-            _ = ticks.tick() => {}
+            () = context.tick(EVERY) => {}
         }
         let retained = retained(&context, &log);
         let retained_bytes = retained.map_or(0, |it| it.bytes);

@@ -37,7 +37,7 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
 async fn request_hashes(context: &Context, interval: Duration) {
     let mut requested = Instant::now();
     loop {
-        sleep(TICK).await;
+        context.tick(TICK).await;
         let agreement = context.peers.divergence.agreement();
         // An earlier leader may have made the last request.
         let agreed = agreement.map_or(Duration::MAX, |it| Duration::from_millis(it.age_ms));
@@ -80,7 +80,7 @@ async fn hash(context: &Context, pause: Duration) {
         // A hash needs a flush, and keeps table files that compactions have replaced.
         let disk_short = async {
             while !is_disk_short(context) {
-                sleep(TICK).await;
+                context.tick(TICK).await;
             }
         };
         tokio::select! {
@@ -120,7 +120,7 @@ async fn judge(context: &Context) {
     let (divergence, rebuilding) = (&context.peers.divergence, &context.peers.rebuilding);
     let mut throttle = LogThrottle::default();
     loop {
-        sleep(TICK).await;
+        context.tick(TICK).await;
         let members = Arc::clone(&context.raft.metrics().borrow_watched().membership_config);
         divergence.compare(members.membership());
         let applied = context.store.applied().membership;

@@ -45,8 +45,7 @@ pub(super) fn spawn(
     tasks.spawn(forget_old_records(proposer, machine.clone(), closing.clone()).map(Ok));
     // A simulation does not depend on this machine's disk.
     if context.store.driver() == Driver::Threads {
-        let (store, admission) = (context.store.clone(), Arc::clone(&context.admission));
-        tasks.spawn(write_backpressure::watch(store, admission, closing.clone()).map(Ok));
+        tasks.spawn(write_backpressure::watch(Arc::clone(context), closing.clone()).map(Ok));
         tasks.spawn(activity::run(Arc::clone(context), closing.clone()).map(Ok));
         tasks.spawn(checks::run(Arc::clone(context), closing.clone()).map(Ok));
     }
