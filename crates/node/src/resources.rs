@@ -5,4 +5,3 @@ pub(crate) mod cluster;
 pub(crate) mod disk_space;
 pub(crate) mod memory;
 pub(crate) mod monitor;
-pub(crate) mod write_backpressure;

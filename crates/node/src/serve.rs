@@ -24,6 +24,7 @@ mod tasks;
 mod tests;
 mod tls;
 mod watch_raft;
+mod write_backpressure;
 
 pub use seams::{Measure, Seams};
 pub use stop::leave;

@@ -3,13 +3,15 @@
 use super::hand_over::{self, Cause};
 use super::servers::Servers;
 use super::watch_raft::watch_raft;
-use super::{Measure, access, activity, checks, compact, compare, reclaim, resource_exchange, tls};
+use super::{
+    Measure, access, activity, checks, compact, compare, reclaim, resource_exchange, tls,
+    write_backpressure,
+};
 use crate::context::Context;
 use crate::error::ServeError;
 use crate::leader::{Timers, forget_old_records};
 use crate::proposer::{ProposerTask, Replicate};
 use crate::resources::monitor::{self, Monitor};
-use crate::resources::write_backpressure;
 use futures_util::FutureExt;
 use ordo_storage::Driver;
 use ordo_storage::log::Log;

@@ -11,7 +11,7 @@ const EVERY: Duration = Duration::from_millis(100);
 
 /// Tells admission control when the disk does not keep up, and keeps compactions within its free space, until `stop` is
 /// cancelled.
-pub(crate) async fn watch(context: Arc<Context>, stop: CancellationToken) {
+pub(super) async fn watch(context: Arc<Context>, stop: CancellationToken) {
     let mut was_behind = false;
     loop {
         tokio::select! {
