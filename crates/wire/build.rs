@@ -1,4 +1,4 @@
-//! Compiles the protos without protoc, and generates a constant for each field number.
+//! Compiles the protos without protoc, and generates a constant for each field number and a list of the unary calls.
 
 use protox::prost_reflect::prost_types::FileDescriptorSet;
 use std::path::PathBuf;
@@ -35,6 +35,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     ] {
         std::fs::write(out.join(file), tags(&descriptors, package))?;
     }
+    std::fs::write(out.join("unary.rs"), unary_calls(&descriptors))?;
     tonic_prost_build::configure()
         .bytes(".")
         .codec_path("crate::codec::FrameCodec")
@@ -78,6 +79,36 @@ fn tags(descriptors: &FileDescriptorSet, package: &str) -> String {
         code += &format!("    pub const HIGHEST_TAG: u32 = {highest};\n}}\n");
     }
     code
+}
+
+/// Generates the rest of `src/unary.rs`, for the public services that have no streams.
+fn unary_calls(descriptors: &FileDescriptorSet) -> String {
+    let files = descriptors.file.iter();
+    let public = files.filter(|file| file.package() == "ordo.v1");
+    let (mut calls, mut services) = (String::new(), String::new());
+    for service in public.flat_map(|file| &file.service) {
+        let mut all = service.method.iter();
+        if all.any(|method| method.client_streaming() || method.server_streaming()) {
+            continue;
+        }
+        let (name, mut methods) = (service.name(), String::new());
+        for method in &service.method {
+            let path = format!("/ordo.v1.{name}/{}", method.name());
+            let [request, response] = [method.input_type(), method.output_type()]
+                .map(|message| message.trim_start_matches(".ordo.v1."));
+            calls += &format!("    {path:?}: {request} -> {response};\n");
+            methods += &format!(", {}({request})", snake_case(method.name()));
+        }
+        services += &format!(
+            "    ({name}, $then:ident, $type:ty) => {{ $then!($type, \"ordo.v1.{name}\"{methods}); }};\n"
+        );
+    }
+    format!(
+        "calls! {{\n{calls}}}\n\
+         /// Calls the macro `$then` with `$type`, the service's full name, and `method(Request)` for each of its methods.\n\
+         #[macro_export]\n\
+         macro_rules! unary_methods {{\n{services}}}\n"
+    )
 }
 
 fn snake_case(name: &str) -> String {

@@ -8,10 +8,12 @@ use crate::credentials::{Bearer, Credentials};
 use crate::dialer::{Dialed, Dialer, Transport};
 use crate::error::{ConnectError, Refusal};
 use crate::fence::{Fence, Fenced};
+use crate::operator::Operator;
+use crate::unary::Call;
 use ordo_wire::lease::BootClock;
 use ordo_wire::token::Secret;
-use ordo_wire::v1::GetClusterStatusRequest;
-use ordo_wire::v1::admin_service_client::AdminServiceClient;
+use ordo_wire::unary::Frame;
+use ordo_wire::v1::{GetClusterStatusRequest, GetClusterStatusResponse};
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 use std::any::Any;
@@ -164,12 +166,13 @@ impl Cluster {
         };
         let cluster = self.clone();
         tokio::spawn(async move {
-            let mut client = AdminServiceClient::new(channel);
-            let request = GetClusterStatusRequest::default();
-            let status = tokio::time::timeout(LEARN_MAX, client.get_cluster_status(request)).await;
-            if let Ok(Ok(status)) = status {
+            let request = Call::of(&GetClusterStatusRequest::default());
+            let status = request.send(channel, Operator::default());
+            if let Ok(Ok(status)) = tokio::time::timeout(LEARN_MAX, status).await
+                && let Ok(status) = GetClusterStatusResponse::from_frame(status)
+            {
                 let mut known = cluster.known();
-                for node in status.into_inner().nodes {
+                for node in status.nodes {
                     known.learn(&node.public_address);
                 }
             }

@@ -28,6 +28,7 @@ mod operator;
 mod orders;
 mod producer;
 mod session;
+mod unary;
 mod watch;
 mod worker;
 

@@ -2,18 +2,13 @@
 
 use crate::admin::{Admin, Kind};
 use crate::cluster::Cluster;
-use crate::dialer::Transport;
 use crate::error::CallError;
-use crate::operator::Operator;
-use ordo_wire::limits::RESPONSE_BYTES_MAX;
-use ordo_wire::v1::order_service_client::OrderServiceClient;
 use ordo_wire::v1::{
     AbandonOrderRequest, AbandonOrderResponse, AddItemsRequest, AddItemsResponse,
     BeginOrderRequest, BeginOrderResponse, FinishOrderRequest, FinishOrderResponse,
     ListItemsRequest, ListItemsResponse, ListOrdersRequest, ListOrdersResponse,
 };
 use std::time::Duration;
-use tonic::service::interceptor::InterceptedService;
 
 /// Calls for orders that a producer hands over in parts: begin, add items, finish.
 ///
@@ -32,7 +27,7 @@ impl Cluster {
 }
 
 macro_rules! calls {
-    ($($(#[$doc:meta])* $name:ident, $call:ident($request:ty) -> $response:ty;)*) => {
+    ($($(#[$doc:meta])* $name:ident($request:ty) -> $response:ty;)*) => {
         impl Orders {
             $(
                 $(#[$doc])*
@@ -40,13 +35,7 @@ macro_rules! calls {
                 /// # Errors
                 /// See [`CallError`].
                 pub async fn $name(&self, request: $request) -> Result<$response, CallError> {
-                    let operator = self.0.operator();
-                    self.0
-                        .call_service(self.1, request, |channel, request| {
-                            let mut client = client(channel, operator.clone());
-                            async move { client.$call(request).await }
-                        })
-                        .await
+                    self.0.call(self.1, request).await
                 }
             )*
         }
@@ -55,17 +44,17 @@ macro_rules! calls {
 
 calls! {
     /// Begins an order, or says how far it is if it was begun already.
-    begin, begin_order(BeginOrderRequest) -> BeginOrderResponse;
+    begin(BeginOrderRequest) -> BeginOrderResponse;
     /// Adds items: all of them or none. One that is there already, with the same payload, changes nothing.
-    add, add_items(AddItemsRequest) -> AddItemsResponse;
+    add(AddItemsRequest) -> AddItemsResponse;
     /// Makes the order one message, and returns its sequence.
-    finish, finish_order(FinishOrderRequest) -> FinishOrderResponse;
+    finish(FinishOrderRequest) -> FinishOrderResponse;
     /// Deletes an order with its items.
-    abandon, abandon_order(AbandonOrderRequest) -> AbandonOrderResponse;
+    abandon(AbandonOrderRequest) -> AbandonOrderResponse;
     /// Returns a page of an order's items, in the order in which they came.
-    items, list_items(ListItemsRequest) -> ListItemsResponse;
+    items(ListItemsRequest) -> ListItemsResponse;
     /// Returns a page of the orders of an interface that have no sequence yet.
-    list, list_orders(ListOrdersRequest) -> ListOrdersResponse;
+    list(ListOrdersRequest) -> ListOrdersResponse;
 }
 
 impl Orders {
@@ -88,13 +77,4 @@ impl Orders {
     pub fn without_waiting(self) -> Self {
         Self(self.0, Kind::RepeatableWithoutWaiting)
     }
-}
-
-fn client(
-    channel: Transport,
-    operator: Operator,
-) -> OrderServiceClient<InterceptedService<Transport, Operator>> {
-    OrderServiceClient::new(InterceptedService::new(channel, operator))
-        .max_decoding_message_size(RESPONSE_BYTES_MAX)
-        .max_encoding_message_size(RESPONSE_BYTES_MAX)
 }

@@ -23,6 +23,7 @@ use ordo_core::Rules;
 use ordo_storage::{Driver, MachineHandle, StateStore};
 use ordo_wire::lease::BEGIN_WITHIN;
 use rand::rngs::StdRng;
+use std::any::Any;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -85,6 +86,19 @@ pub struct Context {
     pub(crate) has_caught_up: AtomicBool,
 }
 
+/// The result of a query. Without its type, the channel or task that carries it is compiled once for all queries.
+struct Erased(Box<dyn Any + Send>);
+
+impl Erased {
+    fn new(result: impl Any + Send) -> Self {
+        Self(Box::new(result))
+    }
+
+    fn take<T: Any>(self) -> T {
+        *self.0.downcast().expect("a query returns its own result")
+    }
+}
+
 impl Context {
     /// Asks the machine thread about the state and the leader's work in flight, at one applied index; `None` where this
     /// node is stopping. The thread does nothing else meanwhile.
@@ -92,6 +106,14 @@ impl Context {
         &self,
         question: impl FnOnce(LeaderView<'_>) -> T + Send + 'static,
     ) -> Option<T> {
+        let question = Box::new(move |view: LeaderView<'_>| Erased::new(question(view)));
+        Some(self.ask_erased(question).await?.take())
+    }
+
+    async fn ask_erased(
+        &self,
+        question: Box<dyn FnOnce(LeaderView<'_>) -> Erased + Send>,
+    ) -> Option<Erased> {
         let (answer, answered) = oneshot::channel();
         self.machine.send(leader::Event::Ask(Box::new(move |view| {
             // The caller may have left.
@@ -115,6 +137,15 @@ impl Context {
         readers: &Arc<Semaphore>,
         read: impl FnOnce(&StateStore) -> T + Send + 'static,
     ) -> Option<T> {
+        let read = Box::new(move |store: &StateStore| Erased::new(read(store)));
+        Some(self.read_erased(readers, read).await?.take())
+    }
+
+    async fn read_erased(
+        &self,
+        readers: &Arc<Semaphore>,
+        read: Box<dyn FnOnce(&StateStore) -> Erased + Send>,
+    ) -> Option<Erased> {
         let store = self.store.clone();
         if store.driver() == Driver::Tasks {
             return Some(read(&store));

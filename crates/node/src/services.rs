@@ -16,6 +16,7 @@ mod store;
 mod stream;
 #[cfg(test)]
 pub(crate) mod tests;
+mod unary;
 mod views;
 mod watch;
 mod work;
@@ -27,16 +28,12 @@ use crate::context::Context;
 use ordo_wire::limits::{ANSWERS_BYTES_MAX, FRAME_BYTES_MAX};
 use ordo_wire::servers::delivery_service_server::DeliveryServiceServer;
 use ordo_wire::servers::work_service_server::WorkServiceServer;
-use ordo_wire::v1::access_service_server::AccessServiceServer;
-use ordo_wire::v1::admin_service_server::AdminServiceServer;
 use ordo_wire::v1::backup_service_server::BackupServiceServer;
 use ordo_wire::v1::ingest_service_server::IngestServiceServer;
-use ordo_wire::v1::order_service_server::OrderServiceServer;
-use ordo_wire::v1::search_service_server::SearchServiceServer;
-use ordo_wire::v1::status_service_server::StatusServiceServer;
 use ordo_wire::v1::watch_service_server::WatchServiceServer;
 use std::sync::Arc;
 use tonic::service::Routes;
+use unary::{Limits, Methods};
 
 /// The public services.
 #[must_use]
@@ -45,26 +42,37 @@ pub fn router(context: Arc<Context>) -> Routes {
     let work = WorkServiceServer::new(work::Work::new(Arc::clone(&context)));
     let delivery = DeliveryServiceServer::new(delivery::Deliver::new(Arc::clone(&context)));
     let watch = WatchServiceServer::new(watch::Watch::new(Arc::clone(&context)));
-    let search = SearchServiceServer::new(admin::Searches::new(Arc::clone(&context)));
-    let status = StatusServiceServer::new(admin::Statuses::new(Arc::clone(&context)));
-    let orders = OrderServiceServer::new(admin::Producer::new(Arc::clone(&context)));
-    let access = AccessServiceServer::new(access::AccessControl::new(Arc::clone(&context)));
     let backups = BackupServiceServer::new(admin::Backups::new(Arc::clone(&context)));
-    let admin = AdminServiceServer::new(admin::Admin::new(context));
     let ingest = ingest.max_decoding_message_size(FRAME_BYTES_MAX);
     let work = work.max_decoding_message_size(FRAME_BYTES_MAX);
     let delivery = delivery.max_decoding_message_size(ANSWERS_BYTES_MAX);
-    // The request limiter knows which calls may be larger than others.
-    let orders = orders.max_decoding_message_size(FRAME_BYTES_MAX);
-    let admin = admin.max_decoding_message_size(FRAME_BYTES_MAX);
-    Routes::new(ingest.max_encoding_message_size(FRAME_BYTES_MAX))
+    let streams = Routes::new(ingest.max_encoding_message_size(FRAME_BYTES_MAX))
         .add_service(work.max_encoding_message_size(FRAME_BYTES_MAX))
         .add_service(delivery.max_encoding_message_size(FRAME_BYTES_MAX))
         .add_service(watch.max_encoding_message_size(FRAME_BYTES_MAX))
-        .add_service(search.max_encoding_message_size(FRAME_BYTES_MAX))
-        .add_service(status)
-        .add_service(orders.max_encoding_message_size(FRAME_BYTES_MAX))
-        .add_service(access)
-        .add_service(backups)
-        .add_service(admin.max_encoding_message_size(FRAME_BYTES_MAX))
+        .add_service(backups);
+
+    let search = admin::Searches::new(Arc::clone(&context));
+    let status = admin::Statuses::new(Arc::clone(&context));
+    let orders = admin::Producer::new(Arc::clone(&context));
+    let access = access::AccessControl::new(Arc::clone(&context));
+    let admin = admin::Admin::new(context);
+    let large_responses = Limits {
+        request: None,
+        response: Some(FRAME_BYTES_MAX),
+    };
+    // The request limiter knows which calls may be larger than others.
+    let large = Limits {
+        request: Some(FRAME_BYTES_MAX),
+        ..large_responses
+    };
+    let services: [(Arc<dyn Methods>, Limits); 5] = [
+        (Arc::new(search), large_responses),
+        (Arc::new(status), Limits::default()),
+        (Arc::new(orders), large),
+        (Arc::new(access), Limits::default()),
+        (Arc::new(admin), large),
+    ];
+    let add = |routes, (service, limits)| unary::add(routes, service, limits);
+    services.into_iter().fold(streams, add)
 }

@@ -5,3 +5,4 @@ pub mod net;
 pub(crate) mod peer_dialer;
 pub(crate) mod request_limiter;
 pub(crate) mod security;
+pub(crate) mod service;

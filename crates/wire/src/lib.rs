@@ -20,6 +20,7 @@ pub mod status;
 mod tags;
 pub mod text;
 pub mod token;
+pub mod unary;
 pub mod units;
 
 /// The public protocol, `ordo.v1`.

@@ -2,12 +2,8 @@
 
 use super::Admin;
 use super::call::{Kind, present};
-use crate::dialer::Transport;
 use crate::error::CallError;
-use crate::operator::Operator;
-use ordo_wire::limits::RESPONSE_BYTES_MAX;
 use ordo_wire::token::Secret;
-use ordo_wire::v1::access_service_client::AccessServiceClient;
 use ordo_wire::v1::{
     CheckAccessRequest, CheckAccessResponse, CreateTokenRequest, GetCallerRequest,
     GetCallerResponse, GrantRoleRequest, GrantRoleResponse, ListDeniedCertificatesRequest,
@@ -16,10 +12,6 @@ use ordo_wire::v1::{
     SetCertificateDeniedRequest, Token,
 };
 use std::time::Duration;
-use tonic::service::interceptor::InterceptedService;
-use tonic::{Response, Status};
-
-type Client = AccessServiceClient<InterceptedService<Transport, Operator>>;
 
 /// A new token.
 #[derive(Clone, Debug)]
@@ -38,10 +30,7 @@ impl Admin {
     /// See [`CallError`]. Invalid credentials are refused only where roles are required; elsewhere the identity is empty.
     pub async fn caller(&self) -> Result<GetCallerResponse, CallError> {
         let request = GetCallerRequest {};
-        self.call_access(Kind::ReadAnywhere, request, async |mut c, r| {
-            c.get_caller(r).await
-        })
-        .await
+        self.call(Kind::ReadAnywhere, request).await
     }
 
     /// Creates a token, whose identity is `token:NAME`.
@@ -57,11 +46,7 @@ impl Admin {
             name: name.to_owned(),
             valid_for_ms: u64::try_from(valid_for.as_millis()).unwrap_or(u64::MAX),
         };
-        let response = self
-            .call_access(Kind::Change, request, async |mut c, r| {
-                c.create_token(r).await
-            })
-            .await?;
+        let response = self.call(Kind::Change, request).await?;
         Ok(CreatedToken {
             token: present(response.token)?,
             secret: present(response.secret.parse().ok())?,
@@ -76,8 +61,7 @@ impl Admin {
         &self,
         request: ListTokensRequest,
     ) -> Result<ListTokensResponse, CallError> {
-        self.call_access(Kind::Read, request, async |mut c, r| c.list_tokens(r).await)
-            .await
+        self.call(Kind::Read, request).await
     }
 
     /// Returns every token, ordered by name.
@@ -111,11 +95,7 @@ impl Admin {
         let request = RevokeTokenRequest {
             name: name.to_owned(),
         };
-        let response = self
-            .call_access(Kind::Repeatable, request, async |mut c, r| {
-                c.revoke_token(r).await
-            })
-            .await?;
+        let response = self.call(Kind::Repeatable, request).await?;
         Ok(response.changed)
     }
 
@@ -132,10 +112,7 @@ impl Admin {
             grant: Some(grant),
             allow_unmatched,
         };
-        self.call_access(Kind::Repeatable, request, async |mut c, r| {
-            c.grant_role(r).await
-        })
-        .await
+        self.call(Kind::Repeatable, request).await
     }
 
     /// Removes exactly this grant.
@@ -144,10 +121,7 @@ impl Admin {
     /// See [`CallError`]. Refused if the grant does not exist, or if no admin would remain.
     pub async fn revoke_role(&self, grant: RoleGrant) -> Result<(), CallError> {
         let request = RevokeRoleRequest { grant: Some(grant) };
-        self.call_access(Kind::Change, request, async |mut c, r| {
-            c.revoke_role(r).await
-        })
-        .await?;
+        self.call(Kind::Change, request).await?;
         Ok(())
     }
 
@@ -159,8 +133,7 @@ impl Admin {
         &self,
         request: ListGrantsRequest,
     ) -> Result<ListGrantsResponse, CallError> {
-        self.call_access(Kind::Read, request, async |mut c, r| c.list_grants(r).await)
-            .await
+        self.call(Kind::Read, request).await
     }
 
     /// Returns every grant of `identity`, or of all identities if it is empty.
@@ -195,10 +168,7 @@ impl Admin {
         &self,
         request: CheckAccessRequest,
     ) -> Result<CheckAccessResponse, CallError> {
-        self.call_access(Kind::Read, request, async |mut c, r| {
-            c.check_access(r).await
-        })
-        .await
+        self.call(Kind::Read, request).await
     }
 
     /// Denies the client certificate with this hexadecimal serial number and ends its streams, or allows it again.
@@ -215,11 +185,7 @@ impl Admin {
             serial: serial.to_owned(),
             denied,
         };
-        let response = self
-            .call_access(Kind::Repeatable, request, async |mut c, r| {
-                c.set_certificate_denied(r).await
-            })
-            .await?;
+        let response = self.call(Kind::Repeatable, request).await?;
         Ok(response.changed)
     }
 
@@ -229,11 +195,7 @@ impl Admin {
     /// See [`CallError`].
     pub async fn denied_certificates(&self) -> Result<Vec<String>, CallError> {
         let request = ListDeniedCertificatesRequest {};
-        let response = self
-            .call_access(Kind::Read, request, async |mut c, r| {
-                c.list_denied_certificates(r).await
-            })
-            .await?;
+        let response = self.call(Kind::Read, request).await?;
         Ok(response.serials)
     }
 
@@ -243,32 +205,7 @@ impl Admin {
     /// See [`CallError`].
     pub async fn set_audit_retention(&self, days: u32) -> Result<u32, CallError> {
         let request = SetAuditRetentionRequest { days };
-        let response = self
-            .call_access(Kind::Change, request, async |mut c, r| {
-                c.set_audit_retention(r).await
-            })
-            .await?;
+        let response = self.call(Kind::Change, request).await?;
         Ok(response.previous_days)
-    }
-
-    async fn call_access<Q, R, F>(
-        &self,
-        kind: Kind,
-        request: Q,
-        call: impl Fn(Client, Q) -> F,
-    ) -> Result<R, CallError>
-    where
-        Q: Clone,
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        let call = |channel, request| {
-            let client =
-                AccessServiceClient::new(InterceptedService::new(channel, self.operator()));
-            call(
-                client.max_decoding_message_size(RESPONSE_BYTES_MAX),
-                request,
-            )
-        };
-        self.call_service(kind, request, call).await
     }
 }

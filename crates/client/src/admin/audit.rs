@@ -24,10 +24,7 @@ impl Admin {
         &self,
         request: ListAuditRowsRequest,
     ) -> Result<ListAuditRowsResponse, CallError> {
-        self.call(Kind::Read, request, async |mut c, r| {
-            c.list_audit_rows(r).await
-        })
-        .await
+        self.call(Kind::Read, request).await
     }
 
     /// Checks that each audit row follows the one before it, from the last one that is no longer kept on.

@@ -1,21 +1,21 @@
 //! Sends a call to the leader and decides whether to retry it.
+//!
+//! An `async fn` is compiled again in each crate that awaits it, and a generic one for each type. So the generic
+//! functions here only encode and decode, and those that do the work return boxed futures.
 
 use super::Admin;
 use crate::dialer::Transport;
 use crate::error::{CallError, Refusal};
 use crate::leader_finder::LeaderFinder;
-use crate::operator::Operator;
+use crate::unary::Call;
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ordo_wire::instance::{self, Instance};
-use ordo_wire::limits::RESPONSE_BYTES_MAX;
-use ordo_wire::v1::GetInterfaceRequest;
-use ordo_wire::v1::admin_service_client::AdminServiceClient;
+use ordo_wire::unary::{Frame, Rpc};
+use ordo_wire::v1::{GetInterfaceRequest, GetInterfaceResponse};
 use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
-use tonic::service::interceptor::InterceptedService;
-use tonic::{Code, Response, Status};
-
-pub(super) type Client = AdminServiceClient<InterceptedService<Transport, Operator>>;
+use tonic::{Code, Status};
 
 /// Kind of call: decides when it is repeated, and what an answer says about the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,33 +38,87 @@ impl Kind {
     }
 }
 
+/// A query that a node must answer before it gets the call itself.
+pub(super) struct Check {
+    call: Call,
+    /// Turns the query's error into that of the call.
+    explain: fn(Status) -> Status,
+}
+
+impl Check {
+    pub(super) fn new(request: &impl Rpc, explain: fn(Status) -> Status) -> Self {
+        let call = Call::of(request);
+        Self { call, explain }
+    }
+}
+
 impl Admin {
     /// Calls the leader, and repeats the call while that makes sense and time is left.
-    pub(super) async fn call<Q, R, F>(
+    pub(crate) fn call<Q: Rpc>(
         &self,
         kind: Kind,
         request: Q,
-        call: impl Fn(Client, Q) -> F,
-    ) -> Result<R, CallError>
-    where
-        Q: Clone,
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
-        let call = |channel, request| call(client(channel, self.operator()), request);
-        self.call_service(kind, request, call).await
+    ) -> impl Future<Output = Result<Q::Response, CallError>> {
+        self.call_after(None, kind, request)
     }
 
-    /// The same for any service.
-    pub(crate) async fn call_service<Q, R, F>(
+    /// The same, but only to a node that has just answered the `check`, if there is one.
+    pub(super) async fn call_after<Q: Rpc>(
         &self,
+        check: Option<Check>,
         kind: Kind,
         request: Q,
-        call: impl Fn(Transport, Q) -> F,
-    ) -> Result<R, CallError>
-    where
-        Q: Clone,
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
+    ) -> Result<Q::Response, CallError> {
+        let call = Call::of(&request);
+        drop(request);
+        let frame = self.send_to_leader(check, kind, call).await?;
+        Q::Response::from_frame(frame).map_err(|status| undecodable(status, kind))
+    }
+
+    /// Calls the node at `address`, with one try.
+    pub(super) async fn call_node<Q: Rpc>(
+        &self,
+        address: &str,
+        limit: Duration,
+        kind: Kind,
+        request: Q,
+    ) -> Result<Q::Response, CallError> {
+        let call = Call::of(&request);
+        let frame = self.send_to_node(address, limit, kind, call).await?;
+        Q::Response::from_frame(frame).map_err(|status| undecodable(status, kind))
+    }
+
+    #[inline(never)]
+    fn send_to_leader(
+        &self,
+        check: Option<Check>,
+        kind: Kind,
+        call: Call,
+    ) -> BoxFuture<'_, Result<Bytes, CallError>> {
+        Box::pin(async move {
+            let send = |channel| -> BoxFuture<'_, _> {
+                Box::pin(self.checked(channel, check.as_ref(), kind, &call))
+            };
+            self.repeat(kind, &send).await
+        })
+    }
+
+    #[inline(never)]
+    fn send_to_node<'a>(
+        &'a self,
+        address: &'a str,
+        limit: Duration,
+        kind: Kind,
+        call: Call,
+    ) -> BoxFuture<'a, Result<Bytes, CallError>> {
+        Box::pin(async move {
+            let send = |channel| call.send(channel, self.operator());
+            let frame = self.attempt(address, limit, &send).await;
+            frame.map_err(|refusal| final_error(Box::new(refusal), kind))
+        })
+    }
+
+    async fn repeat(&self, kind: Kind, send: &Sender<'_>) -> Result<Bytes, CallError> {
         let deadline = Instant::now() + self.timeout;
         let mut leader_finder = LeaderFinder::new(self.cluster.clone());
         let mut last = Box::new(Refusal::local(
@@ -82,17 +136,7 @@ impl Admin {
             } else {
                 left
             };
-            let checked_call = |channel: Transport| {
-                let check = self.instance_check(kind, &channel);
-                let response = call(channel, request.clone());
-                async move {
-                    if let Some(check) = check {
-                        check.await?;
-                    }
-                    response.await
-                }
-            };
-            match self.attempt(&address, limit, checked_call).await {
+            match self.attempt(&address, limit, send).await {
                 Ok(response) => {
                     if kind != Kind::ReadAnywhere {
                         leader_finder.succeeded(&address);
@@ -118,43 +162,44 @@ impl Admin {
         }
     }
 
-    /// The check of [`Admin::for_instance`], if there is one.
-    fn instance_check(
+    /// Makes the call, after the check of [`Admin::for_instance`] and the given one.
+    async fn checked(
         &self,
+        channel: Transport,
+        check: Option<&Check>,
         kind: Kind,
-        channel: &Transport,
-    ) -> Option<BoxFuture<'static, Result<(), Status>>> {
-        let expected = self.operator.instance.clone();
-        let expected = expected.filter(|_| kind != Kind::ReadAnywhere)?;
-        let mut client = client(channel.clone(), self.operator());
-        Some(Box::pin(async move {
-            let name = expected.0.clone();
-            let expected = Instance::parse(instance::FIELD, &expected.1)?;
-            let read = client.get_interface(GetInterfaceRequest { name }).await?;
-            let current = Instance::of(&read.into_inner().interface.unwrap_or_default());
-            expected.check(&current).map_err(Status::from)
-        }))
+        call: &Call,
+    ) -> Result<Bytes, Status> {
+        let send = |call: &Call| call.send(channel.clone(), self.operator());
+        let instance = self.operator.instance.as_deref();
+        if let Some((name, expected)) = instance.filter(|_| kind != Kind::ReadAnywhere) {
+            let expected = Instance::parse(instance::FIELD, expected)?;
+            let read = send(&Call::of(&GetInterfaceRequest { name: name.clone() })).await?;
+            let interface = GetInterfaceResponse::from_frame(read)?.interface;
+            expected.check(&Instance::of(&interface.unwrap_or_default()))?;
+        }
+        if let Some(check) = check {
+            send(&check.call).await.map_err(check.explain)?;
+        }
+        send(call).await
     }
 
     /// Calls the node at `address`: once, and once more if it refuses credentials that have been replaced.
-    pub(super) async fn attempt<R, F>(
+    async fn attempt(
         &self,
         address: &str,
         limit: Duration,
-        call: impl Fn(Transport) -> F,
-    ) -> Result<R, Refusal>
-    where
-        F: Future<Output = Result<Response<R>, Status>>,
-    {
+        send: &Sender<'_>,
+    ) -> Result<Bytes, Refusal> {
         let begin = Instant::now();
         let mut may_repeat = true;
         loop {
             let channel = self.cluster.shared_channel(address);
             let (channel, dialed) =
                 channel.map_err(|error| error.into_refusal(Code::InvalidArgument))?;
-            let refusal = match timeout(limit.saturating_sub(begin.elapsed()), call(channel)).await
+            let refusal = match timeout(limit.saturating_sub(begin.elapsed()), send(channel)).await
             {
-                Ok(Ok(response)) => return Ok(response.into_inner()),
+                Ok(Ok(response)) => return Ok(response),
                 Ok(Err(status)) => dialed.refusal(status),
                 Err(_) => {
                     self.cluster.gave_no_answer(address);
@@ -170,10 +215,25 @@ impl Admin {
     }
 }
 
-pub(super) fn client(channel: Transport, operator: Operator) -> Client {
-    AdminServiceClient::new(InterceptedService::new(channel, operator))
-        .max_decoding_message_size(RESPONSE_BYTES_MAX)
-        .max_encoding_message_size(RESPONSE_BYTES_MAX)
+/// Sends a call on the channel that it is given.
+type Sender<'a> = dyn Fn(Transport) -> BoxFuture<'a, Result<Bytes, Status>> + Sync + 'a;
+
+fn undecodable(status: Status, kind: Kind) -> CallError {
+    final_error(Box::new(status.into()), kind)
+}
+
+/// Explains the error of a node that does not have a call.
+pub(super) fn needs_version(
+    error: CallError,
+    what: &str,
+    version: &str,
+    remedy: &str,
+) -> CallError {
+    if error.refusal().code != Code::Unimplemented {
+        return error;
+    }
+    let text = format!("{what} needs nodes of version {version}; {remedy}");
+    CallError::Refused(Box::new(Refusal::local(Code::Unimplemented, text)))
 }
 
 const fn is_back_pressure(refusal: &Refusal) -> bool {

@@ -1,7 +1,7 @@
 //! Calls for the cluster's membership, leadership and status, and for the disks of its nodes.
 
 use super::Admin;
-use super::call::{Client, Kind, client, final_error};
+use super::call::Kind;
 use crate::error::CallError;
 use crate::uuid_of;
 use ordo_wire::v1::{
@@ -18,16 +18,8 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn init_cluster(&self, address: &str) -> Result<Uuid, CallError> {
-        let request = async |mut client: Client| client.init_cluster(InitClusterRequest {}).await;
-        match self
-            .attempt(address, self.timeout, |channel| {
-                request(client(channel, self.operator()))
-            })
-            .await
-        {
-            Ok(response) => Ok(uuid_of(&response.cluster_id)),
-            Err(refusal) => Err(final_error(Box::new(refusal), Kind::Change)),
-        }
+        let called = self.call_node(address, self.timeout, Kind::Change, InitClusterRequest {});
+        Ok(uuid_of(&called.await?.cluster_id))
     }
 
     /// Returns the cluster as one of its nodes sees it: the leader, if one is known. Only an answer with
@@ -37,10 +29,7 @@ impl Admin {
     /// See [`CallError`].
     pub async fn cluster_status(&self) -> Result<GetClusterStatusResponse, CallError> {
         let request = GetClusterStatusRequest::default();
-        self.call(Kind::ReadAnywhere, request, async |mut c, r| {
-            c.get_cluster_status(r).await
-        })
-        .await
+        self.call(Kind::ReadAnywhere, request).await
     }
 
     /// The nodes' addresses that this client knows: the given ones, then those that it has learned.
@@ -83,14 +72,8 @@ impl Admin {
         limit: Duration,
         with_state_hash: bool,
     ) -> Result<GetClusterStatusResponse, CallError> {
-        let message = GetClusterStatusRequest { with_state_hash };
-        let request = async |mut client: Client| client.get_cluster_status(message).await;
-        let result = self
-            .attempt(address, limit, |channel| {
-                request(client(channel, self.operator()))
-            })
-            .await;
-        result.map_err(|refusal| final_error(Box::new(refusal), Kind::Read))
+        let request = GetClusterStatusRequest { with_state_hash };
+        self.call_node(address, limit, Kind::Read, request).await
     }
 
     /// Adds a node as a learner.
@@ -98,8 +81,7 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn add_node(&self, node: AddNodeRequest) -> Result<(), CallError> {
-        self.call(Kind::Change, node, async |mut c, r| c.add_node(r).await)
-            .await?;
+        self.call(Kind::Change, node).await?;
         Ok(())
     }
 
@@ -109,10 +91,7 @@ impl Admin {
     /// See [`CallError`].
     pub async fn promote_node(&self, node_id: u64) -> Result<(), CallError> {
         let request = PromoteNodeRequest { node_id };
-        self.call(Kind::Change, request, async |mut c, r| {
-            c.promote_node(r).await
-        })
-        .await?;
+        self.call(Kind::Change, request).await?;
         Ok(())
     }
 
@@ -121,8 +100,7 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn move_node(&self, node: MoveNodeRequest) -> Result<(), CallError> {
-        self.call(Kind::Change, node, async |mut c, r| c.move_node(r).await)
-            .await?;
+        self.call(Kind::Change, node).await?;
         Ok(())
     }
 
@@ -135,10 +113,7 @@ impl Admin {
         &self,
         request: RebuildNodeRequest,
     ) -> Result<RebuildNodeResponse, CallError> {
-        self.call(Kind::Repeatable, request, async |mut c, r| {
-            c.rebuild_node(r).await
-        })
-        .await
+        self.call(Kind::Repeatable, request).await
     }
 
     /// Removes a node from the cluster.
@@ -147,10 +122,7 @@ impl Admin {
     /// See [`CallError`].
     pub async fn remove_node(&self, node_id: u64) -> Result<(), CallError> {
         let request = RemoveNodeRequest { node_id };
-        self.call(Kind::Change, request, async |mut c, r| {
-            c.remove_node(r).await
-        })
-        .await?;
+        self.call(Kind::Change, request).await?;
         Ok(())
     }
 
@@ -162,11 +134,7 @@ impl Admin {
         let request = TransferLeadershipRequest {
             node_id: node_id.unwrap_or(0),
         };
-        let response = self
-            .call(Kind::Change, request, async |mut c, r| {
-                c.transfer_leadership(r).await
-            })
-            .await?;
+        let response = self.call(Kind::Change, request).await?;
         Ok(response.leader_id)
     }
 
@@ -176,12 +144,12 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn reclaim_disk(&self, address: &str) -> Result<ReclaimDiskResponse, CallError> {
-        let request = async |mut client: Client| client.reclaim_disk(ReclaimDiskRequest {}).await;
-        let result = self
-            .attempt(address, self.timeout, |channel| {
-                request(client(channel, self.operator()))
-            })
-            .await;
-        result.map_err(|refusal| final_error(Box::new(refusal), Kind::Repeatable))
+        let called = self.call_node(
+            address,
+            self.timeout,
+            Kind::Repeatable,
+            ReclaimDiskRequest {},
+        );
+        called.await
     }
 }

@@ -40,10 +40,7 @@ impl Admin {
         request: ListDeadLettersRequest,
     ) -> Result<ListDeadLettersResponse, CallError> {
         let probe = probe_for(&request.interface, request.filter.as_ref());
-        self.call_after(probe, Kind::Read, request, async |mut c, r| {
-            c.list_dead_letters(r).await
-        })
-        .await
+        self.call_after(probe, Kind::Read, request).await
     }
 
     /// Returns a dead letter with its payload and history. `destination` is empty for one that failed in a stage.
@@ -62,10 +59,7 @@ impl Admin {
             sequence,
             destination,
         };
-        self.call(Kind::Read, request, async |mut c, r| {
-            c.get_dead_letter(r).await
-        })
-        .await
+        self.call(Kind::Read, request).await
     }
 
     /// Resolves a dead letter by discarding it.
@@ -96,10 +90,7 @@ impl Admin {
         &self,
         request: DiscardDeadLetterRequest,
     ) -> Result<(), CallError> {
-        self.call(Kind::Change, request, async |mut c, r| {
-            c.discard_dead_letter(r).await
-        })
-        .await?;
+        self.call(Kind::Change, request).await?;
         Ok(())
     }
 
@@ -134,10 +125,7 @@ impl Admin {
         &self,
         request: RedriveDeadLetterRequest,
     ) -> Result<RedriveDeadLetterResponse, CallError> {
-        self.call(Kind::Change, request, async |mut c, r| {
-            c.redrive_dead_letter(r).await
-        })
-        .await
+        self.call(Kind::Change, request).await
     }
 
     /// Redrives the dead letters that fit a filter: those that are not released in place, the others as one block at the
@@ -154,10 +142,7 @@ impl Admin {
             false => Kind::Change,
         };
         let probe = probe_for(&request.interface, request.filter.as_ref());
-        self.call_after(probe, kind, request, async |mut c, r| {
-            c.redrive_dead_letters(r).await
-        })
-        .await
+        self.call_after(probe, kind, request).await
     }
 
     /// Discards the dead letters that fit a filter, all or none of them. With `dry_run` nothing changes, and the answer says
@@ -174,9 +159,6 @@ impl Admin {
             false => Kind::Change,
         };
         let probe = probe_for(&request.interface, request.filter.as_ref());
-        self.call_after(probe, kind, request, async |mut c, r| {
-            c.discard_dead_letters(r).await
-        })
-        .await
+        self.call_after(probe, kind, request).await
     }
 }

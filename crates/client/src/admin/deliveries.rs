@@ -31,11 +31,7 @@ impl Admin {
             sequence,
             turn,
         };
-        let response = self
-            .call(Kind::Change, request, async |mut c, r| {
-                c.skip_delivery(r).await
-            })
-            .await?;
+        let response = self.call(Kind::Change, request).await?;
         Ok(response.turn)
     }
 
@@ -81,11 +77,7 @@ impl Admin {
     }
 
     pub(crate) async fn resume(&self, request: ResumeDeliveryRequest) -> Result<u32, CallError> {
-        let response = self
-            .call(Kind::Change, request, async |mut c, r| {
-                c.resume_delivery(r).await
-            })
-            .await?;
+        let response = self.call(Kind::Change, request).await?;
         Ok(response.turn)
     }
 
@@ -106,11 +98,7 @@ impl Admin {
             destination: destination.to_owned(),
             through_sequence,
         };
-        let response = self
-            .call(Kind::Change, request, async |mut c, r| {
-                c.mark_received(r).await
-            })
-            .await?;
+        let response = self.call(Kind::Change, request).await?;
         present(response.destination)
     }
 
@@ -123,10 +111,7 @@ impl Admin {
     /// eight notes.
     pub async fn note_delivery(&self, mut note: NoteDeliveryRequest) -> Result<(), CallError> {
         note.text = bounded_reason(note.text);
-        self.call(Kind::Change, note, async |mut c, r| {
-            c.note_delivery(r).await
-        })
-        .await?;
+        self.call(Kind::Change, note).await?;
         Ok(())
     }
 }

@@ -15,8 +15,7 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn list_held(&self, request: ListHeldRequest) -> Result<ListHeldResponse, CallError> {
-        self.call(Kind::Read, request, async |mut c, r| c.list_held(r).await)
-            .await
+        self.call(Kind::Read, request).await
     }
 
     /// Returns everything that waits for an operator on interfaces whose names begin with `prefix`.
@@ -58,11 +57,7 @@ impl Admin {
     ) -> Result<ReleaseInterfacesResponse, CallError> {
         let mut all = ReleaseInterfacesResponse::default();
         loop {
-            let some = self
-                .call(Kind::Repeatable, request.clone(), async |mut c, r| {
-                    c.release_interfaces(r).await
-                })
-                .await?;
+            let some = self.call(Kind::Repeatable, request.clone()).await?;
             all.interfaces += some.interfaces;
             all.ingest_released += some.ingest_released;
             all.delivery_released += some.delivery_released;
@@ -86,10 +81,7 @@ impl Admin {
         &self,
         request: ResolveMessageRequest,
     ) -> Result<ResolveMessageResponse, CallError> {
-        self.call(Kind::Change, request, async |mut c, r| {
-            c.resolve_message(r).await
-        })
-        .await
+        self.call(Kind::Change, request).await
     }
 
     /// Ends the hold of a key: its messages enter again at the tail, in order of their origins. The request names the
@@ -105,9 +97,6 @@ impl Admin {
             self.check_level("resolving a key for a destination")
                 .await?;
         }
-        self.call(Kind::Change, request, async |mut c, r| {
-            c.resolve_key(r).await
-        })
-        .await
+        self.call(Kind::Change, request).await
     }
 }

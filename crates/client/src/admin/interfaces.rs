@@ -1,7 +1,7 @@
 //! Calls that create, change and inspect interfaces.
 
 use super::Admin;
-use super::call::{Kind, present};
+use super::call::{Kind, needs_version, present};
 use super::levels::{LEVEL_4, field_of_level_4, setting_of_level_3, setting_of_level_4};
 use crate::error::{CallError, Refusal};
 use ordo_wire::v1::interface_change::Change;
@@ -11,7 +11,6 @@ use ordo_wire::v1::{
     InterfaceChange, InterfaceConfig, ListInterfacesRequest, ListInterfacesResponse,
     RepairInterfaceRequest, UpdateInterfaceRequest,
 };
-use tonic::Code;
 
 impl Admin {
     /// Creates an interface. Values that are 0 or empty in `config` get their defaults.
@@ -45,11 +44,7 @@ impl Admin {
         } else if let Some(setting) = request.config.as_ref().and_then(setting_of_level_3) {
             self.check_level(setting).await?;
         }
-        let response = self
-            .call(Kind::Change, request, async |mut c, r| {
-                c.create_interface(r).await
-            })
-            .await?;
+        let response = self.call(Kind::Change, request).await?;
         present(response.interface)
     }
 
@@ -87,11 +82,7 @@ impl Admin {
         } else if let Some(setting) = request.config.as_ref().and_then(setting_of_level_3) {
             self.check_level(setting).await?;
         }
-        let response = self
-            .call(Kind::Change, request, async |mut c, r| {
-                c.update_interface(r).await
-            })
-            .await?;
+        let response = self.call(Kind::Change, request).await?;
         present(response.interface)
     }
 
@@ -105,10 +96,7 @@ impl Admin {
             name: name.to_owned(),
             discard,
         };
-        self.call(Kind::Change, request, async |mut c, r| {
-            c.delete_interface(r).await
-        })
-        .await?;
+        self.call(Kind::Change, request).await?;
         Ok(())
     }
 
@@ -153,13 +141,10 @@ impl Admin {
             dry_run,
             instances,
         };
-        let called = self.call(kind, request, async |mut c, r| c.change_interfaces(r).await);
-        let response = called.await.map_err(|error| match error.refusal().code {
-            Code::Unimplemented => {
-                let text = "changing many interfaces at once needs nodes of version 0.2; upgrade the cluster";
-                CallError::Refused(Box::new(Refusal::local(Code::Unimplemented, text)))
-            }
-            _ => error,
+        let called = self.call(kind, request);
+        let response = called.await.map_err(|error| {
+            let what = "changing many interfaces at once";
+            needs_version(error, what, "0.2", "upgrade the cluster")
         })?;
         let results = present(Some(response.results).filter(|all| all.len() == count))?;
         let results = results
@@ -179,11 +164,7 @@ impl Admin {
         let request = GetInterfaceRequest {
             name: name.to_owned(),
         };
-        let response = self
-            .call(Kind::Read, request, async |mut c, r| {
-                c.get_interface(r).await
-            })
-            .await?;
+        let response = self.call(Kind::Read, request).await?;
         present(response.interface)
     }
 
@@ -197,11 +178,7 @@ impl Admin {
         let request = RepairInterfaceRequest {
             name: name.to_owned(),
         };
-        let response = self
-            .call(Kind::Change, request, async |mut c, r| {
-                c.repair_interface(r).await
-            })
-            .await?;
+        let response = self.call(Kind::Change, request).await?;
         present(response.interface)
     }
 
@@ -218,8 +195,7 @@ impl Admin {
         } else {
             Kind::Read
         };
-        self.call(kind, request, async |mut c, r| c.list_interfaces(r).await)
-            .await
+        self.call(kind, request).await
     }
 
     /// Returns every interface whose name begins with `prefix`, ordered by name.
@@ -259,9 +235,6 @@ impl Admin {
         let request = ExplainInterfaceRequest {
             interface: interface.to_owned(),
         };
-        self.call(Kind::Read, request, async |mut c, r| {
-            c.explain_interface(r).await
-        })
-        .await
+        self.call(Kind::Read, request).await
     }
 }

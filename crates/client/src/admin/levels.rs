@@ -22,10 +22,7 @@ impl Admin {
     /// See [`CallError`]. Refused until every member, learners included, confirms that it supports that level.
     pub async fn raise_feature_level(&self) -> Result<RaiseFeatureLevelResponse, CallError> {
         let request = RaiseFeatureLevelRequest {};
-        self.call(Kind::Repeatable, request, async |mut c, r| {
-            c.raise_feature_level(r).await
-        })
-        .await
+        self.call(Kind::Repeatable, request).await
     }
 
     /// Refuses a feature that the cluster does not have. A leader of version 0.1 would ignore its fields.

@@ -50,8 +50,7 @@ impl Admin {
             MessageSelector::Sequence(sequence) => request.sequence = sequence,
             MessageSelector::Id(message_id) => request.message_id = bytes_of(message_id),
         }
-        self.call(Kind::Read, request, async |mut c, r| c.get_message(r).await)
-            .await
+        self.call(Kind::Read, request).await
     }
 
     /// Finds messages by what they have, or by when they came, in order of their sequences.
@@ -62,10 +61,7 @@ impl Admin {
         &self,
         request: FindMessagesRequest,
     ) -> Result<FindMessagesResponse, CallError> {
-        self.call(Kind::Read, request, async |mut c, r| {
-            c.find_messages(r).await
-        })
-        .await
+        self.call(Kind::Read, request).await
     }
 
     /// Accounts for some sequences of an interface: what became of them for each destination.
@@ -76,10 +72,7 @@ impl Admin {
         &self,
         request: AccountForMessagesRequest,
     ) -> Result<AccountForMessagesResponse, CallError> {
-        self.call(Kind::Read, request, async |mut c, r| {
-            c.account_for_messages(r).await
-        })
-        .await
+        self.call(Kind::Read, request).await
     }
 
     /// Stops a message that is not released or waits for its key; or, with a destination, a released one that this
@@ -91,10 +84,7 @@ impl Admin {
         &self,
         request: CancelMessageRequest,
     ) -> Result<CancelMessageResponse, CallError> {
-        self.call(Kind::Change, request, async |mut c, r| {
-            c.cancel_message(r).await
-        })
-        .await
+        self.call(Kind::Change, request).await
     }
 
     /// Sends delivered messages to one destination once more, as new sequences at the tail in their old order. Their
@@ -106,9 +96,6 @@ impl Admin {
         &self,
         request: ResendMessagesRequest,
     ) -> Result<ResendMessagesResponse, CallError> {
-        self.call(Kind::Change, request, async |mut c, r| {
-            c.resend_messages(r).await
-        })
-        .await
+        self.call(Kind::Change, request).await
     }
 }

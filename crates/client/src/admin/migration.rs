@@ -28,9 +28,7 @@ impl Admin {
             destination: destination.to_owned(),
             reason: reason.to_owned(),
         };
-        let called = self.call(Kind::Change, request, async |mut c, r| {
-            c.hold_delivery(r).await
-        });
+        let called = self.call(Kind::Change, request);
         called.await.map_err(on_older_nodes("an operator hold"))
     }
 
@@ -51,9 +49,7 @@ impl Admin {
             destination: destination.to_owned(),
             turn: turn.unwrap_or(0),
         };
-        let called = self.call(Kind::Change, request, async |mut c, r| {
-            c.end_delivery_hold(r).await
-        });
+        let called = self.call(Kind::Change, request);
         called.await.map_err(on_older_nodes("an operator hold"))
     }
 
@@ -71,9 +67,7 @@ impl Admin {
             interface: interface.to_owned(),
             first_sequence,
         };
-        let called = self.call(Kind::Change, request, async |mut c, r| {
-            c.set_first_sequence(r).await
-        });
+        let called = self.call(Kind::Change, request);
         let response = called.await.map_err(on_older_nodes("first_sequence"))?;
         present(response.interface)
     }
@@ -93,9 +87,7 @@ impl Admin {
             interface: interface.to_owned(),
             forwarding,
         };
-        let called = self.call(Kind::Change, request, async |mut c, r| {
-            c.set_forwarding(r).await
-        });
+        let called = self.call(Kind::Change, request);
         let switching = on_older_nodes("switching an interface back or over");
         called.await.map_err(switching)
     }
@@ -112,9 +104,7 @@ impl Admin {
     ) -> Result<GetOwnershipResponse, CallError> {
         let count = interfaces.len();
         let request = GetOwnershipRequest { interfaces };
-        let called = self.call(Kind::Read, request, async |mut c, r| {
-            c.get_ownership(r).await
-        });
+        let called = self.call(Kind::Read, request);
         let response = called.await.map_err(on_older_nodes("reading ownership"))?;
         present(Some(response).filter(|response| response.interfaces.len() == count))
     }

@@ -19,11 +19,7 @@ impl Admin {
             interface: interface.to_owned(),
             producer: producer.to_owned(),
         };
-        let response = self
-            .call(Kind::Read, request, async |mut c, r| {
-                c.get_producer_sequence(r).await
-            })
-            .await?;
+        let response = self.call(Kind::Read, request).await?;
         Ok(response.producer_sequence)
     }
 
@@ -46,10 +42,7 @@ impl Admin {
             from,
             to,
         };
-        self.call(Kind::Change, request, async |mut c, r| {
-            c.set_producer_sequence(r).await
-        })
-        .await?;
+        self.call(Kind::Change, request).await?;
         Ok(())
     }
 }

@@ -5,6 +5,7 @@
 
 use super::servers::SERVICES;
 use crate::context::Context;
+use crate::transport::service::service;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use std::sync::Arc;
@@ -57,10 +58,15 @@ impl Readiness {
     }
 }
 
-#[tonic::async_trait]
-impl Health for Readiness {
-    type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
+service! {
+    impl Health for Readiness {
+        type WatchStream = BoxStream<'static, Result<HealthCheckResponse, Status>>;
+        fn check(HealthCheckRequest) -> HealthCheckResponse;
+        fn watch(HealthCheckRequest) -> BoxStream<'static, Result<HealthCheckResponse, Status>>;
+    }
+}
 
+impl Readiness {
     async fn check(
         &self,
         request: Request<HealthCheckRequest>,
@@ -72,7 +78,7 @@ impl Health for Readiness {
     async fn watch(
         &self,
         request: Request<HealthCheckRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    ) -> Result<Response<BoxStream<'static, Result<HealthCheckResponse, Status>>>, Status> {
         check_service(request.get_ref())?;
         let changes = stream::unfold((self.clone(), None), |(readiness, last)| async move {
             let response = readiness.changed(last).await?;

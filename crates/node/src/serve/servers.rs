@@ -10,6 +10,7 @@ use crate::raft::{KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, PeerService, WINDOW_BYTES};
 use crate::services;
 use crate::transport::net::{ConnectionTracker, Listening};
 use crate::transport::request_limiter::{self, RequestLimiter};
+use futures_util::FutureExt;
 use ordo_storage::log::Log;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -105,12 +106,26 @@ async fn one(
     }
 }
 
+/// Tasks that run until the node stops.
+#[derive(Default)]
+pub(super) struct Tasks(pub(super) JoinSet<Result<(), ServeError>>);
+
+impl Tasks {
+    /// Boxes the future, so that tokio's task is compiled once for all of them.
+    pub(super) fn spawn(
+        &mut self,
+        task: impl Future<Output = Result<(), ServeError>> + Send + 'static,
+    ) {
+        self.0.spawn(task.boxed());
+    }
+}
+
 /// Everything needed to stop the servers.
 pub(super) struct Servers {
     /// The tasks of the servers, and those that run beside them. The server for other nodes has its own token, since
     /// consensus is needed longer.
-    pub(super) tasks: JoinSet<Result<(), ServeError>>,
-    pub(super) peer_task: JoinSet<Result<(), ServeError>>,
+    pub(super) tasks: Tasks,
+    pub(super) peer_task: Tasks,
     /// Ends `tasks`; after [`Context::stop`], which ends the streams.
     pub(super) closing: CancellationToken,
     pub(super) peers_closing: CancellationToken,
@@ -119,7 +134,7 @@ pub(super) struct Servers {
 
 /// Starts the servers; they stop when their token is cancelled and their calls have finished.
 pub(super) fn spawn(context: &Arc<Context>, listeners: Listeners, log: &Log) -> Servers {
-    let (mut tasks, mut peer_task) = (JoinSet::new(), JoinSet::new());
+    let (mut tasks, mut peer_task) = (Tasks::default(), Tasks::default());
     let (closing, peers_closing) = (CancellationToken::new(), CancellationToken::new());
     let Listeners { public, peer, http } = listeners;
     let readiness = Readiness {
@@ -142,7 +157,7 @@ fn serve_clients(
     readiness: Readiness,
     listening: Listening,
     closing: &CancellationToken,
-    tasks: &mut JoinSet<Result<(), ServeError>>,
+    tasks: &mut Tasks,
 ) -> ConnectionTracker {
     let context = Arc::clone(&readiness.context);
     let limits = &context.config.limits;
@@ -196,7 +211,7 @@ fn serve_peers(
     context: &Context,
     listening: Listening,
     closing: &CancellationToken,
-    tasks: &mut JoinSet<Result<(), ServeError>>,
+    tasks: &mut Tasks,
 ) -> ConnectionTracker {
     let service = PeerService::server(
         context.forwarder(),
@@ -240,7 +255,7 @@ fn serve_pages(
     log: &Log,
     listening: Listening,
     closing: &CancellationToken,
-    tasks: &mut JoinSet<Result<(), ServeError>>,
+    tasks: &mut Tasks,
 ) -> ConnectionTracker {
     let security = readiness.context.security.port(Port::Http);
     let router = http::router(readiness, log.clone());

@@ -43,8 +43,8 @@ impl ServeHandle {
         let mut tasks_failed = pin!(async {
             tokio::select! {
                 biased;
-                error = Self::next_failure(tasks) => error,
-                error = Self::next_failure(peer_task) => error,
+                error = Self::next_failure(&mut tasks.0) => error,
+                error = Self::next_failure(&mut peer_task.0) => error,
             }
         });
         tokio::select! {
@@ -101,7 +101,7 @@ impl ServeHandle {
         }
         self.context.stop.cancel();
         self.servers.closing.cancel();
-        let tasks = &mut self.servers.tasks;
+        let tasks = &mut self.servers.tasks.0;
         let drained = async { while tasks.join_next().await.is_some() {} };
         if timeout(DRAIN_WITHIN, drained).await.is_err() {
             tracing::info!("some connections did not end in time and are closed");
@@ -119,11 +119,11 @@ impl ServeHandle {
     }
 
     async fn end(mut self) -> Result<(), ServeError> {
-        self.servers.tasks.shutdown().await;
+        self.servers.tasks.0.shutdown().await;
         // A failure here either ended the node already, or no longer matters.
         let _ = timeout(RAFT_WITHIN, self.context.raft.shutdown()).await;
         self.servers.peers_closing.cancel();
-        self.servers.peer_task.shutdown().await;
+        self.servers.peer_task.0.shutdown().await;
         for open in self.servers.open {
             open.cut(CUT_WITHIN).await;
         }

@@ -1,14 +1,13 @@
 //! The tasks that run beside the servers.
 
 use super::hand_over::{self, Cause};
-use super::servers::Servers;
+use super::servers::{Servers, Tasks};
 use super::watch_raft::watch_raft;
 use super::{
     Measure, access, activity, checks, compact, compare, reclaim, resource_exchange, tls,
     write_backpressure,
 };
 use crate::context::Context;
-use crate::error::ServeError;
 use crate::leader::{Timers, forget_old_records};
 use crate::proposer::{ProposerTask, Replicate};
 use crate::resources::monitor::{self, Monitor};
@@ -16,7 +15,6 @@ use futures_util::FutureExt;
 use ordo_storage::Driver;
 use ordo_storage::log::Log;
 use std::sync::Arc;
-use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 /// What has to run for proposals to be made and for the leader's loops to wake.
@@ -85,7 +83,7 @@ fn watch_resources(
     log: &Log,
     measure: Option<Measure>,
     closing: &CancellationToken,
-    tasks: &mut JoinSet<Result<(), ServeError>>,
+    tasks: &mut Tasks,
 ) {
     let (resources, raft) = (Arc::clone(&context.resources), context.raft.clone());
     match (measure, context.store.driver()) {

@@ -7,6 +7,7 @@ use super::response_size::ResponseSize;
 use crate::access::Caller;
 use crate::context::Context;
 use crate::leader::LeaderView;
+use crate::services::unary::methods;
 use ordo_core::access::{Access, OIDC_PREFIX, Role, RoleGrant, TOKEN_PREFIX, Token};
 use ordo_core::limits::{AUDIT_DAYS_MAX, INTERFACE_NAME_BYTES_MAX};
 use ordo_core::{AccessChange, ChangeAccess, Command, Interface, Reply, WallTime, validate_name};
@@ -14,7 +15,6 @@ use ordo_tls::Serial;
 use ordo_wire::access::{grant_of, grant_to_proto, identity_of, token_identity, token_to_proto};
 use ordo_wire::status::Failure;
 use ordo_wire::token::Secret;
-use ordo_wire::v1::access_service_server::AccessService;
 use ordo_wire::v1::{self, Reason};
 use rand::Rng as _;
 use std::ops::RangeInclusive;
@@ -26,7 +26,7 @@ const VALID_FOR_MS: RangeInclusive<u64> = 1_000..=3_660 * 24 * 3_600_000;
 /// Interfaces that one question to the machine thread compares with a grant.
 const MATCHED_AT_ONCE: usize = 2_000;
 
-/// Implements [`AccessService`].
+/// Implements `AccessService`.
 pub(super) struct AccessControl {
     reader: Reader,
 }
@@ -127,8 +127,9 @@ impl AccessControl {
     }
 }
 
-#[tonic::async_trait]
-impl AccessService for AccessControl {
+ordo_wire::unary_methods!(AccessService, methods, AccessControl);
+
+impl AccessControl {
     async fn get_caller(
         &self,
         request: Request<v1::GetCallerRequest>,
@@ -306,7 +307,7 @@ impl AccessService for AccessControl {
         Ok(Response::new(response))
     }
 
-    async fn set_certificate_denied(
+    pub(super) async fn set_certificate_denied(
         &self,
         request: Request<v1::SetCertificateDeniedRequest>,
     ) -> Answer<v1::SetCertificateDeniedResponse> {

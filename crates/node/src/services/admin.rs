@@ -33,6 +33,7 @@ pub(super) use status::Statuses;
 use super::ids::bytes_of;
 use crate::access::Caller;
 use crate::context::Context;
+use crate::services::unary::methods;
 use actions::consumer::Consumer;
 use audit::Actor;
 use contents::respond;
@@ -41,11 +42,10 @@ use ordo_core::access::Role;
 use ordo_wire::request::destination_or_default;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
-use ordo_wire::v1::admin_service_server::AdminService;
 use std::sync::Arc;
 use tonic::Request;
 
-/// Implements [`AdminService`]. An [`Operator`] is made for each call, since the call names it.
+/// Implements `AdminService`. An [`Operator`] is made for each call, since the call names it.
 pub(super) struct Admin {
     reader: Reader,
     consumer: Consumer,
@@ -67,8 +67,9 @@ impl Admin {
     }
 }
 
-#[tonic::async_trait]
-impl AdminService for Admin {
+ordo_wire::unary_methods!(AdminService, methods, Admin);
+
+impl Admin {
     async fn create_interface(
         &self,
         request: Request<v1::CreateInterfaceRequest>,

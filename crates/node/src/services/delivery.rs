@@ -22,6 +22,7 @@ use crate::leader::{
 use crate::limits::STREAM_QUORUM_RECHECK;
 use crate::proposer::Proposed;
 use crate::resources::admission::SubscriptionPermits;
+use crate::transport::service::service;
 use answer::{Answers, Granted};
 use heartbeats::Heartbeats;
 use ordo_core::access::Role;
@@ -53,14 +54,18 @@ impl Deliver {
     }
 }
 
-#[tonic::async_trait]
-impl DeliveryService for Deliver {
-    type DeliverStream = ResponseStream<Encoded>;
+service! {
+    impl DeliveryService for Deliver {
+        type DeliverStream = ResponseStream<Encoded>;
+        fn deliver(Streaming<v1::DeliverRequest>) -> ResponseStream<Encoded>;
+    }
+}
 
+impl Deliver {
     async fn deliver(
         &self,
         request: Request<Streaming<v1::DeliverRequest>>,
-    ) -> Result<Response<Self::DeliverStream>, Status> {
+    ) -> Result<Response<ResponseStream<Encoded>>, Status> {
         let stream = Stream::open(&self.context, Caller::of(&request)).await?;
         let (push, pushes) = mpsc::unbounded_channel();
         let pump = Pump {

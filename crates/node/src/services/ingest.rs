@@ -14,6 +14,7 @@ use super::stream::{
 use crate::access::Caller;
 use crate::context::Context;
 use crate::proposer::{LeadershipStatus, Proposed, RunId};
+use crate::transport::service::service;
 use accept::{Acceptor, Frame};
 use futures_util::{Stream as Frames, StreamExt};
 use ordo_wire::status::Failure;
@@ -39,14 +40,18 @@ impl Ingest {
     }
 }
 
-#[tonic::async_trait]
-impl IngestService for Ingest {
-    type IngestStream = ResponseStream<v1::IngestResponse>;
+service! {
+    impl IngestService for Ingest {
+        type IngestStream = ResponseStream<v1::IngestResponse>;
+        fn ingest(Streaming<v1::IngestRequest>) -> ResponseStream<v1::IngestResponse>;
+    }
+}
 
+impl Ingest {
     async fn ingest(
         &self,
         request: Request<Streaming<v1::IngestRequest>>,
-    ) -> Result<Response<Self::IngestStream>, Status> {
+    ) -> Result<Response<ResponseStream<v1::IngestResponse>>, Status> {
         let stream = Stream::open(&self.context, Caller::of(&request)).await?;
         let pump = Pump::new(stream);
         Ok(spawn(|responses| pump.run(request.into_inner(), responses)))

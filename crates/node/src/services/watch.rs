@@ -8,6 +8,7 @@ use super::stream::{ResponseStream, Responses, end, others_turn, spawn, while_pe
 use super::{admin, cursors};
 use crate::access::Caller;
 use crate::context::Context;
+use crate::transport::service::service;
 use futures_util::FutureExt as _;
 use openraft::async_runtime::WatchReceiver;
 use ordo_core::access::{Role, RoleGrant};
@@ -56,14 +57,18 @@ impl Watch {
     }
 }
 
-#[tonic::async_trait]
-impl WatchService for Watch {
-    type WatchStream = ResponseStream<v1::WatchResponse>;
+service! {
+    impl WatchService for Watch {
+        type WatchStream = ResponseStream<v1::WatchResponse>;
+        fn watch(v1::WatchRequest) -> ResponseStream<v1::WatchResponse>;
+    }
+}
 
+impl Watch {
     async fn watch(
         &self,
         request: Request<v1::WatchRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    ) -> Result<Response<ResponseStream<v1::WatchResponse>>, Status> {
         let caller = Caller::of(&request);
         let v1::WatchRequest { prefix, cursor } = request.into_inner();
         check_prefix(&caller, &prefix)?;

@@ -21,6 +21,7 @@ use crate::leader::{
     WorkerId,
 };
 use crate::proposer::Proposed;
+use crate::transport::service::service;
 use claims::{Denied, Sent};
 use ordo_core::{Header, InterfaceId, PayloadRow, Sequence, Turn};
 use ordo_storage::BodyLocation;
@@ -60,14 +61,18 @@ impl Work {
     }
 }
 
-#[tonic::async_trait]
-impl WorkService for Work {
-    type WorkStream = ResponseStream<Encoded>;
+service! {
+    impl WorkService for Work {
+        type WorkStream = ResponseStream<Encoded>;
+        fn work(Streaming<v1::WorkRequest>) -> ResponseStream<Encoded>;
+    }
+}
 
+impl Work {
     async fn work(
         &self,
         request: Request<Streaming<v1::WorkRequest>>,
-    ) -> Result<Response<Self::WorkStream>, Status> {
+    ) -> Result<Response<ResponseStream<Encoded>>, Status> {
         let stream = Stream::open(&self.context, Caller::of(&request)).await?;
         let pump = Pump {
             stream,

@@ -6,6 +6,7 @@ use crate::backup::BackupSnapshot;
 use crate::context::Context;
 use crate::services::leadership::{not_leader, stopped};
 use crate::services::stream::{ResponseStream, Responses, end, received, spawn, while_permitted};
+use crate::transport::service::service;
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
 use ordo_wire::v1::backup_service_server::BackupService;
@@ -59,14 +60,18 @@ impl Backups {
     }
 }
 
-#[tonic::async_trait]
-impl BackupService for Backups {
-    type ReadBackupStream = ResponseStream<v1::ReadBackupResponse>;
+service! {
+    impl BackupService for Backups {
+        type ReadBackupStream = ResponseStream<v1::ReadBackupResponse>;
+        fn read_backup(Streaming<v1::ReadBackupRequest>) -> ResponseStream<v1::ReadBackupResponse>;
+    }
+}
 
+impl Backups {
     async fn read_backup(
         &self,
         request: Request<Streaming<v1::ReadBackupRequest>>,
-    ) -> Result<Response<Self::ReadBackupStream>, Status> {
+    ) -> Result<Response<ResponseStream<v1::ReadBackupResponse>>, Status> {
         let (caller, actor) = (Caller::of(&request), Actor::of(&request)?);
         let requests = request.into_inner();
         let slot = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| {

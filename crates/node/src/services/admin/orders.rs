@@ -5,13 +5,14 @@ use super::arguments::order_of;
 use super::contents::{Answer, respond};
 use super::disclosure::Disclosure;
 use crate::access::Caller;
+use crate::services::unary::methods;
 use ordo_core::access::Role;
 use ordo_wire::v1;
-use ordo_wire::v1::order_service_server::OrderService;
 use tonic::Request;
 
-#[tonic::async_trait]
-impl OrderService for Producer {
+ordo_wire::unary_methods!(OrderService, methods, Producer);
+
+impl Producer {
     async fn begin_order(
         &self,
         request: Request<v1::BeginOrderRequest>,

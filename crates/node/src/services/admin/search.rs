@@ -13,16 +13,16 @@ use super::queries::search::{accounts, dead_letters, messages, summary};
 use super::scope::Scope;
 use crate::access::Caller;
 use crate::context::Context;
+use crate::services::unary::methods;
 use ordo_core::access::Role;
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
-use ordo_wire::v1::search_service_server::SearchService;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tonic::Request;
 
-/// Implements [`SearchService`].
+/// Implements `SearchService`.
 pub(crate) struct Searches {
     reader: Reader,
     browser: Browser,
@@ -134,8 +134,9 @@ fn listed(messages: &[v1::Message]) -> String {
     }
 }
 
-#[tonic::async_trait]
-impl SearchService for Searches {
+ordo_wire::unary_methods!(SearchService, methods, Searches);
+
+impl Searches {
     async fn summarize_dead_letters(
         &self,
         request: Request<v1::SummarizeDeadLettersRequest>,

@@ -6,12 +6,12 @@ use super::scope::Scope;
 use crate::access::Caller;
 use crate::context::Context;
 use crate::overview::SAMPLE_EVERY;
+use crate::services::unary::methods;
 use ordo_wire::v1;
-use ordo_wire::v1::status_service_server::StatusService;
 use std::sync::Arc;
 use tonic::Request;
 
-/// Implements [`StatusService`].
+/// Implements `StatusService`.
 pub(crate) struct Statuses {
     reader: Reader,
 }
@@ -23,8 +23,9 @@ impl Statuses {
     }
 }
 
-#[tonic::async_trait]
-impl StatusService for Statuses {
+ordo_wire::unary_methods!(StatusService, methods, Statuses);
+
+impl Statuses {
     async fn list_problems(
         &self,
         request: Request<v1::ListProblemsRequest>,

@@ -7,7 +7,6 @@ use crate::access::{Caller, Credential};
 use crate::config::AccessMode;
 use crate::services::access::AccessControl;
 use ordo_tls::issue::{Issued, Subject, valid_for};
-use ordo_wire::v1::access_service_server::AccessService as _;
 use v1::Role::{Admin, Consumer, Producer, Reader, Viewer, Worker};
 
 fn of(identity: &str, grant: v1::RoleGrant) -> Option<v1::RoleGrant> {

@@ -1,0 +1,87 @@
+//! Serves the services that have only unary calls, with one server type for all: see [`ordo_wire::unary`].
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use ordo_wire::unary::{BytesCodec, Frame, Rpc};
+use std::convert::Infallible;
+use std::sync::Arc;
+use tonic::server::Grpc;
+use tonic::service::Routes;
+use tonic::{Request, Response, Status};
+use tower::service_fn;
+
+/// A call that has been started.
+pub(super) type Started<'a> = BoxFuture<'a, Result<Response<Bytes>, Status>>;
+
+/// A service that has only unary calls.
+pub(super) trait Methods: Send + Sync {
+    /// The name of the service, such as `ordo.v1.AdminService`.
+    fn name(&self) -> &'static str;
+
+    /// Decodes the request and starts the method at `path`.
+    fn call(&self, path: &str, request: Request<Bytes>) -> Result<Started<'_>, Status>;
+}
+
+/// Implements [`Methods`] by the type's own `async fn` of each method's name. [`ordo_wire::unary_methods`] calls it.
+macro_rules! methods {
+    ($type:ty, $name:literal $(, $method:ident($request:ident))*) => {
+        impl $crate::services::unary::Methods for $type {
+            fn name(&self) -> &'static str {
+                $name
+            }
+
+            fn call(
+                &self,
+                path: &str,
+                request: tonic::Request<bytes::Bytes>,
+            ) -> Result<$crate::services::unary::Started<'_>, tonic::Status> {
+                use $crate::services::unary::{decoded, encoded};
+                use ordo_wire::{unary::Rpc, v1};
+                match path {
+                    $(v1::$request::PATH => {
+                        let request = decoded::<v1::$request>(request)?;
+                        let encode = encoded::<v1::$request>;
+                        Ok(Box::pin(async move { self.$method(request).await.map(encode) }))
+                    })*
+                    _ => Err(tonic::Status::unimplemented("")),
+                }
+            }
+        }
+    };
+}
+pub(super) use methods;
+
+pub(super) fn decoded<Q: Rpc>(request: Request<Bytes>) -> Result<Request<Q>, Status> {
+    let (metadata, extensions, frame) = request.into_parts();
+    let message = Q::from_frame(frame)?;
+    Ok(Request::from_parts(metadata, extensions, message))
+}
+
+pub(super) fn encoded<Q: Rpc>(response: Response<Q::Response>) -> Response<Bytes> {
+    let (metadata, message, extensions) = response.into_parts();
+    Response::from_parts(metadata, message.to_frame(), extensions)
+}
+
+/// Most bytes of a request and of a response. `None` is tonic's default: 4 MiB for a request, and any response.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Limits {
+    pub(super) request: Option<usize>,
+    pub(super) response: Option<usize>,
+}
+
+/// Adds `service` to `routes`.
+pub(super) fn add(routes: Routes, service: Arc<dyn Methods>, limits: Limits) -> Routes {
+    let paths = format!("/{}/{{*method}}", service.name());
+    let server = service_fn(move |request: axum::extract::Request| {
+        let (service, uri) = (Arc::clone(&service), request.uri().clone());
+        let method = service_fn(move |request: Request<Bytes>| {
+            let (service, uri) = (Arc::clone(&service), uri.clone());
+            async move { service.call(uri.path(), request)?.await }
+        });
+        let mut grpc =
+            Grpc::new(BytesCodec).apply_max_message_size_config(limits.request, limits.response);
+        async move { Ok::<_, Infallible>(grpc.unary(method, request).await) }
+    });
+    let router = routes.into_axum_router();
+    Routes::from(router.route_service(&paths, server))
+}
