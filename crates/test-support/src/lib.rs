@@ -6,6 +6,7 @@
 //! | `state_machine` | | a reference model of the state machine, a command generator and a scenario language |
 //! | `commands` | | builders of common commands and entries |
 //! | `traffic` | | the log entries of a busy cluster, for benchmarks |
+//! | `mllp_cases` | | messages and replies with unusual framing or encoding |
 //! | `by_prost`, `damage` | `wire` | a reference codec for log entries, and corrupted protobuf messages |
 //! | `MemDisk`, `MemoryState` | `storage` | the log's disk and the state's engine in memory, with crashes and faults |
 //! | `scripted_node` | `client` | a gRPC server whose responses a test scripts |
@@ -22,6 +23,7 @@ pub mod damage;
 mod mem_disk;
 #[cfg(feature = "storage")]
 mod memory_state;
+pub mod mllp_cases;
 #[cfg(feature = "client")]
 pub mod scripted_node;
 pub mod state_machine;

@@ -4,6 +4,7 @@ mod corrected_orders;
 mod cross_product;
 mod gateways;
 mod held_destinations;
+mod peer_cases;
 mod public_data;
 mod sequence_numbers;
 mod takeover;

@@ -1,4 +1,4 @@
-//! The cross product behind `public_data/peer_cases.rs`: every framing fault in every place, pipelined or not, and every
+//! The cross product behind `peer_cases.rs`: every framing fault in every place, pipelined or not, and every
 //! odd way to acknowledge under every setting of a sender. All of the latter takes minutes, so it runs on demand:
 //!
 //!     cargo build --release --bin ordo

@@ -3,7 +3,6 @@
 //!     cargo test --workspace --test end_to_end -- --ignored public_data
 
 mod orders;
-mod peer_cases;
 
 use bytes::Bytes;
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
-//! Kinds of input that real senders produce: variants of those in `mllp-cases`.
+//! Kinds of input that real senders produce: variants of those in `mllp_cases`.
 
-mod public_data;
+mod exact;
 
 use super::*;
 use crate::config::{Batch, KeyField, ReplyCodes};

@@ -573,7 +573,7 @@ async fn a_receiver_that_takes_nothing_is_given_up_in_time() {
     assert_eq!(begin.elapsed().as_secs(), 30);
 }
 
-/// Sends the replies of `mllp-cases`, and checks the result for the order `CTRL-1` and for the next one on the
+/// Sends the replies of `mllp_cases`, and checks the result for the order `CTRL-1` and for the next one on the
 /// connection.
 #[tokio::test(start_paused = true)]
 async fn replies_as_laboratories_send_them_settle_one_delivery() {

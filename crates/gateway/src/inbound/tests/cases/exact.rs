@@ -1,12 +1,8 @@
-//! The inputs of `mllp-cases`, sent as they are.
+//! The inputs of `mllp_cases`, sent as they are.
 
 use super::*;
 use crate::config::{FieldName, Identity};
-
-fn case(name: &str) -> Vec<u8> {
-    let directory = crate::public_data::directory("mllp-cases");
-    std::fs::read(directory.join(format!("{name}.bin"))).unwrap()
-}
+use ordo_test_support::mllp_cases::case;
 
 async fn is_accepted(name: &str, ids: &[&str]) -> Exchange {
     let bytes = case(name);
@@ -22,7 +18,6 @@ async fn is_accepted(name: &str, ids: &[&str]) -> Exchange {
 }
 
 #[tokio::test]
-#[ignore = "needs the public HL7 data"]
 async fn framing_faults_that_are_understood_are_forgiven() {
     is_accepted("in-01-frames-ended-fs-cr-lf", &["A0", "A1", "A2"]).await;
     is_accepted("in-02-crlf-before-first-vt", &["D0"]).await;
@@ -31,14 +26,12 @@ async fn framing_faults_that_are_understood_are_forgiven() {
 }
 
 #[tokio::test]
-#[ignore = "needs the public HL7 data"]
 async fn a_mark_before_the_header_is_passed_on_and_not_read() {
     let exchange = is_accepted("in-05-bom-inside-frame", &["G0"]).await;
     assert!(exchange.payloads[0].starts_with(b"\xef\xbb\xbfMSH|"));
 }
 
 #[tokio::test]
-#[ignore = "needs the public HL7 data"]
 async fn two_messages_in_a_frame_are_refused_or_split_and_never_one() {
     let bytes = case("in-07-two-msh-in-a-frame");
     let refused = Exchange::of(&bytes, MessageConfig::default(), 1).await;
@@ -52,7 +45,6 @@ async fn two_messages_in_a_frame_are_refused_or_split_and_never_one() {
 }
 
 #[tokio::test]
-#[ignore = "needs the public HL7 data"]
 async fn a_sender_that_asks_for_an_application_reply_alone_gets_it() {
     let bytes = case("in-08-ne-al-without-msh10");
     let exchange = Exchange::of(&bytes, MessageConfig::default(), 1).await;
@@ -67,7 +59,6 @@ async fn a_sender_that_asks_for_an_application_reply_alone_gets_it() {
 }
 
 #[tokio::test]
-#[ignore = "needs the public HL7 data"]
 async fn utf_16_is_refused_by_its_name() {
     let bytes = case("in-09-utf16le-without-bom");
     let exchange = Exchange::of(&bytes, MessageConfig::default(), 1).await;
@@ -76,7 +67,6 @@ async fn utf_16_is_refused_by_its_name() {
 }
 
 #[tokio::test]
-#[ignore = "needs the public HL7 data"]
 async fn a_name_in_a_set_of_two_bytes_shifts_no_field() {
     let bytes = case("in-10-msh4-iso2022jp");
     is_accepted("in-10-msh4-iso2022jp", &["V1"]).await;
@@ -91,7 +81,6 @@ async fn a_name_in_a_set_of_two_bytes_shifts_no_field() {
 }
 
 #[tokio::test]
-#[ignore = "needs the public HL7 data"]
 async fn a_repetition_is_what_the_listener_says_it_is() {
     let bytes = case("in-11-same-msh10-new-msh7");
     let reading = |identity, ignored: &[&str]| MessageConfig {

@@ -1,11 +1,11 @@
-//! Messages and replies of real peers, with real gateways and a real cluster: every file of
-//! `mllp-cases`, whose README defines the right results. `../cross_product.rs` has the whole cross product.
+//! Messages and replies of real peers, with real gateways and a real cluster: every case of `mllp_cases`.
+//! `cross_product.rs` has the whole cross product.
 
-use super::files;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use ordo_client::{Admin, Message};
 use ordo_gateway::gateway::Gateway;
+use ordo_test_support::mllp_cases;
 use ordo_tests::clients::{Arrivals, consume, create};
 use ordo_tests::mllp::{RawSender, field, framed, gateway};
 use ordo_tests::scripted_lab::{ReceivedOrder, ScriptedLab, Step};
@@ -26,7 +26,7 @@ const NEXT: &str =
 
 /// One row of the table.
 struct Case {
-    /// Prefix of its file's name.
+    /// Prefix of its name in `mllp_cases`.
     file: &'static str,
     /// Additional settings of its `[[listen]]` or `[[send]]`.
     settings: &'static str,
@@ -192,7 +192,7 @@ struct Run {
 }
 
 impl Run {
-    async fn new(number: usize, case: &'static Case, files: &BTreeMap<String, Bytes>) -> Self {
+    async fn new(number: usize, case: &'static Case, files: &BTreeMap<&str, Vec<u8>>) -> Self {
         let mut named = files.iter().filter(|(name, _)| name.starts_with(case.file));
         let (_, bytes) = named
             .next()
@@ -216,7 +216,7 @@ impl Run {
         };
         Self {
             interface: format!("{}/{number}", case.file),
-            bytes: bytes.clone(),
+            bytes: bytes.clone().into(),
             case,
             lab,
         }
@@ -290,9 +290,8 @@ fn state(nodes: &Nodes) -> PathBuf {
 const QUICK: &str = "[outbound]\nack_ms = 2000\npause_ms_min = 50\npause_ms_max = 500\n";
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the public HL7 data"]
 async fn what_real_peers_send_and_answer_is_taken_for_what_it_is() {
-    let files = files("mllp-cases", "bin");
+    let files = mllp_cases::all();
     let nodes = Nodes::stable().await.unwrap();
     let cluster = nodes.cluster().unwrap();
     let admin = cluster.admin();
