@@ -1,11 +1,13 @@
-//! Sequences of commands: the state machine, its store, a second replica that restarts, and the naive model agree
-//! after every entry, and every invariant holds.
+//! Sequences of commands: the state machine, its store and a second replica that restarts agree after every entry, and
+//! every invariant holds. An input's last byte chooses the model that they are compared with: see [`run`].
 #![no_main]
 
 use libfuzzer_sys::arbitrary::{Result, Unstructured};
 use libfuzzer_sys::fuzz_target;
 use ordo_test_support::state_machine::bench::Replica;
+use ordo_test_support::state_machine::chains::Chains;
 use ordo_test_support::state_machine::driver::Driver;
+use ordo_test_support::state_machine::key_order::KeyOrder;
 use ordo_test_support::state_machine::ops::{
     Change, Choice, How, IDS, Named, Off, Op, Part, Place, Shape, Step, What,
 };
@@ -14,21 +16,97 @@ use ordo_test_support::state_machine::ops::{
 const STEPS_MAX: usize = 64;
 
 fuzz_target!(|data: &[u8]| {
-    let mut choices = Unstructured::new(data);
     // Reading a choice fails only if its range is empty, and none is.
-    run(&mut choices).expect("every choice is from a range that is not empty");
+    run(data).expect("every choice is from a range that is not empty");
 });
 
-fn run(choices: &mut Unstructured<'_>) -> Result<()> {
-    let mut driver = Driver::new([shape(choices)?, shape(choices)?]);
+fn run(data: &[u8]) -> Result<()> {
+    let (model, data) = data.split_last().unwrap_or((&0, &[]));
+    let choices = &mut Unstructured::new(data);
+    match model % 3 {
+        0 => with_the_naive_model(choices),
+        1 => with_holds_and_switches(choices),
+        _ => with_chains(choices),
+    }
+}
+
+/// Takes steps until the input ends.
+fn repeat(
+    choices: &mut Unstructured<'_>,
+    mut take: impl FnMut(&mut Unstructured<'_>) -> Result<()>,
+) -> Result<()> {
     for _ in 0..STEPS_MAX {
         if choices.is_empty() {
             break;
         }
-        driver.step(&step(choices)?);
+        take(choices)?;
     }
+    Ok(())
+}
+
+/// Feature level 2, which the naive model describes in full.
+fn with_the_naive_model(choices: &mut Unstructured<'_>) -> Result<()> {
+    let mut driver = Driver::new([shape(choices)?, shape(choices)?]);
+    repeat(choices, |choices| {
+        driver.step(&step(choices)?);
+        Ok(())
+    })?;
     driver.finish();
     Ok(())
+}
+
+/// The latest level, with operator holds, first sequences and switches among the other commands.
+fn with_holds_and_switches(choices: &mut Unstructured<'_>) -> Result<()> {
+    let shapes = [shape(choices)?, shape(choices)?];
+    let mut order = KeyOrder::new(shapes, &[], up_to(choices, 3)?.into());
+    repeat(choices, |choices| {
+        let mut step = step(choices)?;
+        if rarely(choices, 4)? {
+            step.ops.push((0, migration(choices)?));
+        }
+        order.step(&step);
+        Ok(())
+    })?;
+    order.finish();
+    Ok(())
+}
+
+/// The latest level, with reports that carry the outcomes of chained stages.
+fn with_chains(choices: &mut Unstructured<'_>) -> Result<()> {
+    let mut chains = Chains::new(shape(choices)?, !rarely(choices, 5)?);
+    repeat(choices, |choices| {
+        let mut step = step(choices)?;
+        // The model follows one interface and its stages.
+        step.ops.retain(|(_, op)| {
+            !matches!(
+                op,
+                Op::Delete { .. } | Op::Update { .. } | Op::Create { .. }
+            )
+        });
+        let then = (0..up_to(choices, 3)?).map(|_| what(choices));
+        chains.step(&step, &then.collect::<Result<Vec<_>>>()?);
+        Ok(())
+    })
+}
+
+/// Draws a command of a migration, or the draining that a switch back needs.
+fn migration(choices: &mut Unstructured<'_>) -> Result<Op> {
+    Ok(match up_to(choices, 5)? {
+        0 | 1 => Op::Hold {
+            destination: match choices.arbitrary()? {
+                true => Some(destination(choices)?),
+                false => None,
+            },
+            end: choices.arbitrary()?,
+        },
+        2 => Op::FirstSequence(choices.arbitrary()?),
+        3 | 4 => Op::Forwarding(choices.arbitrary()?),
+        _ => Op::Update {
+            old: false,
+            release_held: true,
+            change: Change::Draining(choices.arbitrary()?),
+        },
+    })
 }
 
 /// Draws a number from 0 to `max` from one byte.
