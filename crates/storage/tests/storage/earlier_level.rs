@@ -1,5 +1,5 @@
-//! At feature level 2 this version reads, applies and writes as commit aa2ba34 does, and at level 3 as 05bdb0c does, byte
-//! for byte. `tests/data/README.md` says what their data directories contain, and how they were made.
+//! At the feature level of each release this version reads, applies and writes as that release does, byte for byte.
+//! `tests/data/README.md` says what their data directories contain, and how they were made.
 
 use crate::state_snapshot::transfer;
 use crate::state_support::{Running, open_log};
@@ -13,8 +13,11 @@ use std::process::Command;
 use tempfile::TempDir;
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data");
-const RELEASES: [(&str, FeatureLevel); 2] =
-    [("aa2ba34", FeatureLevel::V2), ("05bdb0c", FeatureLevel::V3)];
+const RELEASES: [(&str, FeatureLevel); 3] = [
+    ("aa2ba34", FeatureLevel::V2),
+    ("05bdb0c", FeatureLevel::V3),
+    ("765fce11", FeatureLevel::V4),
+];
 
 /// The data directory, and all entries of its log.
 async fn unpacked(commit: &str) -> (TempDir, Vec<Entry>) {

@@ -10,12 +10,36 @@ use std::process::Command;
 
 const B4ABAAC: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/0.1.0.tar.gz");
 const AA2BA34: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/aa2ba34.tar.gz");
-const V0_2: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/05bdb0c.tar.gz");
-const V0_2_BACKUPS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/data/05bdb0c-backups.tar.gz");
-/// The last index in the archive of [`V0_2_BACKUPS`].
-const V0_2_ARCHIVED: u64 = 192;
-/// Its backup of the empty cluster, after which every entry is read from the archive.
-const V0_2_FIRST_BACKUP: &str = "20261228T025514Z";
+
+/// A release that left a data directory and a repository.
+struct Release {
+    commit: &'static str,
+    level: u32,
+    /// The last index in its archive.
+    archived: u64,
+    /// Its backup of the empty cluster, after which every entry is read from the archive.
+    first_backup: &'static str,
+}
+
+const V0_2: Release = Release {
+    commit: "05bdb0c",
+    level: 3,
+    archived: 192,
+    first_backup: "20261228T025514Z",
+};
+const V0_3: Release = Release {
+    commit: "765fce11",
+    level: 4,
+    archived: 206,
+    first_backup: "20261229T165818Z",
+};
+
+impl Release {
+    fn archive(&self, suffix: &str) -> String {
+        let data = concat!(env!("CARGO_MANIFEST_DIR"), "/data");
+        format!("{data}/{}{suffix}.tar.gz", self.commit)
+    }
+}
 
 fn unpack(archive: &str, directory: &Path) {
     std::fs::create_dir_all(directory).unwrap();
@@ -239,10 +263,10 @@ async fn go_on_after_aa2ba34(nodes: &Nodes) {
     ordo(nodes, "audit verify").await;
 }
 
-/// Configures a node that backs up to the repository of 05bdb0c. Also returns the options with which it is read.
-fn with_repository() -> (Nodes, String) {
+/// Configures a node that backs up to a release's repository. Also returns the options with which it is read.
+fn with_repository(release: &Release) -> (Nodes, String) {
     let nodes = Nodes::configure(1, "").unwrap();
-    unpack(V0_2_BACKUPS, nodes.directory());
+    unpack(&release.archive("-backups"), nodes.directory());
     let [to, recipients, identity] =
         ["repository", "recipients", "identity"].map(|name| nodes.directory().join(name));
     let backup = format!(
@@ -259,9 +283,18 @@ fn with_repository() -> (Nodes, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_data_of_05bdb0c_is_used_and_its_archive_is_continued() {
-    let (nodes, from) = with_repository();
-    let mut nodes = start_with(nodes, V0_2).await;
-    go_on_after_05bdb0c(&nodes).await;
+    use_data_and_continue_archive(&V0_2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_765fce11_is_used_and_its_archive_is_continued() {
+    use_data_and_continue_archive(&V0_3).await;
+}
+
+async fn use_data_and_continue_archive(release: &Release) {
+    let (nodes, from) = with_repository(release);
+    let mut nodes = start_with(nodes, &release.archive("")).await;
+    go_on_after(&nodes, release).await;
     let index = nodes.wait_status(0).await.applied_index;
     eventually("the archive", async || {
         (nodes.status(0).await?.backup?.archived_index >= Some(index)).then_some(())
@@ -269,25 +302,34 @@ async fn the_data_of_05bdb0c_is_used_and_its_archive_is_continued() {
     .await;
     nodes.nodes[0].kill().unwrap();
     std::fs::remove_dir_all(&nodes.nodes[0].data).unwrap();
-    assert!(restore_from_first_backup(&nodes, &from).await >= index);
+    assert!(restore_from_first_backup(&nodes, &from, release).await >= index);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_encrypted_backups_of_05bdb0c_are_restored_whole() {
-    let (mut nodes, from) = with_repository();
+    restore_whole(&V0_2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_encrypted_backups_of_765fce11_are_restored_whole() {
+    restore_whole(&V0_3).await;
+}
+
+async fn restore_whole(release: &Release) {
+    let (mut nodes, from) = with_repository(release);
     ordo(&nodes, &format!("backup verify {from}")).await;
     assert_eq!(
-        restore_from_first_backup(&nodes, &from).await,
-        V0_2_ARCHIVED
+        restore_from_first_backup(&nodes, &from, release).await,
+        release.archived
     );
     std::fs::remove_dir_all(&nodes.nodes[0].data).unwrap();
-    assert_eq!(restore(&nodes, &from).await, V0_2_ARCHIVED);
+    assert_eq!(restore(&nodes, &from).await, release.archived);
 
     nodes.nodes[0].start().unwrap();
     nodes.leader().await;
     ordo(&nodes, "interface release --all --ingest").await;
     ordo(&nodes, "interface release --all --delivery").await;
-    go_on_after_05bdb0c(&nodes).await;
+    go_on_after(&nodes, release).await;
 }
 
 /// Restores the node, and returns the last index that it has.
@@ -297,8 +339,36 @@ async fn restore(nodes: &Nodes, options: &str) -> u64 {
     report[0]["restored_index"].as_u64().unwrap()
 }
 
-async fn restore_from_first_backup(nodes: &Nodes, from: &str) -> u64 {
-    restore(nodes, &format!("{from} --backup {V0_2_FIRST_BACKUP}")).await
+async fn restore_from_first_backup(nodes: &Nodes, from: &str, release: &Release) -> u64 {
+    restore(nodes, &format!("{from} --backup {}", release.first_backup)).await
+}
+
+async fn go_on_after(nodes: &Nodes, release: &Release) {
+    go_on_after_05bdb0c(nodes).await;
+    if release.level >= 4 {
+        go_on_after_765fce11(nodes).await;
+    }
+}
+
+async fn go_on_after_765fce11(nodes: &Nodes) {
+    let chained = ordo(nodes, "consume a/chained --count 1").await;
+    assert_eq!(contents(&chained), [(2, "two++")]);
+    let shown = nodes.succeeds("interface show a/chained").await;
+    assert!(
+        shown.contains("chained") && shown.contains("ward"),
+        "{shown}"
+    );
+    let listed = nodes.succeeds("message list a/chained").await;
+    assert!(listed.contains("north"), "{listed}");
+
+    let shown = nodes.succeeds("interface show a/moved").await;
+    assert!(shown.contains("operator hold"), "{shown}");
+    ordo(nodes, "delivery resume a/moved --operator-holds").await;
+    let moved = ordo(nodes, "consume a/moved --count 1").await;
+    assert_eq!(contents(&moved), [(48211, "one")]);
+
+    let forwarding = nodes.succeeds("interface list --state forwarding").await;
+    assert!(forwarding.contains("a/back"), "{forwarding}");
 }
 
 async fn go_on_after_05bdb0c(nodes: &Nodes) {

@@ -1,5 +1,5 @@
 //! Clusters of this version and the released ones together. `tests/run long` builds those, and names their programs in
-//! ORDO_TEST_05BDB0C, ORDO_TEST_AA2BA34 and ORDO_TEST_B4ABAAC.
+//! ORDO_TEST_765FCE11, ORDO_TEST_05BDB0C, ORDO_TEST_AA2BA34 and ORDO_TEST_B4ABAAC.
 
 use ordo_tests::clients::{consume, send, staged};
 use ordo_tests::file_damage::copy_directory;
@@ -24,9 +24,11 @@ enum Version {
     Aa2ba34,
     /// Commit 05bdb0c.
     V0_2,
+    /// Commit 765fce11.
+    V0_3,
     Current,
 }
-use Version::{Aa2ba34, B4abaac, Current, V0_2};
+use Version::{Aa2ba34, B4abaac, Current, V0_2, V0_3};
 
 impl Version {
     fn program(self) -> PathBuf {
@@ -34,6 +36,7 @@ impl Version {
             B4abaac => "ORDO_TEST_B4ABAAC",
             Aa2ba34 => "ORDO_TEST_AA2BA34",
             V0_2 => "ORDO_TEST_05BDB0C",
+            V0_3 => "ORDO_TEST_765FCE11",
             Current => return ordo(),
         };
         let program = std::env::var_os(variable);
@@ -47,7 +50,7 @@ impl Version {
             B4abaac => 1,
             Aa2ba34 => 2,
             V0_2 => 3,
-            Current => 4,
+            V0_3 | Current => 4,
         }
     }
 }
@@ -187,6 +190,13 @@ async fn nodes_of_05bdb0c_are_upgraded_and_rolled_back_under_load_whoever_leads(
     upgrade_and_roll_back(&mut nodes, V0_2).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of 765fce11"]
+async fn nodes_of_765fce11_are_upgraded_and_rolled_back_under_load_whoever_leads() {
+    let mut nodes = cluster_of(&[V0_3; 3], 3, SHORT_LOG).await;
+    upgrade_and_roll_back(&mut nodes, V0_3).await;
+}
+
 /// Waits until the repository has all that the leader has applied, and no node reports a problem.
 async fn all_is_well(nodes: &mut Nodes) {
     let leader = nodes.leader().await;
@@ -210,6 +220,16 @@ async fn all_is_well(nodes: &mut Nodes) {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the program of 05bdb0c"]
 async fn nodes_of_05bdb0c_and_upgraded_ones_share_tls_elections_and_an_encrypted_repository() {
+    share_tls_elections_and_a_repository(V0_2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of 765fce11"]
+async fn nodes_of_765fce11_and_upgraded_ones_share_tls_elections_and_an_encrypted_repository() {
+    share_tls_elections_and_a_repository(V0_3).await;
+}
+
+async fn share_tls_elections_and_a_repository(earlier: Version) {
     let mut nodes = Nodes::configure(3, "").unwrap();
     let [repository, identity] =
         ["repository", "identity"].map(|name| nodes.directory().join(name));
@@ -218,7 +238,7 @@ async fn nodes_of_05bdb0c_and_upgraded_ones_share_tls_elections_and_an_encrypted
     let recipients = nodes.directory().join("recipients");
     std::fs::write(&recipients, nodes.ordo(&keygen).await.unwrap().stdout).unwrap();
     for node in &mut nodes.nodes {
-        node.program = Some(V0_2.program());
+        node.program = Some(earlier.program());
         let backup = format!(
             "[backup]\nto = {repository:?}\nrecipients_file = {recipients:?}\narchive_interval_ms = 200\n"
         );
@@ -260,7 +280,7 @@ async fn nodes_of_05bdb0c_and_upgraded_ones_share_tls_elections_and_an_encrypted
             succeeds(&nodes, &command).await;
         }
         all_is_well(&mut nodes).await;
-        for version in [V0_2, Current] {
+        for version in [earlier, Current] {
             let mut verify = tokio::process::Command::new(version.program());
             verify.args(format!("backup verify --from {from} --identity-file {key}").split(' '));
             let output = verify.output().await.unwrap();
@@ -286,7 +306,7 @@ async fn nodes_are_upgraded_and_rolled_back_under_load_whoever_leads() {
     assert!(
         succeeds(&nodes, "cluster level raise")
             .await
-            .contains("from 2 to 3")
+            .contains(&format!("from 2 to {}", Current.level()))
     );
     traffic.goes_on(50).await;
     traffic.finish().await.unwrap();

@@ -50,6 +50,7 @@ class ReleasedSurfaceTest {
       List.of(
           "--config FILE",
           "--config FILE --check",
+          "--config FILE --check --connect --scratch-queue NAME",
           "run --config FILE",
           "init --config FILE",
           "init --config FILE --route NAME",
