@@ -9,9 +9,10 @@ use ordo_cli_support::nodes as local;
 use ordo_client::{Cluster, Credentials, proto};
 use std::ffi::OsString;
 use std::net::SocketAddr;
-use std::ops::{Deref, DerefMut};
+use std::ops::{Deref, DerefMut, Range};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Output, Stdio};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tempfile::TempDir;
@@ -50,8 +51,9 @@ pub fn ordo() -> PathBuf {
 }
 
 /// Ports for nodes: below those that Linux gives to connections (32768 and up), of which one could be taken again before
-/// the node that is to listen there has started, and below those of `ordo demo` (20000 and up), which tests run, too.
-const PORTS: std::ops::Range<u32> = 10_000..20_000;
+/// the node that is to listen there has started. Programs that run side by side have separate ranges, which
+/// `docs/internals/testing.md` lists.
+static PORTS: OnceLock<Range<u32>> = OnceLock::new();
 
 /// Timing for tests that need the same leader throughout: with the default, a busy machine causes elections. A leader
 /// that dies is replaced after 6 s. Further keys of `[raft]` may follow.
@@ -59,6 +61,14 @@ pub const STABLE_LEADER: &str = "[raft]\nelection_ms_min = 5000\nelection_ms_max
 
 /// For commands that set no timeout: a busy machine can stall a node for longer than the default of 10 s.
 pub const COMMAND_TIMEOUT: &str = "--timeout=30";
+
+/// Makes this process take its ports from another range than the end-to-end tests.
+///
+/// # Panics
+/// When it has taken one already.
+pub fn use_ports(ports: Range<u32>) {
+    PORTS.set(ports).expect("no port was taken yet");
+}
 
 /// Finds loopback addresses that nobody listens on, all different, and none twice in one process.
 ///
@@ -69,9 +79,10 @@ pub fn free_addresses(count: usize) -> Vec<SocketAddr> {
     static DRAWN: AtomicU32 = AtomicU32::new(0);
     // Another process begins elsewhere.
     let begin = std::process::id().wrapping_mul(997);
-    let ports = PORTS.filter_map(|_| {
+    let range = PORTS.get_or_init(|| 10_000..18_000);
+    let ports = range.clone().filter_map(|_| {
         let next = begin.wrapping_add(DRAWN.fetch_add(1, Ordering::Relaxed));
-        u16::try_from(PORTS.start + next % (PORTS.end - PORTS.start)).ok()
+        u16::try_from(range.start + next % (range.end - range.start)).ok()
     });
     local::free_addresses(ports, count).expect("loopback has free ports")
 }

@@ -28,8 +28,9 @@ export async function until(what, condition) {
   }
 }
 
-// Below the range from which the system assigns ports to outgoing connections.
-let nextPort = 10_000 + (process.pid % 200) * 100;
+// Below the range from which the system assigns ports to outgoing connections, and apart from the tests that run
+// beside these: see docs/internals/testing.md.
+let nextPort = 10_000 + (process.pid % 70) * 100;
 
 /** A loopback address that nothing listens on. */
 export async function freeAddress() {

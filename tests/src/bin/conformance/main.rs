@@ -62,6 +62,7 @@ async fn run(command: Command) -> Result<()> {
 #[tokio::main]
 async fn main() -> Result<()> {
     let command = Command::parse();
+    ordo_tests::use_ports(18_000..20_000);
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let tasks = LocalSet::new();

@@ -118,6 +118,12 @@ async fn a_follower_whose_disk_another_program_fills_falls_behind_and_loses_noth
     create(&cluster, "lab", &[]).await;
     send(&cluster, 1, 50).await.unwrap();
     disk.fill(0);
+    // A measurement from during the filling also shows a lack of space. But it lets the node take more entries than
+    // fit now, and a write that fails stops the node.
+    eventually("the node to measure a full disk", async || {
+        (nodes.nodes[place].metric("ordo_disk_free_bytes").await < f64::from(1 << 20)).then_some(())
+    })
+    .await;
     eventually("the node to notice, and not to lead", async || {
         let status = nodes.status(place).await?;
         let has_noticed = status.problems.iter().any(|it| it.contains("node 3 lacks"));

@@ -19,7 +19,7 @@ async fn a_client_that_does_not_read_holds_no_capacity_and_is_let_go() {
     let caller = Caller::new(&context.gate, rpc, Credential::None, None);
     let mut stream = Stream::open(&context, caller).await.unwrap();
     stream.patience = Duration::from_millis(200);
-    let pump = Pump::new(stream);
+    let mut pump = Pump::new(stream);
     // Nobody reads, and the channel is full already.
     let (responses, unread) = mpsc::channel(1);
     responses
@@ -31,9 +31,10 @@ async fn a_client_that_does_not_read_holds_no_capacity_and_is_let_go() {
     let many = (0..RESULTS).map(|_| message(1, b"")).collect();
     first.batches.extend(batch("nowhere", many).batches);
     let second = batch("b", vec![message(1, b"1")]);
-    let sent = tokio_stream::iter([Ok(first), Ok(second)]);
-    let open = Box::pin(sent.chain(futures_util::stream::pending()));
-    let pump = tokio::spawn(pump.run(open, responses));
+    for frame in [first, second] {
+        pump.accept(frame).await.unwrap();
+    }
+    let pump = tokio::spawn(pump.run(futures_util::stream::pending(), responses));
 
     eventually("both frames are taken", async || {
         let is_taken = node.get("b").await.last_sequence > 0 && context.admission.bytes() == 0;

@@ -25,11 +25,11 @@ public final class Workspace implements AutoCloseable {
   public static final Duration PATIENCE = Duration.ofSeconds(Long.getLong("patience", 180));
 
   // A restarted server needs its port again, so ports lie below those that Linux gives to outgoing
-  // connections.
-  private static final int PORT_MIN = 20_000;
-  private static final int PORTS = 12_000;
+  // connections. docs/internals/testing.md lists the ranges of the tests that run beside these.
+  private static final int PORT_MIN = 18_000;
+  private static final int PORTS = 2_000;
   private static final AtomicInteger nextPort =
-      new AtomicInteger((int) (ProcessHandle.current().pid() % 120) * 100);
+      new AtomicInteger((int) (ProcessHandle.current().pid() % 20) * 100);
   private static final AtomicInteger nextJvm = new AtomicInteger(2);
 
   private final Path directory = Files.createTempDirectory("ordo-bridge-");
