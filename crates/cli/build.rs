@@ -1,5 +1,5 @@
-//! Records the commit in the program, and the directory of a shared RocksDB library, so that it runs without
-//! `LD_LIBRARY_PATH`.
+//! Records in the program its commit, whether it is optimized, and the directory of a shared RocksDB library, so that it
+//! runs without `LD_LIBRARY_PATH`.
 //!
 //! The commit is read from git's files. That needs no `git`, which `cargo install --git` does not need either, and it
 //! shows which files cargo has to watch. The index is not among them, so uncommitted changes are not noticed.
@@ -19,6 +19,13 @@ fn main() {
     {
         println!("cargo::rustc-link-arg=-Wl,-rpath,{directory}");
     }
+
+    // The profiles `quick` and `dev` optimize some crates, but not this one.
+    let notice = match env::var("OPT_LEVEL").as_deref() {
+        Ok("0") => "; not optimized: `cluster/build` makes an optimized program",
+        _ => "",
+    };
+    println!("cargo::rustc-env=ORDO_BUILD_NOTICE={notice}");
 
     println!("cargo::rerun-if-env-changed=ORDO_COMMIT");
     let given = env::var("ORDO_COMMIT").ok().filter(|it| !it.is_empty());

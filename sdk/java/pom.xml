@@ -5,7 +5,7 @@
 
   <groupId>io.ordo</groupId>
   <artifactId>ordo-parent</artifactId>
-  <version>0.3.0</version>
+  <version>0.4.0</version>
   <packaging>pom</packaging>
   <name>Ordo for Java</name>
 
@@ -101,7 +101,7 @@
           <artifactId>maven-surefire-plugin</artifactId>
           <version>3.5.6</version>
           <configuration>
-            <argLine>${test.jvmArgs}</argLine>
+            <argLine>${test.jvmArgs} "-Djava.io.tmpdir=${java.io.tmpdir}"</argLine>
             <excludedGroups>${test.excludedGroups}</excludedGroups>
             <environmentVariables>
               <ORDO_TEST_PROGRAM>${ordo.test.program}</ORDO_TEST_PROGRAM>
@@ -112,7 +112,7 @@
           <artifactId>maven-failsafe-plugin</artifactId>
           <version>3.5.6</version>
           <configuration>
-            <argLine>${test.jvmArgs}</argLine>
+            <argLine>${test.jvmArgs} "-Djava.io.tmpdir=${java.io.tmpdir}"</argLine>
             <excludedGroups>${test.excludedGroups}</excludedGroups>
             <environmentVariables>
               <ORDO_TEST_PROGRAM>${ordo.test.program}</ORDO_TEST_PROGRAM>

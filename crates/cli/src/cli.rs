@@ -19,9 +19,16 @@ use crate::commands::{clients, dev, status};
 const LONG_VERSION: &str = concat!(
     "(commit ",
     env!("ORDO_COMMIT"),
+    env!("ORDO_BUILD_NOTICE"),
     ") ",
     env!("CARGO_PKG_VERSION")
 );
+
+/// If this program is not optimized, says so and how to get one that is.
+pub fn build_notice() -> Option<String> {
+    let notice = env!("ORDO_BUILD_NOTICE").strip_prefix("; ")?;
+    Some(format!("this program is {notice}"))
+}
 
 /// Ordo: a clustered sequencer. Messages are processed in any order and delivered in order.
 #[derive(Debug, Parser)]
@@ -136,7 +143,12 @@ impl Cli {
         let global = &self.global;
         match self.command {
             Command::Demo(args) => return demo::run(global, args).await,
-            Command::Bench(args) => return bench::run(global, args).await,
+            Command::Bench(args) => {
+                if let Some(notice) = build_notice() {
+                    eprintln!("ordo: warning: {notice}");
+                }
+                return bench::run(global, args).await;
+            }
             Command::Access(command) => return access::run(global, command).await,
             Command::Status(args) => return status::run(global, args).await,
             Command::Dev(args) => dev::run(global, args).await?,

@@ -62,6 +62,9 @@ pub async fn run(args: Args) -> Result<()> {
     };
     let config = Config::load(args.config.as_deref(), &overrides)
         .map_err(|errors| UsageError(format!("invalid configuration:\n{errors}")))?;
+    if let Some(notice) = crate::cli::build_notice() {
+        tracing::warn!("{notice}");
+    }
     let shutdown = async move {
         // `serve` first polls this when the node is serving.
         supervisor::ready();

@@ -1,16 +1,14 @@
 //! The node's memory: its allocator, and how much it uses.
 
-use std::io;
-use std::ptr::null_mut;
-use std::time::Duration;
-use tikv_jemalloc_sys::mallctl;
-use tikv_jemallocator::Jemalloc;
-use tokio::time::Instant;
+#[cfg(feature = "jemalloc")]
+mod jemalloc;
 
-/// Frames, entries and rows come and go by the thousand on threads of their own, which costs the system's allocator a
-/// fifth of all CPU. RocksDB uses this one, too.
-#[global_allocator]
-static ALLOCATOR: Jemalloc = Jemalloc;
+#[cfg(feature = "jemalloc")]
+pub(crate) use jemalloc::give_back;
+
+use std::io;
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Shortest interval between two releases of freed memory to the system: finding it takes the allocator a while.
 const GIVE_BACK_EVERY: Duration = Duration::from_secs(20);
@@ -55,34 +53,12 @@ fn resident_bytes() -> io::Result<u64> {
     Ok(pages * rustix::param::page_size() as u64)
 }
 
-/// The allocator gives freed memory back in time; this does it now.
-///
-/// A purge passes over an arena that one of the allocator's own threads is purging, and does not wait for it: much
-/// would still count that is about to go. To stop these threads waits for them.
-#[allow(unsafe_code, reason = "there is no safe way to ask the allocator")]
-pub(crate) fn give_back() {
-    let background_threads = |mut run: bool| {
-        let (name, new) = (c"background_thread", (&raw mut run).cast());
-        // SAFETY: the name is a C string, and this setting is a `bool`, whose old value is not asked for.
-        unsafe {
-            mallctl(
-                name.as_ptr(),
-                null_mut(),
-                null_mut(),
-                new,
-                size_of::<bool>(),
-            )
-        };
-    };
-    background_threads(false);
-    // Of all arenas, which is what 4096 stands for (`MALLCTL_ARENAS_ALL`).
-    let name = c"arena.4096.purge";
-    // SAFETY: the name is a C string, and this command reads and writes nothing: it takes null for what others do.
-    unsafe { mallctl(name.as_ptr(), null_mut(), null_mut(), null_mut(), 0) };
-    background_threads(true);
-}
+/// The system's allocator decides by itself when it gives freed memory back.
+#[cfg(not(feature = "jemalloc"))]
+pub(crate) const fn give_back() {}
 
 #[cfg(test)]
+#[cfg(feature = "jemalloc")]
 #[allow(clippy::unwrap_used, reason = "tests")]
 mod tests {
     use super::*;

@@ -112,6 +112,15 @@ async fn the_version_names_the_commit_and_ends_with_the_number() {
     let commit = version.strip_prefix("ordo (commit ");
     let commit = commit.and_then(|rest| rest.strip_suffix(&format!(") {number}\n")));
     let commit = commit.expect(&version);
+    let notice = "; not optimized: `cluster/build` makes an optimized program";
+    if std::env::var_os("ORDO_TEST_PROGRAM").is_none() {
+        assert_eq!(
+            commit.ends_with(notice),
+            cfg!(debug_assertions),
+            "{version}"
+        );
+    }
+    let commit = commit.trim_end_matches(notice);
     let is_known = commit.len() >= 7 && commit.bytes().all(|digit| digit.is_ascii_hexdigit());
     let is_checkout = Path::new(ROOT).join(".git").exists();
     assert!(
