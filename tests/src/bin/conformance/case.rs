@@ -148,7 +148,7 @@ impl Case {
         let (failures, mut failed) = mpsc::unbounded_channel();
         let shared = Rc::new(Shared::new(&name, failures));
         let case = Self {
-            admin: site.cluster.admin(),
+            admin: site.cluster.admin().timeout(PATIENCE),
             site,
             prefix: shared.prefix.clone(),
             name,

@@ -4,8 +4,8 @@ use crate::protocol::CredentialFiles;
 use anyhow::Result;
 use ordo_client::Cluster;
 use ordo_client::proto::{Role, RoleGrant};
-use ordo_tests::Nodes;
 use ordo_tests::secure::DAY;
+use ordo_tests::{Nodes, PATIENCE};
 use std::path::{Path, PathBuf};
 use tokio::sync::Mutex;
 
@@ -42,7 +42,7 @@ impl Site {
 
     /// Creates a token that may produce, work and consume under `prefix`, and replaces `file` with it.
     pub async fn create_token(&self, name: &str, prefix: &str, file: &Path) -> Result<()> {
-        let admin = self.cluster.admin();
+        let admin = self.cluster.admin().timeout(PATIENCE);
         let created = admin.create_token(name, DAY).await?;
         for role in [Role::Producer, Role::Worker, Role::Consumer] {
             let grant = RoleGrant {

@@ -7,10 +7,14 @@ use crate::process::Driver;
 use crate::site::Site;
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use futures_util::future::join_all;
+use futures_util::{StreamExt, stream};
 use ordo_tests::STABLE_LEADER;
 use std::rc::Rc;
 use std::time::Instant;
+
+/// Cases that run at once on a cluster. Each begins with a burst of handshakes, and on a busy machine those of all cases
+/// together take longer than the libraries' own time limits.
+const AT_ONCE: usize = 7;
 
 /// A case for one driver.
 struct Job {
@@ -83,7 +87,8 @@ async fn run_concurrently(groups: [Vec<&Job>; 2]) -> Result<usize> {
     // An election ends all grants and leases, which the cases would blame on the driver.
     let (site, mut passed) = (Rc::new(Site::start(STABLE_LEADER).await?), 0);
     for jobs in groups {
-        let results = join_all(jobs.iter().map(|job| job.run(Rc::clone(&site)))).await;
+        let runs = stream::iter(jobs).map(|job| job.run(Rc::clone(&site)));
+        let results: Vec<_> = runs.buffer_unordered(AT_ONCE).collect().await;
         passed += results.into_iter().filter(|passed| *passed).count();
     }
     Ok(passed)
