@@ -3,11 +3,11 @@
 use super::secure::{SecureNode, User, failure, grant};
 use super::*;
 use crate::access::permissions::TABLE;
-use bytes::{Buf as _, BufMut as _, Bytes};
+use bytes::Bytes;
+use ordo_wire::unary::BytesCodec;
 use prost::Message as _;
 use prost_types::{DescriptorProto, FileDescriptorSet};
 use std::collections::{BTreeMap, BTreeSet};
-use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::{Request, Status};
 use v1::Role::{Admin, Consumer, Operator, Producer, Reader, Viewer, Worker};
 
@@ -92,13 +92,13 @@ fn methods() -> Vec<Method> {
 
 impl Method {
     /// Makes the call with one encoded request. A stream that is opened counts as an empty response.
-    async fn call(&self, user: &User, request: Vec<u8>) -> Result<Bytes, Failure> {
+    async fn call(&self, user: &User, request: Bytes) -> Result<Bytes, Failure> {
         let mut client = tonic::client::Grpc::new(user.channel.clone());
         client.ready().await.unwrap();
         let request = Request::new(tokio_stream::once(request));
         let call = async {
             let response = client
-                .streaming(request, self.path.parse().unwrap(), Raw)
+                .streaming(request, self.path.parse().unwrap(), BytesCodec)
                 .await?;
             match self.has_response_stream {
                 true => Ok(Bytes::new()),
@@ -110,7 +110,7 @@ impl Method {
     }
 
     /// A request that names an interface, if it has a field for that.
-    fn request_for(&self, interface: &str) -> Vec<u8> {
+    fn request_for(&self, interface: &str) -> Bytes {
         let names_it = |name: &str| matches!(name, "interface" | "name" | "prefix");
         let mut request = Vec::new();
         if let Some(field) = self.request.field.iter().find(|it| names_it(it.name())) {
@@ -120,44 +120,7 @@ impl Method {
                 &mut request,
             );
         }
-        request
-    }
-}
-
-/// Passes encoded messages through.
-struct Raw;
-
-impl Codec for Raw {
-    type Encode = Vec<u8>;
-    type Decode = Bytes;
-    type Encoder = Self;
-    type Decoder = Self;
-
-    fn encoder(&mut self) -> Self {
-        Self
-    }
-
-    fn decoder(&mut self) -> Self {
-        Self
-    }
-}
-
-impl Encoder for Raw {
-    type Item = Vec<u8>;
-    type Error = Status;
-
-    fn encode(&mut self, item: Vec<u8>, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        buffer.put_slice(&item);
-        Ok(())
-    }
-}
-
-impl Decoder for Raw {
-    type Item = Bytes;
-    type Error = Status;
-
-    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<Bytes>, Status> {
-        Ok(Some(buffer.copy_to_bytes(buffer.remaining())))
+        request.into()
     }
 }
 
@@ -191,7 +154,7 @@ async fn every_rpc_admits_exactly_its_roles() {
             let roles = expected[method.name.as_str()];
             let is_allowed = method.name == "GetCaller"
                 || role.is_some_and(|role| role == Admin || roles.contains(&role));
-            let result = method.call(&user, Vec::new()).await;
+            let result = method.call(&user, Bytes::new()).await;
             let reason = result.as_ref().err().map(|failure| failure.reason);
             let call = format!("{} as {name}: {result:?}", method.name);
             assert_eq!(
@@ -214,7 +177,7 @@ async fn no_rpc_is_served_without_credentials() {
     let secure = SecureNode::start().await;
     let anonymous = secure.with_secret(None);
     for (number, method) in methods().iter().enumerate() {
-        let failure = method.call(&anonymous, Vec::new()).await.unwrap_err();
+        let failure = method.call(&anonymous, Bytes::new()).await.unwrap_err();
         let is_limited = number >= 30 && failure.reason == Reason::RateLimited;
         assert!(
             is_limited || failure.reason == Reason::Unauthenticated,
