@@ -7,7 +7,7 @@
 //! 1. Ingest is refused before it uses the reserve.
 //! 2. Reports that replace payloads wait before they use the space for a compaction.
 //! 3. A follower takes no more entries, and falls behind: at once if the cluster does not need it, and otherwise only
-//!    when it could not write them.
+//!    when it could not write them, beside a compaction that it has begun.
 //!
 //! Acknowledgements and other reports therefore always have space. Each writer gets an allowance of bytes with every
 //! measurement, so none can overrun its limit between two of them. `serve/reclaim.rs` frees what is no longer needed.
@@ -22,7 +22,7 @@ use ordo_storage::{StateStore, StoreUsage, disk_bytes, disk_free_bytes};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{Reason, ReclaimDiskResponse};
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, mpsc, oneshot};
 
@@ -70,17 +70,22 @@ pub(crate) struct Space {
     pub(crate) log: u64,
     /// The part of the log that truncating it would free.
     pub(crate) log_reclaimable: u64,
+    /// The part of the log that is not applied yet, and may go to a table file too.
+    pub(crate) log_unapplied: u64,
 }
 
 impl Space {
     /// Measures the disk. Blocks while it does, or RocksDB.
     pub(crate) fn measure(config: &Config, store: &StateStore, log: &Log) -> io::Result<Self> {
+        // First, so that an entry that is applied meanwhile is counted twice rather than not at all.
+        let applied = store.applied().index();
         Ok(Self {
             limits: DiskLimits::of(config),
             store: store.usage(),
             free: disk_free_bytes(&config.data_dir)?,
             log: log.bytes_on_disk(),
             log_reclaimable: log.reclaimable_bytes(),
+            log_unapplied: log.bytes_from(applied + 1),
         })
     }
 
@@ -90,7 +95,7 @@ impl Space {
         // What compactions have written beside their input is the reserve in use.
         let in_use = store.pinned_bytes + store.transient_bytes;
         let reserve = store.table_bytes.saturating_sub(in_use) + 2 * store.buffered_bytes;
-        self.limits.floor.saturating_add(reserve)
+        (self.limits.floor).saturating_add(reserve + self.log_unapplied)
     }
 
     /// Free space beyond [`Self::free_min`].
@@ -115,7 +120,12 @@ impl Space {
 
     /// Free space that one step of a compaction needs.
     pub(crate) fn compaction_needs(&self) -> u64 {
-        self.store.compaction_bytes + self.store.buffered_bytes + self.limits.segment / 2
+        self.store.compaction_bytes + self.unflushed() + self.limits.segment / 2
+    }
+
+    /// Bytes that are in the log, and in no table file yet.
+    fn unflushed(&self) -> u64 {
+        self.store.buffered_bytes + self.log_unapplied
     }
 
     /// Returns true if the log should be truncated to free space. Without need, a log that is small beside the state
@@ -135,15 +145,18 @@ impl Space {
     fn allowance_beside_compaction(&self, segments: u64) -> u64 {
         let store = &self.store;
         let compaction = store.compaction_bytes.saturating_sub(store.transient_bytes);
-        let kept = compaction + store.buffered_bytes + segments * self.limits.segment;
-        self.free.saturating_sub(kept) / 2
+        self.allowance_beside(compaction + segments * self.limits.segment)
+    }
+
+    /// Bytes that may go to the log and to a table file, and leave `kept` bytes free after a flush.
+    fn allowance_beside(&self, kept: u64) -> u64 {
+        self.free.saturating_sub(kept + self.unflushed()) / 2
     }
 
     /// Bytes of entries that a follower may take.
     fn entry_allowance(&self, is_needed: bool) -> u64 {
-        let kept = self.store.buffered_bytes + self.limits.segment;
         match is_needed {
-            true => self.free.saturating_sub(kept) / 2,
+            true => self.allowance_beside(self.limits.segment),
             false => self.allowance_beside_compaction(1),
         }
     }
@@ -161,6 +174,10 @@ impl Default for Allowance {
 impl Allowance {
     pub(crate) fn set(&self, bytes: u64) {
         self.0.store(signed(bytes), Ordering::Relaxed);
+    }
+
+    fn limit(&self, bytes: u64) {
+        self.0.fetch_min(signed(bytes), Ordering::Relaxed);
     }
 
     /// Takes `bytes` unless nothing is left, so that a write larger than any allowance still gets its turn.
@@ -187,6 +204,9 @@ pub(crate) struct DiskSpace {
     latest: Mutex<Option<(Space, bool)>>,
     payloads: Allowance,
     entries: Allowance,
+    /// Bytes of entries taken since the last measurement.
+    entries_taken: AtomicU64,
+    is_compacting: AtomicBool,
     measured: Notify,
     /// Set whenever a writer other than ingest is held back.
     held_back: AtomicBool,
@@ -202,6 +222,8 @@ impl Default for DiskSpace {
             latest: Mutex::default(),
             payloads: Allowance::default(),
             entries: Allowance::default(),
+            entries_taken: AtomicU64::new(0),
+            is_compacting: AtomicBool::new(false),
             measured: Notify::new(),
             held_back: AtomicBool::new(false),
             throttle: Mutex::default(),
@@ -214,10 +236,26 @@ impl Default for DiskSpace {
 impl DiskSpace {
     /// Takes a measurement. `is_needed` is true if the voters that have capacity are no quorum.
     pub(crate) fn set(&self, space: Space, is_quiet: bool, is_needed: bool) {
-        *lock(&self.latest) = Some((space, is_quiet));
+        let mut latest = lock(&self.latest);
+        *latest = Some((space, is_quiet));
+        let is_needed = is_needed && !self.is_compacting.load(Ordering::Relaxed);
         self.payloads.set(space.allowance_beside_compaction(2));
-        self.entries.set(space.entry_allowance(is_needed));
+        // These may have been on their way to the log during the measurement.
+        let taken = self.entries_taken.swap(0, Ordering::Relaxed);
+        (self.entries).set(space.entry_allowance(is_needed).saturating_sub(taken));
         self.measured.notify_waiters();
+    }
+
+    /// Runs `compaction`, whose space no entries may use meanwhile.
+    pub(crate) async fn compacting<T>(&self, compaction: impl Future<Output = T>) -> T {
+        self.is_compacting.store(true, Ordering::Relaxed);
+        if let Some((space, _)) = *lock(&self.latest) {
+            let taken = self.entries_taken.load(Ordering::Relaxed);
+            (self.entries).limit(space.entry_allowance(false).saturating_sub(taken));
+        }
+        let result = compaction.await;
+        self.is_compacting.store(false, Ordering::Relaxed);
+        result
     }
 
     /// The last measurement, and whether little was being written to the log.
@@ -228,7 +266,9 @@ impl DiskSpace {
     /// Returns false if a follower must not append so many bytes of entries now.
     pub(crate) fn takes_entries(&self, bytes: u64) -> bool {
         let takes = bytes == 0 || self.entries.take_if(bytes, bytes);
-        if !takes {
+        if takes {
+            self.entries_taken.fetch_add(bytes, Ordering::Relaxed);
+        } else {
             self.hold_back("this node accepts no log entries and falls behind");
         }
         takes

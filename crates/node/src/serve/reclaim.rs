@@ -227,15 +227,12 @@ impl Reclaimer {
         for (first, end) in ranges {
             let mut next = Some(first);
             while let Some(first) = next {
-                let before = self.space().await?;
-                if before.free < before.compaction_needs() {
-                    return Err(no_space("compact", before.compaction_needs(), &before));
-                }
-                let step = self.context.store.compact_step(first, end.clone());
-                next = step.await.map_err(failed)?;
+                let step = self.compact_step(first, end.clone());
+                let before;
+                (before, next) = self.context.resources.disk.compacting(step).await?;
                 self.renew_snapshot().await?;
                 let after = self.space().await?.store.table_bytes;
-                freed += before.store.table_bytes.saturating_sub(after);
+                freed += before.saturating_sub(after);
             }
         }
         self.estimate().await?;
@@ -243,6 +240,20 @@ impl Reclaimer {
         let seconds = began.elapsed().as_secs_f32();
         tracing::info!(freed_bytes = freed, seconds, "the state was compacted");
         Ok(freed)
+    }
+
+    /// Returns the bytes of the tables before the step, and the key at which the next one begins.
+    async fn compact_step(
+        &self,
+        first: Vec<u8>,
+        end: Vec<u8>,
+    ) -> Result<(u64, Option<Vec<u8>>), Failure> {
+        let before = self.space().await?;
+        if before.free < before.compaction_needs() {
+            return Err(no_space("compact", before.compaction_needs(), &before));
+        }
+        let next = self.context.store.compact_step(first, end).await;
+        Ok((before.store.table_bytes, next.map_err(failed)?))
     }
 
     async fn renew_snapshot(&self) -> Result<(), Failure> {
@@ -446,6 +457,7 @@ mod tests {
             },
             log: 0,
             log_reclaimable: 0,
+            log_unapplied: 0,
         };
         let (ranges, gain) = worth_compacting(&ranges.collect::<Vec<_>>(), &space, is_quiet);
         (ranges, gain / MIB)

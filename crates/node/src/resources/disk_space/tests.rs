@@ -16,6 +16,7 @@ fn space(free_mib: u64) -> Space {
         },
         log: 128 * MIB,
         log_reclaimable: 0,
+        log_unapplied: 0,
     }
 }
 
@@ -88,4 +89,33 @@ fn allowances_are_used_up_between_measurements() {
     assert!(waiting.as_mut().now_or_never().is_none());
     disk.set(space(900), false, false);
     assert!(waiting.now_or_never().is_some() && disk.takes_entries(6 * MIB));
+}
+
+#[test]
+fn entries_that_are_not_applied_or_not_yet_written_keep_their_space() {
+    let disk = DiskSpace::default();
+    let mut applying = space(784);
+    applying.log_unapplied = 8 * MIB;
+    assert_eq!(applying.free_min(), space(784).free_min() + 8 * MIB);
+    disk.set(applying, false, false);
+    assert!(!disk.takes_entries(7 * MIB) && disk.takes_entries(6 * MIB));
+    // The measurement does not show them yet.
+    disk.set(applying, false, false);
+    assert!(!disk.takes_entries(1));
+    disk.set(applying, false, false);
+    assert!(disk.takes_entries(6 * MIB));
+}
+
+#[tokio::test]
+async fn a_follower_that_is_needed_leaves_a_running_compaction_its_space() {
+    let disk = DiskSpace::default();
+    disk.set(space(750), false, true);
+    let compaction = async {
+        assert!(!disk.takes_entries(MIB));
+        disk.set(space(750), false, true);
+        assert!(!disk.takes_entries(MIB));
+    };
+    disk.compacting(compaction).await;
+    disk.set(space(750), false, true);
+    assert!(disk.takes_entries(300 * MIB));
 }
