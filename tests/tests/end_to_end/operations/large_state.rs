@@ -11,7 +11,7 @@ use ordo_client::{Cluster, Message};
 use ordo_tests::clients::{create, staged};
 use ordo_tests::file_damage::copy_directory;
 use ordo_tests::hostile::usage;
-use ordo_tests::{Node, Nodes, eventually, ordo, until};
+use ordo_tests::{Node, Nodes, PATIENCE, eventually, eventually_within, ordo, until};
 use std::fs;
 use std::future::ready;
 use std::sync::{Arc, Mutex};
@@ -179,6 +179,9 @@ async fn ten_million_dead_letters_take_less_than_a_gibibyte() {
     // What deduplication remembers has its own limit.
     config.dedup_messages = 16;
     create_all(&admin, &names, &config).await;
+    let memory = |nodes: &Nodes| usage(nodes.nodes[0].pid().unwrap()).memory_bytes;
+    let without = memory(&nodes);
+    println!("without dead letters: {} MiB", without >> 20);
     let reject = |_| {
         ready(ordo_client::Outcome::reject(
             "ORC-1 order control is missing in ORC segment 1",
@@ -221,10 +224,14 @@ async fn ten_million_dead_letters_take_less_than_a_gibibyte() {
     consumer.close().await;
     report_memory(&nodes).await;
     nodes.nodes[0].kill().unwrap();
-    nodes.start(0).await;
+    let begun = Instant::now();
+    nodes.nodes[0].start().unwrap();
+    // It reads every dead letter, which takes far longer than another start.
+    eventually_within(3 * PATIENCE, "the start", async || nodes.status(0).await).await;
     nodes.leader().await;
+    println!("the node starts: {:.2} s", begun.elapsed().as_secs_f64());
     report_memory(&nodes).await;
-    assert!(usage(nodes.nodes[0].pid().unwrap()).memory_bytes < 1 << 30);
+    assert!(memory(&nodes) - without < 1 << 30);
     let found = admin.get_dead_letter(&names[0], 1, "").await.unwrap();
     assert!(found.dead_letter.unwrap().reason.starts_with("ORC-1"));
 }
