@@ -27,6 +27,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
+use tokio::sync::oneshot;
 
 struct OnDisk(Threads);
 struct InMemory(Threads);
@@ -174,10 +175,11 @@ struct Node {
     last_applied: LastApplied,
     machine: JoinHandle<()>,
     log: LogThread,
+    /// Ends when the last handle of the store is dropped.
+    released: oneshot::Receiver<()>,
 }
 
-/// Opens the store. In one process, an openraft task that ends on its own may hold the previous one for a moment
-/// longer: `Raft::shutdown` waits for its core, not for the state machine's worker.
+/// Opens the store. In one process, a thread of the previous one may hold its engine for a moment longer.
 async fn open_store(directory: &Path) -> StateStore {
     let until = Instant::now() + Duration::from_secs(60);
     loop {
@@ -195,6 +197,8 @@ async fn open_store(directory: &Path) -> StateStore {
 async fn start(directory: &Path) -> Node {
     let (log, log_thread) = open_log(directory);
     let store = open_store(directory).await;
+    let (held, released) = oneshot::channel();
+    store.on_failure(move |_| drop(held));
     let last_applied = LastApplied::default();
     let options = MachineOptions {
         check_invariants: true,
@@ -231,6 +235,7 @@ async fn start(directory: &Path) -> Node {
         last_applied,
         machine: thread,
         log: log_thread,
+        released,
     }
 }
 
@@ -264,6 +269,9 @@ impl Node {
         self.handle.stop().await.unwrap();
         self.machine.join().unwrap();
         self.log.join();
+        // `Raft::shutdown` waits for its core, not for a snapshot that is being built.
+        drop((self.raft, self.handle, self.store));
+        self.released.await.unwrap_err();
     }
 }
 
