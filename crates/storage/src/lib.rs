@@ -39,7 +39,7 @@ pub use snapshot::send::{SnapshotChunk, SnapshotReader};
 pub use stopped::StoppedStorage;
 pub use store::bodies::Body;
 pub use store::directory::{disk_bytes, disk_free_bytes};
-pub use store::engine::RangeEstimate;
+pub use store::engine::{CompactionPause, RangeEstimate};
 pub use store::hash::{StateHash, StateHasher};
 pub use store::keys::{KeyError, decode as decode_key, encode as encode_key};
 pub use store::meta::Applied;

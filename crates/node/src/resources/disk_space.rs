@@ -163,21 +163,35 @@ impl Space {
 }
 
 /// Bytes that may be written until the next measurement; unlimited before the first.
-pub(crate) struct Allowance(AtomicI64);
+pub(crate) struct Allowance {
+    left: AtomicI64,
+    /// Bytes taken since [`Self::renew`].
+    taken: AtomicU64,
+}
 
 impl Default for Allowance {
     fn default() -> Self {
-        Self(AtomicI64::new(i64::MAX))
+        Self {
+            left: AtomicI64::new(i64::MAX),
+            taken: AtomicU64::new(0),
+        }
     }
 }
 
 impl Allowance {
     pub(crate) fn set(&self, bytes: u64) {
-        self.0.store(signed(bytes), Ordering::Relaxed);
+        self.left.store(signed(bytes), Ordering::Relaxed);
     }
 
+    /// Sets it to `bytes`, less what was taken since the last time: that may not have reached the disk yet.
+    fn renew(&self, bytes: u64) {
+        self.set(bytes.saturating_sub(self.taken.swap(0, Ordering::Relaxed)));
+    }
+
+    /// Lowers it to what would be left if it had been renewed with `bytes`.
     fn limit(&self, bytes: u64) {
-        self.0.fetch_min(signed(bytes), Ordering::Relaxed);
+        let left = bytes.saturating_sub(self.taken.load(Ordering::Relaxed));
+        self.left.fetch_min(signed(left), Ordering::Relaxed);
     }
 
     /// Takes `bytes` unless nothing is left, so that a write larger than any allowance still gets its turn.
@@ -188,8 +202,11 @@ impl Allowance {
     fn take_if(&self, bytes: u64, at_least: u64) -> bool {
         let take = |left: i64| (left >= signed(at_least)).then(|| left - signed(bytes));
         let taken = self
-            .0
+            .left
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        if taken.is_ok() {
+            self.taken.fetch_add(bytes, Ordering::Relaxed);
+        }
         taken.is_ok()
     }
 }
@@ -204,8 +221,6 @@ pub(crate) struct DiskSpace {
     latest: Mutex<Option<(Space, bool)>>,
     payloads: Allowance,
     entries: Allowance,
-    /// Bytes of entries taken since the last measurement.
-    entries_taken: AtomicU64,
     is_compacting: AtomicBool,
     measured: Notify,
     /// Set whenever a writer other than ingest is held back.
@@ -222,7 +237,6 @@ impl Default for DiskSpace {
             latest: Mutex::default(),
             payloads: Allowance::default(),
             entries: Allowance::default(),
-            entries_taken: AtomicU64::new(0),
             is_compacting: AtomicBool::new(false),
             measured: Notify::new(),
             held_back: AtomicBool::new(false),
@@ -236,13 +250,12 @@ impl Default for DiskSpace {
 impl DiskSpace {
     /// Takes a measurement. `is_needed` is true if the voters that have capacity are no quorum.
     pub(crate) fn set(&self, space: Space, is_quiet: bool, is_needed: bool) {
+        // Held to the end, so that a compaction that begins meanwhile limits the new allowance.
         let mut latest = lock(&self.latest);
         *latest = Some((space, is_quiet));
         let is_needed = is_needed && !self.is_compacting.load(Ordering::Relaxed);
-        self.payloads.set(space.allowance_beside_compaction(2));
-        // These may have been on their way to the log during the measurement.
-        let taken = self.entries_taken.swap(0, Ordering::Relaxed);
-        (self.entries).set(space.entry_allowance(is_needed).saturating_sub(taken));
+        self.payloads.renew(space.allowance_beside_compaction(2));
+        self.entries.renew(space.entry_allowance(is_needed));
         self.measured.notify_waiters();
     }
 
@@ -250,8 +263,7 @@ impl DiskSpace {
     pub(crate) async fn compacting<T>(&self, compaction: impl Future<Output = T>) -> T {
         self.is_compacting.store(true, Ordering::Relaxed);
         if let Some((space, _)) = *lock(&self.latest) {
-            let taken = self.entries_taken.load(Ordering::Relaxed);
-            (self.entries).limit(space.entry_allowance(false).saturating_sub(taken));
+            self.entries.limit(space.entry_allowance(false));
         }
         let result = compaction.await;
         self.is_compacting.store(false, Ordering::Relaxed);
@@ -266,9 +278,7 @@ impl DiskSpace {
     /// Returns false if a follower must not append so many bytes of entries now.
     pub(crate) fn takes_entries(&self, bytes: u64) -> bool {
         let takes = bytes == 0 || self.entries.take_if(bytes, bytes);
-        if takes {
-            self.entries_taken.fetch_add(bytes, Ordering::Relaxed);
-        } else {
+        if !takes {
             self.hold_back("this node accepts no log entries and falls behind");
         }
         takes

@@ -248,11 +248,18 @@ impl Reclaimer {
         first: Vec<u8>,
         end: Vec<u8>,
     ) -> Result<(u64, Option<Vec<u8>>), Failure> {
-        let before = self.space().await?;
+        let store = &self.context.store;
+        let _pause = store.pause_compactions().await.map_err(failed)?;
+        let mut before = self.space().await?;
+        // The snapshot keeps the input of an automatic compaction that has ended since it was taken.
+        if before.store.pinned_bytes > 0 {
+            self.renew_snapshot().await?;
+            before = self.space().await?;
+        }
         if before.free < before.compaction_needs() {
             return Err(no_space("compact", before.compaction_needs(), &before));
         }
-        let next = self.context.store.compact_step(first, end).await;
+        let next = store.compact_step(first, end).await;
         Ok((before.store.table_bytes, next.map_err(failed)?))
     }
 

@@ -78,6 +78,11 @@ pub trait Engine: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
+    /// Pauses automatic compactions for as long as the result is kept, and waits for the one in progress.
+    fn pause_compactions(&self) -> CompactionPause {
+        CompactionPause::default()
+    }
+
     /// Compacts the beginning of the keys from `first` up to `end`. Returns the key at which to continue, if any.
     fn compact_step(&self, _first: &[u8], _end: &[u8]) -> Option<Vec<u8>> {
         None
@@ -93,6 +98,18 @@ pub trait Engine: Send + Sync + 'static {
 
     /// Called after the last write: compactions end as soon as they can.
     fn end_writes(&self) {}
+}
+
+/// Keeps automatic compactions paused until it is dropped.
+#[derive(Debug, Clone, Default)]
+#[must_use]
+pub struct CompactionPause(Arc<()>);
+
+impl CompactionPause {
+    /// Returns true while a clone exists.
+    pub(super) fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.0) > 1
+    }
 }
 
 /// A range of keys with its size on disk, and an estimate of its live rows.

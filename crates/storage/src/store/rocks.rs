@@ -8,7 +8,7 @@ mod compaction;
 mod estimate;
 
 use super::directory::{remove_file, rename};
-use super::engine::{Batch, Cursor, Engine, RangeEstimate, ReadJob, Sizes};
+use super::engine::{Batch, CompactionPause, Cursor, Engine, RangeEstimate, ReadJob, Sizes};
 use crate::error::StoreError;
 use crate::lock::lock;
 use rocksdb::statistics::{StatsLevel, Ticker};
@@ -55,8 +55,9 @@ pub(crate) struct RocksEngine {
     counting: Options,
     /// Free disk space that an automatic compaction has to leave, in bytes.
     margin_bytes: u64,
-    /// True while automatic compactions are paused for lack of it.
+    /// True while automatic compactions are paused, for lack of it or on request.
     paused: Mutex<bool>,
+    pause: CompactionPause,
     _open: Open,
 }
 
@@ -223,6 +224,7 @@ impl RocksEngine {
             counting: shared.counting.clone(),
             margin_bytes: shared.margin_bytes,
             paused: Mutex::new(false),
+            pause: CompactionPause::default(),
             _open: Open::new(),
         }
     }
@@ -369,6 +371,10 @@ impl Engine for RocksEngine {
         is_replaced: &dyn Fn(&[u8]) -> bool,
     ) -> Result<Vec<RangeEstimate>, StoreError> {
         self.estimate_ranges(is_replaced)
+    }
+
+    fn pause_compactions(&self) -> CompactionPause {
+        self.pause_and_wait()
     }
 
     fn compact_step(&self, first: &[u8], end: &[u8]) -> Option<Vec<u8>> {

@@ -6,7 +6,7 @@
 use super::StateStore;
 use super::backend::Backend;
 use super::directory::is_table;
-use super::engine::RangeEstimate;
+use super::engine::{CompactionPause, RangeEstimate};
 use super::write_buffer::WriteBuffer;
 use crate::error::StoreError;
 use std::collections::BTreeSet;
@@ -115,6 +115,17 @@ impl StateStore {
     #[must_use]
     pub fn changes_sample(&self, ranges: &[RangeEstimate]) -> bool {
         self.engine().changes_sample(ranges)
+    }
+
+    /// Pauses automatic compactions, and waits for the one in progress. The space that is free after this is there for
+    /// [`Self::compact_step`].
+    ///
+    /// # Errors
+    /// If no thread can be started.
+    pub async fn pause_compactions(&self) -> Result<CompactionPause, StoreError> {
+        let engine = self.engine().shared_engine();
+        let pause = move || Ok(engine.pause_compactions());
+        self.backend().run_blocking("ordo-compact", pause).await
     }
 
     /// Compacts the beginning of the keys from `first` up to `end`, and returns the key at which to continue, if there

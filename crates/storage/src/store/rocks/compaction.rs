@@ -2,11 +2,15 @@
 //!
 //! A compaction writes its output before it removes its input, and a snapshot may keep the input after that. RocksDB
 //! starts one whatever space there is, so its automatic compactions are paused while the largest would not fit.
+//! They are also paused for a requested one, which would otherwise wait for them and then rewrite their output.
 
 use super::RocksEngine;
 use crate::lock::lock;
 use crate::store::directory::disk_free_bytes;
-use rocksdb::{BottommostLevelCompaction, CompactOptions, LiveFile, properties};
+use crate::store::engine::CompactionPause;
+use rocksdb::{
+    BottommostLevelCompaction, CompactOptions, LiveFile, WaitForCompactOptions, properties,
+};
 use std::path::Path;
 
 /// Bytes of input at which RocksDB ends a compaction between two levels below level 0. This is its default.
@@ -49,18 +53,28 @@ impl RocksEngine {
             fits(&self.directory.path, bytes)
         };
         // The size of all tables is much cheaper to get, and mostly decides it.
-        let pause = !fits(self.number(properties::TOTAL_SST_FILES_SIZE))
+        let lacks_space = !fits(self.number(properties::TOTAL_SST_FILES_SIZE))
             && !fits(self.largest_compaction());
         let mut paused = lock(&self.paused);
+        let pause = lacks_space || self.pause.is_shared();
         if std::mem::replace(&mut *paused, pause) == pause {
             return;
         }
-        tracing::debug!(pause, "automatic compaction follows the free disk space");
+        tracing::debug!(pause, "automatic compactions were paused or resumed");
         let setting = ("disable_auto_compactions", &*pause.to_string());
         // The setting takes effect even if RocksDB cannot write its file of options, which is never read.
         if let Err(error) = self.db.set_options(&[setting]) {
             tracing::warn!(%error, "the state's options were not saved");
         }
+    }
+
+    /// See [`Engine::pause_compactions`](crate::store::engine::Engine::pause_compactions).
+    pub(super) fn pause_and_wait(&self) -> CompactionPause {
+        let pause = self.pause.clone();
+        self.regulate_compaction(0);
+        // An error stays with RocksDB, and fails the next write.
+        let _ = self.db.wait_for_compact(&WaitForCompactOptions::default());
+        pause
     }
 
     /// See [`Engine::compact_step`](crate::store::engine::Engine::compact_step).

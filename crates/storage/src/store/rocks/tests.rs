@@ -100,7 +100,7 @@ fn what_merges_write_is_counted_apart() {
 }
 
 #[test]
-fn no_compaction_starts_that_the_disk_has_no_space_for() {
+fn no_compaction_starts_that_the_disk_has_no_space_for_or_during_a_pause() {
     let _alone = lock(&ALONE);
     let directory = tempfile::tempdir().unwrap();
     let state = directory.path().join("state");
@@ -118,6 +118,10 @@ fn no_compaction_starts_that_the_disk_has_no_space_for() {
     assert!(settled(&engine) > LEVEL_ZERO_FILES as u64);
     assert_eq!(engine.sizes().compacted, 0);
     engine.margin_bytes = 0;
+    let pause = engine.pause_compactions();
+    write(&engine).unwrap();
+    assert!(settled(&engine) > LEVEL_ZERO_FILES as u64);
+    drop(pause);
     engine.regulate();
     assert_eq!(settled(&engine), 0);
 }
