@@ -124,7 +124,11 @@ pub(crate) struct RocksShared {
 
 impl RocksShared {
     pub(crate) fn new(margin_bytes: u64) -> Self {
-        let mut counting = Options::default();
+        // RocksDB would allocate 70 MiB for each file that a compaction begins, however little it writes to it. That is
+        // in no budget, and an attempt that fails fills the disk for the log as well.
+        let mut counting = Options::default()
+            .get_options_from_string("allow_fallocate=false")
+            .expect("RocksDB has this option");
         counting.enable_statistics();
         counting.set_statistics_level(StatsLevel::ExceptHistogramOrTimers);
         Self {

@@ -6,6 +6,7 @@ use super::*;
 use crate::driver::Driver;
 use crate::store::write_buffer::WriteBuffer;
 use std::cell::Cell;
+use std::os::unix::fs::MetadataExt;
 
 /// Held by each test: open stores are counted for the whole process, which also shares RocksDB's threads.
 static ALONE: Mutex<()> = Mutex::new(());
@@ -124,6 +125,20 @@ fn no_compaction_starts_that_the_disk_has_no_space_for_or_during_a_pause() {
     drop(pause);
     engine.regulate();
     assert_eq!(settled(&engine), 0);
+}
+
+#[test]
+fn a_file_that_is_being_written_has_no_space_allocated_in_advance() {
+    let _alone = lock(&ALONE);
+    let directory = tempfile::tempdir().unwrap();
+    let state = directory.path().join("state");
+    let engine = RocksEngine::create(&RocksShared::new(0), &state).unwrap();
+    write(&engine).unwrap();
+    // The manifest stays open, and is allocated under the same option as the output of a compaction.
+    for entry in fs::read_dir(&state).unwrap().flatten() {
+        let file = entry.metadata().unwrap();
+        assert!(file.blocks() * 512 < file.len() + (1 << 20), "{entry:?}");
+    }
 }
 
 /// Live bytes as estimated, and the size of the tables after a compaction of everything.
