@@ -253,17 +253,21 @@ impl DiskSpace {
         // Held to the end, so that a compaction that begins meanwhile limits the new allowance.
         let mut latest = lock(&self.latest);
         *latest = Some((space, is_quiet));
-        let is_needed = is_needed && !self.is_compacting.load(Ordering::Relaxed);
         self.payloads.renew(space.allowance_beside_compaction(2));
-        self.entries.renew(space.entry_allowance(is_needed));
+        let mut entries = space.entry_allowance(is_needed);
+        if self.is_compacting.load(Ordering::Relaxed) {
+            entries = entries.min(space.allowance_beside_compaction(0));
+        }
+        self.entries.renew(entries);
         self.measured.notify_waiters();
     }
 
-    /// Runs `compaction`, whose space no entries may use meanwhile.
+    /// Runs `compaction`, whose space no entries may use meanwhile. It begins with half a segment to spare, which a
+    /// follower that the quorum needs has for acknowledgements.
     pub(crate) async fn compacting<T>(&self, compaction: impl Future<Output = T>) -> T {
         self.is_compacting.store(true, Ordering::Relaxed);
         if let Some((space, _)) = *lock(&self.latest) {
-            self.entries.limit(space.entry_allowance(false));
+            self.entries.limit(space.allowance_beside_compaction(0));
         }
         let result = compaction.await;
         self.is_compacting.store(false, Ordering::Relaxed);

@@ -111,9 +111,10 @@ async fn a_follower_that_is_needed_leaves_a_running_compaction_its_space() {
     let disk = DiskSpace::default();
     disk.set(space(750), false, true);
     let compaction = async {
-        assert!(!disk.takes_entries(MIB));
-        disk.set(space(750), false, true);
-        assert!(!disk.takes_entries(MIB));
+        assert!(!disk.takes_entries(26 * MIB));
+        // The least with which a compaction begins.
+        disk.set(space(732), false, true);
+        assert!(!disk.takes_entries(17 * MIB) && disk.takes_entries(16 * MIB));
     };
     disk.compacting(compaction).await;
     disk.set(space(750), false, true);
