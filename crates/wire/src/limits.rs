@@ -33,6 +33,9 @@ pub const RECEIVE_BYTES_DEFAULT: usize = 4 << 20;
 /// Bytes of payload and headers that a client puts into one message or report: what is larger fits into no frame. It is
 /// more than any interface allows, so that a node can refuse a payload that is too large and say why.
 pub const BODY_BYTES_MAX: usize = 30 << 20;
+/// Bytes of results after which a worker begins no further stage of a chain. All of them go into one log entry, which
+/// holds up the entries behind it.
+pub const CHAIN_BYTES_TARGET: usize = 4 << 20;
 
 /// Bytes of bodies after which a client begins another frame; a single larger body is sent alone.
 pub const FRAME_BYTES_TARGET: usize = 1 << 20;

@@ -294,13 +294,14 @@ pub fn stages_of(stages: Vec<String>) -> Result<Vec<String>, Failure> {
 pub fn report_of(
     (interface, name): (InterfaceId, &str),
     config: &InterfaceConfig,
-    report: v1::WorkReport,
+    mut report: v1::WorkReport,
     mut jitter: impl FnMut() -> u16,
 ) -> Result<Report, Failure> {
     let Some(stage) = config.stage_number(&report.stage) else {
         let text = format!("interface {name:?} has no stage {}", quoted(&report.stage));
         return Err(Failure::new(Reason::UnknownStage, text));
     };
+    cut_large_chain(&mut report);
     let outcome = outcome_of(name, config, report.outcome, &mut jitter)?;
     let chain = match outcome.is_complete() {
         true => chain_of(name, config, stage, report.chain, jitter),
@@ -314,6 +315,22 @@ pub fn report_of(
         outcome,
         chain,
     })
+}
+
+/// Ends a chain where a current library would have. Its outcomes are dropped from the end only, because apply may stop
+/// after any of them and then needs that stage's payload.
+fn cut_large_chain(report: &mut v1::WorkReport) {
+    let mut bytes = match &report.outcome {
+        Some(work_report::Outcome::Complete(it)) => it.payload.as_ref().map_or(0, |it| it.len()),
+        _ => 0,
+    };
+    report.chain.retain(|next| {
+        let is_kept = bytes <= crate::limits::CHAIN_BYTES_TARGET;
+        if let Some(work_chained_outcome::Outcome::Complete(it)) = &next.outcome {
+            bytes += it.payload.as_ref().map_or(0, |it| it.len());
+        }
+        is_kept
+    });
 }
 
 /// The valid beginning of a chain that follows the completed `stage`.

@@ -239,6 +239,7 @@ fn a_chain_is_cut_before_the_first_outcome_that_cannot_count() {
     let config = |stages| {
         interface_config_from_proto(v1::InterfaceConfig {
             stages,
+            payload_bytes_max: 8 << 20,
             ..v1::InterfaceConfig::default()
         })
     };
@@ -252,7 +253,15 @@ fn a_chain_is_cut_before_the_first_outcome_that_cannot_count() {
         ..v1::WorkComplete::default()
     });
     let filter = Filter(v1::WorkFilter::default());
+    let large = |bytes| {
+        Complete(v1::WorkComplete {
+            payload: Some(vec![0; bytes].into()),
+            ..v1::WorkComplete::default()
+        })
+    };
     for (reported, expected) in [
+        (vec![("b", large(4 << 20)), ("c", done())], vec![1, 2]),
+        (vec![("b", large((4 << 20) + 1)), ("c", done())], vec![1]),
         (
             vec![("b", done()), ("c", done()), ("d", done())],
             vec![1, 2],

@@ -2,7 +2,7 @@
 
 use super::{Assignment, Frame, Outcome, Stage, extend_every};
 use bytes::Bytes;
-use ordo_wire::limits::{BODY_BYTES_MAX, FRAME_PARTS_MAX};
+use ordo_wire::limits::{BODY_BYTES_MAX, CHAIN_BYTES_TARGET, FRAME_PARTS_MAX};
 use ordo_wire::request::check_headers;
 use ordo_wire::v1::work_report::Outcome as Kind;
 use ordo_wire::v1::{Header, WorkComplete};
@@ -133,7 +133,7 @@ impl Chain {
             took_ms: self.current.elapsed_ms(now),
             outcome,
         });
-        if !fits || self.is_extended || now >= self.extend_at {
+        if !fits || self.size.0 > CHAIN_BYTES_TARGET || self.is_extended || now >= self.extend_at {
             return None;
         }
         let assigned = &self.frame.assignments[self.index];

@@ -24,6 +24,8 @@ UINT64_MAX = 2**64 - 1
 RESPONSE_BYTES_MAX = 64 << 20
 # The largest message or report that fits into a frame.
 BODY_BYTES_MAX = 30 << 20
+# The size of a report after which no further stage of its chain begins.
+CHAIN_BYTES_TARGET = 4 << 20
 FRAME_BYTES_TARGET = 1 << 20
 FRAME_ITEMS_MAX = 4096
 # Headers and destination names.

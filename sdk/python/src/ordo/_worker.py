@@ -263,6 +263,7 @@ class Worker(Session[pb.WorkResponse], Service):
             wire.chain
             and isinstance(outcome._wire, pb.WorkComplete)
             and now < work.chain_until
+            and report.size <= values.CHAIN_BYTES_TARGET
             and wire.chain[0].stage in self._stages
         ):
             following = next_in_chain(wire, outcome._wire)

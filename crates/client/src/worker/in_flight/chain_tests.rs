@@ -3,7 +3,7 @@
 use super::tests::next_reports;
 use super::*;
 use bytes::Bytes;
-use ordo_wire::limits::{BODY_BYTES_MAX, FRAME_PARTS_MAX};
+use ordo_wire::limits::{BODY_BYTES_MAX, CHAIN_BYTES_TARGET, FRAME_PARTS_MAX};
 use ordo_wire::v1::work_chained_outcome::Outcome as Chained;
 use ordo_wire::v1::work_report::Outcome as Kind;
 use ordo_wire::v1::{Header, Reason, WorkChainedStage, WorkReport, WorkResult};
@@ -132,12 +132,19 @@ async fn a_chain_stops_after_an_outcome_that_is_not_complete() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_chain_ends_after_the_stage_with_which_its_results_are_large() {
+    let half = Outcome::complete_with(vec![0; CHAIN_BYTES_TARGET / 2 + 1]);
+    let (in_flight, inputs) = run([half.clone(), half, Outcome::complete()]);
+    assert_eq!((inputs.len(), in_flight.outbox[0].chain.len()), (2, 1));
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_outcome_that_does_not_fit_into_the_report_is_left_out() {
-    let bytes = Outcome::complete_with(vec![0; BODY_BYTES_MAX / 2 + 1]);
+    let bytes = [CHAIN_BYTES_TARGET, BODY_BYTES_MAX].map(|it| Outcome::complete_with(vec![0; it]));
     // The chained outcome itself is the part that is too many.
     let parts = Outcome::complete().for_destinations(vec!["d"; FRAME_PARTS_MAX / 2]);
-    for half in [bytes, parts] {
-        let (in_flight, inputs) = run([half.clone(), half, Outcome::complete()]);
+    for [first, second] in [bytes, [parts.clone(), parts]] {
+        let (in_flight, inputs) = run([first, second, Outcome::complete()]);
         let report = &in_flight.outbox[0];
         assert_eq!((inputs.len(), report.chain.len()), (2, 0));
         assert_eq!(report.outcome.refusable(), Some("completion"));

@@ -184,27 +184,30 @@ pub async fn slow_chain(case: &Case) -> Result<()> {
     Ok(())
 }
 
-/// An outcome that does not fit into the report is left out, and its stage runs again.
+/// A chain ends once its results exceed 4 MiB: the next stage begins only after they are committed.
 pub async fn large_chain(case: &Case) -> Result<()> {
-    const BYTES: u32 = 16 << 20;
+    const BYTES: u32 = 3 << 20;
     let config = InterfaceConfig {
         payload_bytes_max: BYTES,
-        ..chained(&STAGES[..2])
+        ..chained(&STAGES)
     };
     let interface = case.create("0", config).await?;
-    let mut worker = case.client.worker(&STAGES[..2], 1).await?;
+    let mut worker = case.client.worker(&STAGES, 1).await?;
     let producer = case.client.producer().await?;
     producer
         .send(Message::new(&interface, "small"))
         .accepted()
         .await?;
     let large = || Outcome::complete_with("z".repeat(BYTES as usize));
-    let calls = vec![
-        ("a", 0, large()),
-        ("b", 0, large()),
-        ("b", 0, Outcome::complete()),
-    ];
+    let calls = vec![("a", 0, large()), ("b", 0, large())];
     expect_calls(&mut worker, "chains_fit_into_a_report", calls).await?;
+    let last = worker.next().await?;
+    require!(
+        case.message(&interface, 1).await?.stage == "c",
+        "chains_fit_into_a_report",
+        "the last stage began before the large results were reported"
+    );
+    worker.answer(&last, Outcome::complete());
     case.interface_when(&interface, "the release", |it| it.watermark == 1)
         .await?;
     Ok(())

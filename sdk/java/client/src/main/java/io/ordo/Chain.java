@@ -51,7 +51,9 @@ final class Chain {
 
   /** Returns the next stage's input as the node would assign it, or null if the chain ends. */
   WorkAssignment next(WorkAssignment last) {
-    if (completion == null || report.getChainCount() == assignment.getChainCount()) {
+    if (completion == null
+        || report.getChainCount() == assignment.getChainCount()
+        || report.getSerializedSize() > Wire.CHAIN_BYTES_TARGET) {
       return null;
     }
     WorkChainedStage stage = assignment.getChain(report.getChainCount());

@@ -21,6 +21,9 @@ final class Wire {
   /** Largest message or report that fits into a frame. The interface's own limit is lower. */
   static final int BODY_BYTES_MAX = 30 << 20;
 
+  /** Size of a report after which no further stage of its chain begins. */
+  static final int CHAIN_BYTES_TARGET = 4 << 20;
+
   static final int FRAME_BYTES_TARGET = 1 << 20;
   static final int FRAME_ITEMS_MAX = 4_096;
 
