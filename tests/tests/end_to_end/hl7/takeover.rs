@@ -188,8 +188,14 @@ async fn receivers_that_cannot_fence_see_one_gateway_at_a_time() {
     gateways[holds] = gateway(&nodes, &lab, holds);
     let (holds, other) = (other, holds);
     lab.arrived(holds, lab.seen().len(), 50).await;
+    // A process that is stopped between checking its grant and writing would send that one message late.
+    let from = lab.seen().len();
+    lab.silent.store(true, Ordering::Relaxed);
+    lab.saw("a message in hand", from, Seen::InHand(holds))
+        .await;
     let (from, began) = (lab.seen().len(), Instant::now());
     signal(gateways[holds].id(), "STOP").unwrap();
+    lab.silent.store(false, Ordering::Relaxed);
     lab.arrived(other, from, 1).await;
     println!(
         "taken over after {:?} from one that was stopped",
