@@ -199,6 +199,8 @@ bugs! {
     PositionBeyondBranchCounts,
     /// A new leader continues the archive at its own committed index, and not at the archive's end.
     ArchiveSkipsAhead,
+    /// A leader keeps leading for as long as its heartbeats are acknowledged.
+    NeverGivesWay,
 }
 
 impl Bug {
@@ -207,6 +209,7 @@ impl Bug {
     pub const fn scenario(self) -> Scenario {
         match self {
             Self::PositionBeyondBranchCounts | Self::ArchiveSkipsAhead => Scenario::Disaster,
+            Self::NeverGivesWay => Scenario::Partial,
             _ => Scenario::Faults,
         }
     }

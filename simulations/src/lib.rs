@@ -11,6 +11,7 @@ mod access;
 mod archive;
 mod bucket;
 pub mod bugs;
+mod canary;
 pub mod checker;
 mod disk;
 mod drill;

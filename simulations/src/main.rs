@@ -83,7 +83,7 @@ fn run(args: &Args) -> Result<ExitCode> {
         bug,
     };
     ensure!(
-        args.history.is_none() || variant.scenario == Scenario::Faults,
+        args.history.is_none() || variant.scenario != Scenario::Disaster,
         "the scenario disaster has no history file; --trace prints its events"
     );
     if let Some(seed) = args.seed {

@@ -9,9 +9,10 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Sleep, sleep};
 use turmoil::net::{TcpListener, TcpStream};
 
 /// Port for clients.
@@ -20,6 +21,9 @@ pub const PUBLIC: u16 = 7400;
 pub const PEER: u16 = 7401;
 /// Port for health and metrics.
 pub const HTTP: u16 = 7402;
+/// Largest write that passes a link which loses large packets.
+const SMALL_PACKET_BYTES: usize = 1_400;
+const RETRANSMIT: Duration = Duration::from_millis(500);
 
 /// A node's end of a connection. Once a trap has taken the node down nothing leaves it any more, though its tasks run
 /// on until the end of the tick.
@@ -27,6 +31,24 @@ struct NodeStream {
     stream: TcpStream,
     host: Arc<SimHost>,
     boot: u64,
+    /// Name of the host at the other end.
+    remote: String,
+    /// Pause before a lost packet is sent again. Everything behind it waits.
+    retransmit: Option<Pin<Box<Sleep>>>,
+}
+
+impl NodeStream {
+    fn open(stream: TcpStream, host: Arc<SimHost>, boot: u64) -> Box<dyn Io> {
+        let remote = stream.peer_addr().ok();
+        let remote = remote.and_then(|it| turmoil::reverse_lookup(it.ip()));
+        Box::new(Self {
+            stream,
+            host,
+            boot,
+            remote: remote.unwrap_or_default(),
+            retransmit: None,
+        })
+    }
 }
 
 impl AsyncRead for NodeStream {
@@ -47,6 +69,13 @@ impl AsyncWrite for NodeStream {
     ) -> Poll<io::Result<usize>> {
         if self.host.is_dead(self.boot) {
             return Poll::Pending;
+        }
+        while data.len() > SMALL_PACKET_BYTES && self.host.loses_large_to(&self.remote) {
+            let pause = self
+                .retransmit
+                .get_or_insert_with(|| Box::pin(sleep(RETRANSMIT)));
+            ready!(pause.as_mut().poll(cx));
+            self.retransmit = None;
         }
         Pin::new(&mut self.stream).poll_write(cx, data)
     }
@@ -73,7 +102,7 @@ impl Dial for SimDial {
         let (address, host, boot) = (address.to_owned(), Arc::clone(&self.host), self.boot);
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
-            Ok(Box::new(NodeStream { stream, host, boot }) as Box<dyn Io>)
+            Ok(NodeStream::open(stream, host, boot))
         })
     }
 }
@@ -88,12 +117,10 @@ pub async fn listen(host: Arc<SimHost>, boot: u64, port: u16) -> io::Result<List
     let incoming = futures_util::stream::unfold((listener, host), move |state| async move {
         let (listener, host) = state;
         let accepted = listener.accept().await.map(|(stream, remote)| {
-            let wire = NodeStream {
-                stream,
-                host: Arc::clone(&host),
-                boot,
-            };
-            let accepted: Accepted = (Box::new(wire), Some(remote));
+            let accepted: Accepted = (
+                NodeStream::open(stream, Arc::clone(&host), boot),
+                Some(remote),
+            );
             accepted
         });
         Some((accepted, (listener, host)))

@@ -253,6 +253,10 @@ impl Rules for FaultyRules {
         }
     }
 
+    fn gives_way(&self) -> bool {
+        !has(Bug::NeverGivesWay)
+    }
+
     fn keeps_action(&self, index: u64) -> bool {
         !(has(Bug::AuditRowLost) && index.is_multiple_of(3)) && Production.keeps_action(index)
     }

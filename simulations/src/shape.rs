@@ -48,6 +48,8 @@ pub struct Shape {
     pub rogues: [bool; 3],
     /// Stages are chained, and their results differ between runs.
     pub chains: bool,
+    /// One client sends and receives all the time, which shows whether the cluster delivers.
+    pub canary: bool,
 }
 
 impl Shape {
@@ -101,6 +103,7 @@ impl Shape {
                 rng.random_bool(0.4),
             ],
             chains: false,
+            canary: false,
         }
     }
 

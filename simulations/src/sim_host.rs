@@ -35,6 +35,17 @@ pub enum ProposalFault {
     Late,
 }
 
+/// Faults of a machine that no operation reports.
+#[derive(Debug, Default)]
+pub struct Degraded {
+    /// No write completes before this time.
+    pub disk_hung_until_ms: u64,
+    /// Least duration of a write.
+    pub write_ms: u64,
+    /// Hosts at which its large packets do not arrive.
+    pub loses_large_to: Vec<String>,
+}
+
 /// One node's machine.
 pub struct SimHost {
     /// The node's number.
@@ -65,6 +76,7 @@ struct State {
     wrong_proposals: bool,
     /// Longest time for which the disk is busy before it takes the next group of writes, in milliseconds.
     disk_busy_ms_max: u64,
+    degraded: Degraded,
     /// Offset of its wall clock in milliseconds, and the parts in a thousand by which it runs fast.
     clock: (i64, i64),
     /// Total time for which the machine has been suspended, in milliseconds.
@@ -72,6 +84,8 @@ struct State {
     running: Option<Arc<Context>>,
     /// A quorum acknowledged it as the leader at the last check.
     has_quorum: bool,
+    /// Its readiness at that check.
+    is_ready: bool,
     /// Reason why it stopped by itself.
     stopped: Option<String>,
 }
@@ -169,10 +183,12 @@ impl SimHost {
                 wrong_proposals: false,
                 hurt: false,
                 disk_busy_ms_max: 2,
+                degraded: Degraded::default(),
                 clock: (0, 0),
                 suspended_ms: 0,
                 running: None,
                 has_quorum: false,
+                is_ready: false,
                 stopped: None,
             }),
         })
@@ -223,8 +239,19 @@ impl SimHost {
     pub fn look_at_quorum(&self) {
         // The node reads this machine's clock, which takes the lock, too.
         let running = self.running();
+        let is_ready = running
+            .as_ref()
+            .is_some_and(|context| context.ready().is_ok());
         let has_quorum = running.is_some_and(|context| context.proposer.has_quorum());
-        self.lock().has_quorum = has_quorum;
+        let mut state = self.lock();
+        (state.has_quorum, state.is_ready) = (has_quorum, is_ready);
+    }
+
+    /// Returns true if `/readyz` succeeded a moment ago.
+    #[must_use]
+    pub fn is_ready(&self) -> bool {
+        let state = self.lock();
+        state.running.is_some() && state.is_ready
     }
 
     /// Returns true if a quorum acknowledged it as the leader a moment ago.
@@ -339,6 +366,22 @@ impl SimHost {
         state.fault = None;
         state.wrong_proposals = false;
         state.disk_busy_ms_max = 2;
+        state.degraded = Degraded::default();
+    }
+
+    /// Adds a partial fault.
+    pub fn degrade(&self, change: impl FnOnce(&mut Degraded)) {
+        change(&mut self.lock().degraded);
+    }
+
+    /// Returns true if its large packets do not arrive at the host `to`.
+    #[must_use]
+    pub fn loses_large_to(&self, to: &str) -> bool {
+        self.lock()
+            .degraded
+            .loses_large_to
+            .iter()
+            .any(|it| it == to)
     }
 
     /// Breaks the disk.
@@ -439,7 +482,9 @@ impl SimHost {
     pub fn disk_delay(&self) -> Duration {
         let mut state = self.lock();
         let max = state.disk_busy_ms_max;
-        Duration::from_millis(state.rng.random_range(0..=max))
+        let hung_ms =
+            (state.degraded.disk_hung_until_ms).saturating_sub(self.notes.now_us() / 1_000);
+        Duration::from_millis(hung_ms + state.degraded.write_ms + state.rng.random_range(0..=max))
     }
 
     /// Time of the wall clock, in milliseconds since 1970.

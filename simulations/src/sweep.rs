@@ -2,7 +2,7 @@
 
 use crate::bugs::Bug;
 use crate::faults::Fault;
-use crate::world::{DISASTER_COVERAGE, RunOutcome, Scenario, Variant};
+use crate::world::{DISASTER_COVERAGE, PARTIAL_COVERAGE, RunOutcome, Scenario, Variant};
 use anyhow::{Context, Result, bail, ensure};
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
@@ -51,8 +51,8 @@ impl Variant {
 
     /// The arguments that choose it.
     fn arguments(self) -> Vec<String> {
-        let scenario =
-            (self.scenario == Scenario::Disaster).then(|| "--scenario=disaster".to_owned());
+        let scenario = (self.scenario != Scenario::Faults)
+            .then(|| format!("--scenario={:?}", self.scenario).to_lowercase());
         let interfaces = self.interfaces.map(|count| format!("--interfaces={count}"));
         let bug = self.bug.map(|bug| format!("--bug={}", bug.name()));
         [scenario, interfaces, bug].into_iter().flatten().collect()
@@ -220,11 +220,14 @@ const MUST_HAPPEN: [&str; 7] = [
 const ENOUGH_SEEDS: u64 = 100;
 /// The same for disasters, whose kinds take turns.
 const ENOUGH_DISASTERS: u64 = 20;
+/// The same for partial faults.
+const ENOUGH_PARTIAL: u64 = 40;
 
 fn check_fault_coverage(total: &SweepTotal, scenario: Scenario) -> Result<()> {
     let (required, enough) = match scenario {
         Scenario::Faults => (&MUST_HAPPEN[..], ENOUGH_SEEDS),
         Scenario::Disaster => (DISASTER_COVERAGE, ENOUGH_DISASTERS),
+        Scenario::Partial => (PARTIAL_COVERAGE, ENOUGH_PARTIAL),
     };
     let missed: Vec<&str> = required
         .iter()

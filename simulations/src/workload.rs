@@ -1,9 +1,9 @@
 //! The clients of a run: the actors of `ordo-oracle`, each on a host of its own.
 
 use crate::access::Secure;
-use crate::network;
 use crate::run::Notes;
 use crate::shape::Shape;
+use crate::{canary, network};
 use futures_util::{StreamExt, stream};
 use ordo_client::proto::{InterfaceConfig, StageConfig};
 use ordo_client::{Cluster, Message, Secret};
@@ -73,6 +73,7 @@ pub struct Workload {
     ending: CancellationToken,
     /// Result of the final phase; `None` until it is over.
     ended: Rc<RefCell<Option<Result<(), String>>>>,
+    delivered_ms: Rc<Cell<u64>>,
 }
 
 /// Everything that each client needs.
@@ -88,6 +89,7 @@ struct Common {
     making: Rc<Cell<u32>>,
     /// The watcher's place, which outlives its process.
     bookmark: Bookmark,
+    delivered_ms: Rc<Cell<u64>>,
     /// The interfaces, once they exist.
     ready: watch::Receiver<Vec<InterfaceShape>>,
 }
@@ -146,6 +148,7 @@ impl Workload {
             ending: CancellationToken::new(),
             making: Rc::default(),
             bookmark: Bookmark::default(),
+            delivered_ms: Rc::default(),
             ready,
         };
         let mut this = Self {
@@ -154,6 +157,7 @@ impl Workload {
             hosts: Vec::new(),
             ending: common.ending.clone(),
             ended: Rc::default(),
+            delivered_ms: Rc::clone(&common.delivered_ms),
         };
         this.clerk(sim, &common, made);
         this.makers(sim, &common);
@@ -211,6 +215,9 @@ impl Workload {
         self.host(sim, common, "letters", operate);
         if common.shape.short_lived {
             self.host(sim, common, "short-lived", create_and_delete);
+        }
+        if common.shape.canary {
+            self.host(sim, common, "canary", send_and_receive);
         }
         if common.shape.orders {
             self.host(sim, common, "orders", build_orders);
@@ -300,6 +307,12 @@ impl Workload {
     /// Stops the clients that create work, and lets everything else finish.
     pub fn wind_down(&self) {
         self.ending.cancel();
+    }
+
+    /// The time at which the canary sent the last message that it has received.
+    #[must_use]
+    pub fn delivered_ms(&self) -> u64 {
+        self.delivered_ms.get()
     }
 
     /// Returns true if everything has finished.
@@ -469,6 +482,11 @@ async fn produce(mut life: Life) {
     }
     let (event_log, ending) = (life.event_log(), life.common.ending.clone());
     carried_out(actors::produce(life.cluster, event_log, plan, ending)).await;
+}
+
+async fn send_and_receive(life: Life) {
+    let running = canary::run(life.cluster, &life.common.delivered_ms);
+    life.common.ending.run_until_cancelled(running).await;
 }
 
 async fn read(mut life: Life) {

@@ -3,6 +3,7 @@
 mod convergence;
 mod disaster;
 mod injection;
+mod partial;
 
 use crate::access::Secure;
 use crate::bugs::Bug;
@@ -30,6 +31,7 @@ use std::time::{Duration, SystemTime};
 use turmoil::Sim;
 
 pub(crate) use disaster::COVERAGE as DISASTER_COVERAGE;
+pub(crate) use partial::COVERAGE as PARTIAL_COVERAGE;
 
 /// Simulated time per step, in milliseconds.
 const TICK_MS: u64 = 5;
@@ -56,6 +58,8 @@ pub enum Scenario {
     Faults,
     /// The cluster is destroyed and restored, or loses its quorum and is recovered.
     Disaster,
+    /// Disks and links are half broken for a long time, and the rest of the cluster must go on.
+    Partial,
 }
 
 /// Everything but the seed that determines a run.
@@ -185,10 +189,13 @@ pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
     let root = root.expect("a temporary directory can be made");
     let (root, interfaces) = (root.path(), variant.interfaces);
     let (healed_ms, simulated_ms) = match variant.scenario {
-        Scenario::Faults => {
-            let mut world = World::new(seed, interfaces, root, notes.clone());
+        Scenario::Faults | Scenario::Partial => {
+            let mut world = World::new(seed, variant, root, notes.clone());
             world.history = show.history.clone();
-            (catch_panic(&notes, || world.live()), world.now_ms())
+            (
+                catch_panic(&notes, || world.live(variant.scenario)),
+                world.now_ms(),
+            )
         }
         Scenario::Disaster => {
             let mut run = Disasters::new(seed, interfaces, root, &notes);
@@ -281,14 +288,26 @@ fn machines(
 }
 
 impl World<'_, Workload> {
-    fn new(seed: u64, interfaces: Option<u32>, root: &Path, notes: Notes) -> Self {
+    fn new(seed: u64, variant: Variant, root: &Path, notes: Notes) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let members = if rng.random_range(0..4) == 0 { 5 } else { 3 };
         let latency_max = Duration::from_millis(rng.random_range(1..20));
         let mut sim = network(seed, latency_max);
-        let (watch, timing) = (Watch::new(notes.clone()), timing(&mut rng));
-        let hosts = machines(&mut rng, (members, SPARES), &timing, root, &notes);
-        let mut shape = Shape::draw(&mut rng, interfaces);
+        let (watch, mut timing) = (Watch::new(notes.clone()), timing(&mut rng));
+        let is_partial = variant.scenario == Scenario::Partial;
+        if is_partial {
+            // The time in which commits resume is stated for the default timeouts.
+            timing = RaftTiming {
+                snapshot_entries: timing.snapshot_entries,
+                keep_entries: timing.keep_entries,
+                compare_interval_ms: 0,
+                ..RaftTiming::default()
+            };
+        }
+        let spares = if is_partial { 0 } else { SPARES };
+        let hosts = machines(&mut rng, (members, spares), &timing, root, &notes);
+        let mut shape = Shape::draw(&mut rng, variant.interfaces);
+        shape.canary = is_partial;
         shape.chain_stages(seed);
         rules::limit_steps(shape.steps);
         let secure = Secure::of(seed, root, &notes);
@@ -336,9 +355,12 @@ impl World<'_, Workload> {
 
     /// Runs all phases; returns the time that the cluster took to converge, or `None` if a guarantee was broken before
     /// the history could be judged.
-    fn live(&mut self) -> Option<u64> {
+    fn live(&mut self, scenario: Scenario) -> Option<u64> {
         self.operator.send(Job::Init);
-        self.inject_faults()?;
+        match scenario {
+            Scenario::Partial => self.inject_partial_faults()?,
+            _ => self.inject_faults()?,
+        }
         self.heal();
         let healed_ms = self.converge()?;
         self.notes.line(format_args!("well after {healed_ms} ms"));

@@ -9,6 +9,8 @@
 //
 //   ORDO_SHIM_SLOW=MS       every fsync and fdatasync takes that much longer.
 //
+//   ORDO_SHIM_HANG=FILE     while FILE exists, fsync and fdatasync do not return.
+//
 //   ORDO_SHIM_KILL="POINT N" kills the process at the N-th time it gets to a point. The points are its calls to the
 //                           system, which are where a crash makes a difference: before a write to the log, in its
 //                           middle, before and after its sync, the same of META (votes and the purge point), before a
@@ -159,6 +161,8 @@ static int synced(int fd, int (*real)(int)) {
     }
     const char *slow_ms = getenv("ORDO_SHIM_SLOW");
     if (slow_ms != NULL) usleep(1000 * (useconds_t)atoi(slow_ms));
+    const char *hang = getenv("ORDO_SHIM_HANG");
+    while (hang != NULL && access(hang, F_OK) == 0) usleep(20000);
     enum what what = point[0] ? what_is(fd) : OTHER;
     pass(what == SEGMENT ? "log-sync" : what == META ? "vote-sync" : what == TABLE ? "table-sync" : "other-sync");
     struct stat is;

@@ -2,21 +2,30 @@
 //!
 //! Listing a whole directory would cost more with every day of retention. So a [`Checker`] lists it once, remembers the
 //! newest backup and the segments after it, and from then on asks only for those objects. It lists again when there is
-//! another backup or when anything differs. It needs no key: it compares names, lengths and headers, not contents.
+//! another backup or when anything differs. It needs no key: it compares names, lengths and headers, and tries
+//! whether objects can be read, but does not verify their contents.
+//!
+//! A bucket charges for each request, so a check makes a fixed number of them, and the objects take turns.
+
+mod oldest;
+
+pub use oldest::Oldest;
 
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 
-use crate::directory::{BACKUPS, ClusterDirectory, FILES, LOG, json_name};
+use crate::directory::{BACKUPS, ClusterDirectory, FILES, LOG};
 use crate::error::{Error, Result};
 use crate::inventory::{Inventory, Until};
-use crate::limits::{CHECKED_FILES_MAX, CHECKED_HEADERS_MAX, CHECKED_SEGMENTS_MAX, READS_MAX};
+use crate::limits::{CHECKED_HEADERS_MAX, PAGE_OBJECTS, READS_MAX};
 use crate::manifest::{Manifest, StoredFile};
 use crate::segment::Segment;
 
 /// Listings that a check makes until two agree on the damage.
 const SURVEYS_MAX: usize = 3;
+/// In a bucket, one in this many checks also reads the manifest and the oldest objects.
+const THOROUGH_EVERY: usize = 3;
 
 /// What the cluster had written before a check began.
 #[derive(Debug, Clone, Default)]
@@ -40,6 +49,8 @@ pub struct Checked {
     pub restorable_index: Option<u64>,
     /// The wall time of that point; `None` also if only a wrong clock has given it one.
     pub restorable_ms: Option<u64>,
+    /// The oldest point from which every later one can be restored; `None` while that is unknown, or with damage.
+    pub oldest: Option<Oldest>,
     /// What is missing or damaged, as a sentence.
     pub damage: Option<String>,
     /// No segment marks the expected end of the archive, although a backup may include its entries.
@@ -55,14 +66,17 @@ pub struct Checker {
     lengths: BTreeMap<(u64, u64), u64>,
     /// Counts the checks, to take turns if there are too many objects for one.
     turn: usize,
+    oldest: oldest::Search,
 }
 
 /// A backup and the segments that follow it.
 #[derive(Debug)]
 struct Chain {
     manifest: Manifest,
-    /// The names in `backups/` after the manifest's.
-    later_names: Vec<String>,
+    /// The names in `backups/`.
+    names: Vec<String>,
+    /// The places of the file and of the segment with which the next check continues.
+    places: (usize, usize),
     /// Ordered by their ends. They may overlap, and the first may end before the backup.
     segments: Vec<Segment>,
 }
@@ -78,6 +92,23 @@ impl Checker {
         expected: &Expected,
         now_ms: u64,
     ) -> Result<Checked> {
+        let mut checked = self.check_newest(directory, expected, now_ms).await?;
+        if let Some(chain) = &self.chain {
+            // Until the archive has caught up with the newest backup, what it lacks would look like a gap.
+            checked.oldest = match expected.archived_index >= Some(chain.manifest.snapshot.index) {
+                true => self.oldest.advance(directory, chain).await?,
+                false => self.oldest.found.clone(),
+            };
+        }
+        Ok(checked)
+    }
+
+    async fn check_newest(
+        &mut self,
+        directory: &ClusterDirectory,
+        expected: &Expected,
+        now_ms: u64,
+    ) -> Result<Checked> {
         self.turn = self.turn.wrapping_add(1);
         let written = expected.written.iter();
         self.lengths
@@ -87,7 +118,9 @@ impl Checker {
             chain.segments.sort_by_key(key);
             chain.segments.dedup();
             if chain.is_there(directory, self.turn).await? {
-                let checked = self.judge(directory, chain, expected, now_ms).await?;
+                let checked = self
+                    .judge(directory, (chain, false), expected, now_ms)
+                    .await?;
                 if checked.damage.is_none() {
                     return Ok(checked);
                 }
@@ -149,25 +182,26 @@ impl Checker {
             .index
             .min(expected.archived_index.unwrap_or(u64::MAX));
         self.lengths.retain(|(last, _), _| *last >= from);
-        let own_name = json_name(&manifest.id);
+        self.oldest.set_backups(inventory.backups.readable);
         let chain = Chain {
-            later_names: names.filter(|name| *name > own_name).collect(),
+            names: names.collect(),
+            places: (0, 0),
             segments: directory.segments_from(from).await?,
             manifest,
         };
-        self.judge(directory, chain, expected, now_ms).await
+        self.judge(directory, (chain, true), expected, now_ms).await
     }
 
     /// Compares objects that exist with what is expected, and keeps the chain if nothing is missing.
     async fn judge(
         &mut self,
         directory: &ClusterDirectory,
-        chain: Chain,
+        (chain, is_survey): (Chain, bool),
         expected: &Expected,
         now_ms: u64,
     ) -> Result<Checked> {
         let backup_index = chain.manifest.snapshot.index;
-        let broken = self.broken_segment(directory, &chain).await?;
+        let broken = self.broken_segment(directory, &chain, is_survey).await?;
         let mut usable = chain.segments.clone();
         usable.retain(|it| broken.as_ref().is_none_or(|(bad, _)| it.last < bad.last));
         usable.sort_by_key(|it| it.first);
@@ -199,6 +233,7 @@ impl Checker {
             newest: Some(chain.manifest.clone()),
             restorable_index: Some(index),
             restorable_ms: chain.manifest.reached_ms(&usable, now_ms),
+            oldest: None,
             damage: broken.map(|(_, text)| text).or(lost_backup).or(hole),
             lacks_end: chain.segments.last().map(|it| it.last) < expected.archived_index,
         };
@@ -212,6 +247,7 @@ impl Checker {
         &mut self,
         directory: &ClusterDirectory,
         chain: &Chain,
+        is_survey: bool,
     ) -> Result<Option<(Segment, String)>> {
         let is_unconfirmed = |it: &&Segment| {
             it.last > chain.manifest.snapshot.index
@@ -220,7 +256,12 @@ impl Checker {
         let mut unconfirmed: Vec<_> = chain.segments.iter().rev().filter(is_unconfirmed).collect();
         unconfirmed.sort_by_key(|it| !self.lengths.contains_key(&key(it)));
         unconfirmed.truncate(CHECKED_HEADERS_MAX);
+        // A lifecycle rule moves the oldest one first.
+        unconfirmed.extend(chain.first_segment().filter(|_| is_survey));
+        unconfirmed.dedup();
         let mut broken = None;
+        // The earliest damage is named.
+        unconfirmed.sort_by_key(|it| std::cmp::Reverse(key(it)));
         for segments in unconfirmed.chunks(READS_MAX) {
             let reads: Vec<_> = (segments.iter())
                 .map(|it| directory.segment_header(it))
@@ -237,12 +278,28 @@ impl Checker {
 }
 
 impl Chain {
-    /// Returns true if there is no later backup, and the objects whose turn it is are unchanged.
-    async fn is_there(&self, directory: &ClusterDirectory, turn: usize) -> Result<bool> {
-        let (store, manifest) = (&directory.store, &self.manifest);
-        let (backups, own_name) = (directory.subdirectory(BACKUPS), json_name(&manifest.id));
-        let later = store.list(&backups, &own_name).await?;
-        if !later.iter().map(|it| &it.name).eq(&self.later_names) {
+    /// Returns true if the backups are the same, and the objects whose turn it is are unchanged.
+    async fn is_there(&mut self, directory: &ClusterDirectory, turn: usize) -> Result<bool> {
+        let is_thorough = !directory.store.is_metered() || turn.is_multiple_of(THOROUGH_EVERY);
+        if is_thorough && !self.has_its_oldest_objects(directory).await? {
+            return Ok(false);
+        }
+        let (manifest, (file, segment)) = (&self.manifest, &mut self.places);
+        let tried = manifest.files.get(turn % manifest.files.len());
+        // The newest segments are in every check, since they are what a rollback or an unmounted share loses.
+        let (older, newest) =
+            (self.segments).split_at(self.segments.len().saturating_sub(PAGE_OBJECTS / 2));
+        Ok(directory.has_files(manifest, file).await?
+            && damaged_file(directory, manifest, tried).await?.is_none()
+            && directory.has_segments(older, segment).await?
+            && directory.has_segments(newest, &mut 0).await?)
+    }
+
+    /// Returns true if the backups are the same, and the manifest and the objects that a lifecycle rule would move
+    /// first can be read.
+    async fn has_its_oldest_objects(&self, directory: &ClusterDirectory) -> Result<bool> {
+        let (manifest, listed) = (&self.manifest, directory.list(BACKUPS).await?);
+        if !listed.iter().map(|it| &it.name).eq(&self.names) {
             return Ok(false);
         }
         match directory.manifest(&manifest.id).await {
@@ -250,27 +307,56 @@ impl Chain {
             Ok(_) => return Ok(false),
             Err(error) => return error.into_damage().map(|_| false),
         }
-        let files = share_of(&manifest.files, CHECKED_FILES_MAX, turn);
-        if damaged_file(directory, manifest, files).await?.is_some() {
+        if damaged_file(directory, manifest, oldest_file(manifest))
+            .await?
+            .is_some()
+        {
             return Ok(false);
         }
-        // The newest segments are in every check, since they are what a rollback or an unmounted share loses.
-        let newest = self.segments.len().saturating_sub(CHECKED_SEGMENTS_MAX / 4);
-        let (older, newest) = self.segments.split_at(newest);
-        for segments in [share_of(older, CHECKED_SEGMENTS_MAX, turn), newest] {
-            let names = segments.iter().map(Segment::name).collect();
-            let lengths = store
-                .lengths_in_order(&directory.subdirectory(LOG), names)
-                .await?;
-            if !(segments.iter().map(|it| Some(it.stored_bytes))).eq(lengths) {
-                return Ok(false);
-            }
+        match self.first_segment() {
+            Some(segment) => directory.is_readable(segment).await,
+            None => Ok(true),
         }
-        Ok(true)
+    }
+
+    /// The first segment that a restore reads.
+    fn first_segment(&self) -> Option<&Segment> {
+        self.segments
+            .iter()
+            .find(|it| it.last > self.manifest.snapshot.index)
     }
 }
 
 impl ClusterDirectory {
+    /// Compares the lengths of as many of a backup's files as one request reaches, and moves `place` past them.
+    async fn has_files(&self, manifest: &Manifest, place: &mut usize) -> Result<bool> {
+        let objects = manifest
+            .files
+            .iter()
+            .map(|it| (manifest.object_name(it), it.stored_bytes));
+        let objects = BTreeMap::from_iter(objects).into_iter();
+        self.store
+            .has_objects(&self.subdirectory(FILES), objects, place)
+            .await
+    }
+
+    /// The same for segments.
+    async fn has_segments(&self, segments: &[Segment], place: &mut usize) -> Result<bool> {
+        let objects = segments.iter().map(|it| (it.name(), it.stored_bytes));
+        self.store
+            .has_objects(&self.subdirectory(LOG), objects, place)
+            .await
+    }
+
+    async fn is_readable(&self, segment: &Segment) -> Result<bool> {
+        let read = self
+            .store
+            .readable_length(&self.object(LOG, &segment.name()))
+            .await;
+        read.map(|_| true)
+            .or_else(|error| error.into_damage().map(|_| false))
+    }
+
     /// Returns true if the directory has this backup or one with a later id. Nodes that share a repository agree on
     /// that.
     pub async fn has_backup_since(&self, id: &str) -> Result<bool> {
@@ -279,21 +365,25 @@ impl ClusterDirectory {
     }
 }
 
-/// The first of these files of a backup that is missing or has the wrong length.
-async fn damaged_file(
+/// The first of these files of a backup that is missing, cannot be read or has the wrong length.
+async fn damaged_file<'a>(
     directory: &ClusterDirectory,
     manifest: &Manifest,
-    files: &[StoredFile],
+    files: impl IntoIterator<Item = &'a StoredFile>,
 ) -> Result<Option<String>> {
-    for files in files.chunks(READS_MAX) {
+    for files in Vec::from_iter(files).chunks(READS_MAX) {
         let name = |file: &StoredFile| directory.object(FILES, &manifest.object_name(file));
-        let names: Vec<_> = files.iter().map(name).collect();
-        let reads: Vec<_> = names.iter().map(|it| directory.store.length(it)).collect();
+        let names: Vec<_> = files.iter().map(|it| name(it)).collect();
+        let reads: Vec<_> = names
+            .iter()
+            .map(|it| directory.store.readable_length(it))
+            .collect();
         for (file, length) in files.iter().zip(join_all(reads).await) {
-            let what = match length? {
-                Some(bytes) if bytes == file.stored_bytes => continue,
-                Some(bytes) => format!("has {bytes} bytes instead of {}", file.stored_bytes),
-                None => "is missing".to_owned(),
+            let what = match length {
+                Ok(bytes) if bytes == file.stored_bytes => continue,
+                Ok(bytes) => format!("has {bytes} bytes instead of {}", file.stored_bytes),
+                Err(Error::Missing { .. }) => "is missing".to_owned(),
+                Err(error) => return error.into_damage().map(Some),
             };
             let (object, id) = (directory.store.describe(&name(file)), &manifest.id);
             return Ok(Some(format!("{object}, a file of the backup {id}, {what}")));
@@ -302,11 +392,17 @@ async fn damaged_file(
     Ok(None)
 }
 
-/// The part of `items` whose turn it is.
-fn share_of<T>(items: &[T], count_max: usize, turn: usize) -> &[T] {
-    let shares = items.len().div_ceil(count_max).max(1);
-    let share = items.chunks(count_max).nth(turn % shares);
-    share.unwrap_or_default()
+/// The file that a lifecycle rule moves first: of the earliest upload the largest, since rules leave small objects.
+fn oldest_file(manifest: &Manifest) -> Option<&StoredFile> {
+    const SMALL_BYTES: u64 = 128 << 10;
+    let rank = |it: &&StoredFile| {
+        (
+            it.stored_bytes < SMALL_BYTES,
+            it.uploaded_by.clone(),
+            u64::MAX - it.stored_bytes,
+        )
+    };
+    manifest.files.iter().min_by_key(rank)
 }
 
 const fn key(segment: &Segment) -> (u64, u64) {

@@ -1,7 +1,9 @@
 //! The directory of one cluster, and what can be read from it without a key.
 
 use std::fmt;
+use std::time::SystemTime;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::Serialize;
 use uuid::Uuid;
@@ -13,7 +15,7 @@ use crate::keys::{Identities, Recipients};
 use crate::limits::READS_MAX;
 use crate::manifest::{Manifest, Pending, is_id};
 use crate::reader::Reader;
-use crate::segment::{HEADER_BYTES, Header, Segment};
+use crate::segment::{self, HEADER_BYTES, Header, LastEntry, Segment};
 use crate::store::{Listed, Store};
 use crate::writer::Writer;
 
@@ -22,12 +24,14 @@ pub(crate) const FILES: &str = "files";
 pub(crate) const GAPS: &str = "gaps";
 pub(crate) const LOG: &str = "log";
 pub(crate) const PENDING: &str = "pending";
+const PROBES: &str = "probes";
 
-/// The backups and the archive of one cluster. Nothing that is reached through it touches another cluster's.
+/// The backups and the archive of one history of a cluster. Nothing that is reached through it touches another cluster's.
 #[derive(Debug, Clone)]
 pub struct ClusterDirectory {
     pub(crate) store: Store,
     id: Uuid,
+    history: u64,
 }
 
 /// The finished backups of a cluster.
@@ -61,7 +65,25 @@ pub struct Gap {
 
 impl ClusterDirectory {
     pub(crate) fn new(store: Store, id: Uuid) -> Self {
-        Self { store, id }
+        Self {
+            store,
+            id,
+            history: 1,
+        }
+    }
+
+    /// The directory of another history of the same cluster, which need not exist yet.
+    #[must_use]
+    pub fn with_history(&self, history: u64) -> Self {
+        Self {
+            history,
+            ..self.clone()
+        }
+    }
+
+    /// The number of its history: 1 unless the cluster's nodes were reverted or cloned.
+    pub fn history(&self) -> u64 {
+        self.history
     }
 
     /// The cluster's id.
@@ -92,6 +114,7 @@ impl ClusterDirectory {
                     Err(
                         error @ (Error::Truncated { .. }
                         | Error::Damaged { .. }
+                        | Error::Archived { .. }
                         | Error::NewerFormat { .. }),
                     ) => backups.unreadable.push(Unreadable { id, error }),
                     Err(error) => return Err(error),
@@ -118,12 +141,42 @@ impl ClusterDirectory {
         Ok(self.last_segment(hint).await?.map(|segment| segment.last))
     }
 
-    pub(crate) async fn last_segment(&self, hint: u64) -> Result<Option<Segment>> {
+    /// The segment that reaches furthest. `hint` is as for [`Self::archive_end`].
+    pub async fn last_segment(&self, hint: u64) -> Result<Option<Segment>> {
         let mut segments = self.segments_from(hint).await?;
         if segments.is_empty() && hint > 0 {
             segments = self.segments_from(0).await?;
         }
         Ok(segments.pop())
+    }
+
+    /// When the archive last changed; `None` if the store cannot tell.
+    pub async fn archive_modified(&self) -> Option<SystemTime> {
+        self.store.modified(&self.subdirectory(LOG)).await
+    }
+
+    /// Returns true if a segment has the entry at `index` or a later one.
+    pub async fn archive_reaches(&self, index: u64) -> Result<bool> {
+        Ok(!self.segments_from(index).await?.is_empty())
+    }
+
+    /// What a segment shows of its last entry without a key; `None` if it is damaged, or was encrypted before version
+    /// 0.4.
+    pub async fn last_entry(&self, segment: &Segment) -> Result<Option<LastEntry>> {
+        let name = self.object(LOG, &segment.name());
+        let (object, id, segment) = (self.store.describe(&name), self.id, *segment);
+        let read = self.store.get(&name).await;
+        let decode = move || segment::last_entry(&object, id, &segment, read?);
+        (self.store.run(decode).await).or_else(|error| error.into_damage().map(|_| None))
+    }
+
+    /// Checks that this node could write here, without adding an object each time.
+    pub async fn try_write(&self, node_id: u64) -> Result<()> {
+        let name = format!("{}/{PROBES}/{node_id}", self.id);
+        self.store
+            .create(&name, Bytes::from_static(b"\n"))
+            .await
+            .map(drop)
     }
 
     /// Reads the start of a segment, and checks it against the object's length.
@@ -151,6 +204,18 @@ impl ClusterDirectory {
             index => format!("{index:020}"),
         };
         let listed = self.store.list(&self.subdirectory(LOG), &after).await?;
+        let segments = listed.iter().map(|it| Segment::parse(&it.name, it.bytes));
+        Ok(segments.flatten().collect())
+    }
+
+    /// The segments that end from `first` through `last`, ordered by their ends.
+    pub(crate) async fn segments_between(&self, first: u64, last: u64) -> Result<Vec<Segment>> {
+        let (log, after, before) = (
+            self.subdirectory(LOG),
+            format!("{first:020}"),
+            format!("{:020}", last + 1),
+        );
+        let listed = self.store.list_between(&log, &after, Some(&before)).await?;
         let segments = listed.iter().map(|it| Segment::parse(&it.name, it.bytes));
         Ok(segments.flatten().collect())
     }
@@ -208,18 +273,25 @@ impl ClusterDirectory {
 
     /// The store's name for one of the cluster's subdirectories.
     pub(crate) fn subdirectory(&self, directory: &str) -> String {
-        format!("{}/{directory}", self.id)
+        format!("{}/{directory}", self.root())
     }
 
     /// The store's name for an object in one of the cluster's subdirectories.
     pub(crate) fn object(&self, directory: &str, name: &str) -> String {
-        format!("{}/{directory}/{name}", self.id)
+        format!("{}/{directory}/{name}", self.root())
+    }
+
+    fn root(&self) -> String {
+        match self.history {
+            1 => self.id.to_string(),
+            history => format!("{}/history-{history}", self.id),
+        }
     }
 }
 
 impl fmt::Display for ClusterDirectory {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.store.describe(&self.id.to_string()))
+        f.write_str(&self.store.describe(&self.root()))
     }
 }
 

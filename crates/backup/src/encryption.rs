@@ -10,11 +10,15 @@ use crate::repository::Repository;
 
 impl ClusterDirectory {
     /// Says why the directory counts as encrypted: its newest backup or its last segment is, or may be. An empty
-    /// directory counts like that of the cluster from which its own was restored. `None` if it is not encrypted.
+    /// directory counts like the history before it, or that of the cluster from which its own was restored.
+    /// `None` if it is not encrypted.
     pub async fn encryption(&self) -> Result<Option<String>> {
         let (is_empty, reason) = self.own_encryption().await?;
         if !is_empty {
             return Ok(reason);
+        }
+        if self.history() > 1 {
+            return Box::pin(self.with_history(self.history() - 1).encryption()).await;
         }
         let repository = Repository::of(self.store.clone());
         let restores = repository.restores().await?;

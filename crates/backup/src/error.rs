@@ -54,6 +54,12 @@ pub enum Error {
     /// An object has other contents than were written under its name.
     #[error("{object} is damaged: {what}; {REPLACE}")]
     Damaged { object: String, what: String },
+    /// An object is in a storage class from which it has to be restored before it can be read.
+    #[error(
+        "{object} is in an archive storage class and cannot be read; exclude the repository from the bucket's \
+         lifecycle transitions"
+    )]
+    Archived { object: String },
     /// A later version wrote the object.
     #[error(
         "{object} has format {format}, but this version of Ordo reads only format {FORMAT}; use a newer version"
@@ -149,6 +155,7 @@ impl Error {
             Self::Missing { .. }
             | Self::Truncated { .. }
             | Self::Damaged { .. }
+            | Self::Archived { .. }
             | Self::NewerFormat { .. } => Ok(self.to_string().replace(&format!("; {REPLACE}"), "")),
             other => Err(other),
         }

@@ -235,6 +235,9 @@ fn copy_of(error: &Error) -> Error {
     match error {
         Error::Truncated { object, bytes } => Error::truncated(object, *bytes),
         Error::Damaged { object, what } => Error::damaged(object, what),
+        Error::Archived { object } => Error::Archived {
+            object: object.clone(),
+        },
         Error::NewerFormat { object, format } => Error::NewerFormat {
             object: object.clone(),
             format: *format,

@@ -31,10 +31,8 @@ pub(crate) const READS_MAX: usize = 16;
 /// No further segment is prefetched while this many bytes are.
 pub(crate) const PREFETCH_BYTES: u64 = 64 << 20;
 
-/// Files of a backup that one check asks for.
-pub(crate) const CHECKED_FILES_MAX: usize = 1_000;
-/// Older segments that one check asks for, beside a quarter as many of the newest.
-pub(crate) const CHECKED_SEGMENTS_MAX: usize = 4_000;
+/// Objects that S3 lists for one request, and that a check asks for at once.
+pub(crate) const PAGE_OBJECTS: usize = 1_000;
 /// Headers of segments that one check reads.
 pub(crate) const CHECKED_HEADERS_MAX: usize = 64;
 /// Claims of restores that are read, from the latest on.

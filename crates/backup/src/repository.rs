@@ -121,7 +121,12 @@ impl Repository {
     async fn describe(&self, ids: &[Uuid]) -> Result<String> {
         let (mut text, restores) = (String::new(), self.restores().await?);
         for id in ids.iter().take(CLUSTERS_SHOWN_MAX) {
-            let backups = self.cluster(*id).backups().await?;
+            let backups = self
+                .cluster(*id)
+                .find_history(None)
+                .await?
+                .backups()
+                .await?;
             let newest = backups.readable.last().map(|it| &it.id);
             text += &match newest.or(backups.unreadable.last().map(|it| &it.id)) {
                 Some(newest) => format!("\n  {id}  last backup {newest}"),

@@ -1,6 +1,7 @@
 //! A segment of the archived log: its name and its bytes.
 
 use bytes::{Buf, BufMut, Bytes};
+use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
 use crate::cipher::{Decrypter, Encrypter};
@@ -15,6 +16,10 @@ const MAGIC: &[u8; 8] = b"ORDOARCH";
 pub(crate) const HEADER_BYTES: usize = 76;
 /// Where the bytes begin that the checksum covers.
 const CHECKED_FROM: usize = 16;
+/// An encrypted segment has its last entry's term and hash among the fingerprints of its keys, each after one of these
+/// letters. Earlier versions take them for keys that they do not have.
+const TERM_MARK: char = 'T';
+const HASH_MARK: char = 'H';
 
 /// A committed log entry.
 #[derive(Clone, PartialEq, Eq)]
@@ -31,6 +36,37 @@ impl std::fmt::Debug for Entry {
     /// Leaves out the data, which has payloads.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "entry {} of {} bytes", self.index, self.data.len())
+    }
+}
+
+/// What a segment shows of its last entry without a key.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LastEntry {
+    /// The entry of a segment that is not encrypted.
+    Plain(Entry),
+    /// What the header of an encrypted one says.
+    Encrypted {
+        /// The entry's term.
+        term: u64,
+        /// The hash of its data.
+        hash: u64,
+    },
+}
+
+impl LastEntry {
+    /// Returns true if it is this entry.
+    pub fn is(&self, entry: &Entry) -> bool {
+        match self {
+            Self::Plain(own) => own.data == entry.data,
+            Self::Encrypted { hash, .. } => *hash == entry.hash(),
+        }
+    }
+}
+
+impl Entry {
+    /// The first 60 bits of its SHA-256, which fit into a mark.
+    fn hash(&self) -> u64 {
+        (&Sha256::digest(&self.data)[..]).get_u64() >> 4
     }
 }
 
@@ -105,12 +141,23 @@ impl Header {
 pub(crate) fn encode(
     cluster_id: Uuid,
     entries: &[Entry],
+    last_term: u64,
     recipients: &Recipients,
 ) -> Result<(Segment, Bytes)> {
     let body = encode_entries(entries)?;
     let mut encrypter = Encrypter::new(recipients);
     let body = [encrypter.push(body), encrypter.finish()];
-    let fingerprints = recipients.fingerprints();
+    let mut fingerprints = recipients.fingerprints();
+    if !fingerprints.is_empty() {
+        let (term, hash) = (
+            last_term & (u64::MAX >> 4),
+            entries[entries.len() - 1].hash(),
+        );
+        fingerprints.extend([
+            format!("{TERM_MARK}{term:015x}"),
+            format!("{HASH_MARK}{hash:015x}"),
+        ]);
+    }
     let stored_bytes =
         HEADER_BYTES + fingerprints.len() * FINGERPRINT_BYTES + body[0].len() + body[1].len();
     let times = || {
@@ -181,6 +228,46 @@ pub(crate) fn decode(
     bytes: Bytes,
     identities: &Identities,
 ) -> Result<Vec<Entry>> {
+    let (mut fingerprints, mut body) = open(object, cluster_id, segment, bytes)?;
+    fingerprints.retain(|it| !it.starts_with([TERM_MARK, HASH_MARK]));
+    identities.check(object, &fingerprints)?;
+    if !fingerprints.is_empty() {
+        body = Decrypter::new(object, identities).push(&body, true)?;
+    }
+    decode_entries(segment, body).ok_or_else(|| malformed(object))
+}
+
+/// The same for what it shows of its last entry.
+pub(crate) fn last_entry(
+    object: &str,
+    cluster_id: Uuid,
+    segment: &Segment,
+    bytes: Bytes,
+) -> Result<Option<LastEntry>> {
+    let (fingerprints, body) = open(object, cluster_id, segment, bytes)?;
+    if fingerprints.is_empty() {
+        let entries = decode_entries(segment, body);
+        return Ok(entries.and_then(|mut it| it.pop()).map(LastEntry::Plain));
+    }
+    let mark = |letter| {
+        let digits = fingerprints.iter().find_map(|it| it.strip_prefix(letter))?;
+        u64::from_str_radix(digits, 16).ok()
+    };
+    let marks = mark(TERM_MARK).zip(mark(HASH_MARK));
+    Ok(marks.map(|(term, hash)| LastEntry::Encrypted { term, hash }))
+}
+
+fn malformed(object: &str) -> Error {
+    Error::damaged(object, "its contents do not match its header")
+}
+
+/// Checks the header, and returns its fingerprints and the bytes after them.
+fn open(
+    object: &str,
+    cluster_id: Uuid,
+    segment: &Segment,
+    bytes: Bytes,
+) -> Result<(Vec<String>, Bytes)> {
     let mut rest = check_frame(object, bytes)?;
     let owner = Uuid::from_u128(rest.get_u128());
     if owner != cluster_id {
@@ -194,17 +281,12 @@ pub(crate) fn decode(
         return Err(Error::damaged(object, what));
     }
     let keys_bytes = rest.get_u32_le() as usize * FINGERPRINT_BYTES;
-    let malformed = || Error::damaged(object, "its contents do not match its header");
-    let fingerprints: Vec<String> = (rest.get(..keys_bytes).ok_or_else(malformed)?)
+    let fingerprints: Vec<String> = (rest.get(..keys_bytes).ok_or_else(|| malformed(object))?)
         .chunks(FINGERPRINT_BYTES)
         .map(|digits| digits.escape_ascii().to_string())
         .collect();
     rest.advance(keys_bytes);
-    identities.check(object, &fingerprints)?;
-    if !fingerprints.is_empty() {
-        rest = Decrypter::new(object, identities).push(&rest, true)?;
-    }
-    decode_entries(segment, rest).ok_or_else(malformed)
+    Ok((fingerprints, rest))
 }
 
 /// Checks the format, the length and the checksum, and returns the bytes after them.

@@ -5,6 +5,7 @@ mod directory;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::StreamExt;
@@ -14,7 +15,7 @@ pub(crate) use bucket::{Bucket, root_cause};
 pub(crate) use directory::{Directory, sync_directory};
 
 use crate::error::{Error, Result, check_length};
-use crate::limits::{CHUNK_BYTES, LISTED_MAX, OBJECT_BYTES_MAX};
+use crate::limits::{CHUNK_BYTES, LISTED_MAX, OBJECT_BYTES_MAX, PAGE_OBJECTS};
 
 /// Where objects are kept. An object appears completely or not at all, and is durable once its write has returned.
 #[derive(Clone)]
@@ -72,10 +73,25 @@ impl Store {
 
     /// The objects in a directory whose names sort after `after`, ordered by name. A missing directory is empty.
     pub(crate) async fn list(&self, subdirectory: &str, after: &str) -> Result<Vec<Listed>> {
+        self.list_between(subdirectory, after, None).await
+    }
+
+    /// The same, without the names from `before` on.
+    pub(crate) async fn list_between(
+        &self,
+        subdirectory: &str,
+        after: &str,
+        before: Option<&str>,
+    ) -> Result<Vec<Listed>> {
         let mut listed = match self {
-            Self::Directory(directory) => directory.list(subdirectory, after).await?,
-            Self::Bucket(bucket) => bucket.list(subdirectory, after, None).await?,
+            Self::Directory(directory) => directory.list(subdirectory, after, before).await?,
+            Self::Bucket(bucket) => {
+                bucket
+                    .list(subdirectory, after, before, LISTED_MAX + 1)
+                    .await?
+            }
         };
+        listed.retain(|it| before.is_none_or(|before| *it.name < *before));
         if listed.len() > LISTED_MAX {
             return Err(Error::Io {
                 action: "list",
@@ -87,35 +103,60 @@ impl Store {
         Ok(listed)
     }
 
-    /// The length of an object; `None` if there is none.
-    pub(crate) async fn length(&self, name: &str) -> Result<Option<u64>> {
+    /// Returns true if each request costs money.
+    pub(crate) const fn is_metered(&self) -> bool {
+        matches!(self, Self::Bucket(_))
+    }
+
+    /// When an object was last added to a directory or removed; `None` if the store cannot tell.
+    pub(crate) async fn modified(&self, subdirectory: &str) -> Option<SystemTime> {
         match self {
-            Self::Directory(directory) => {
-                let lengths = directory.lengths("", vec![name.to_owned()]).await?;
-                Ok(lengths.into_iter().next().flatten())
-            }
-            Self::Bucket(bucket) => bucket.length(name).await,
+            Self::Directory(directory) => directory.modified(subdirectory).await,
+            Self::Bucket(_) => None,
         }
     }
 
-    /// The lengths of objects whose names are in ascending order, with few others between them. The rest of the
-    /// directory is not listed.
-    pub(crate) async fn lengths_in_order(
+    /// Checks that an object can be read, and returns its length. Fails with [`Error::Missing`] if there is none.
+    pub(crate) async fn readable_length(&self, name: &str) -> Result<u64> {
+        match self {
+            Self::Directory(directory) => Ok(directory.download(name).await?.bytes),
+            Self::Bucket(bucket) => bucket.readable_length(name).await,
+        }
+    }
+
+    /// Compares the lengths of objects, whose names are in ascending order, from the one at `place` on, and as far as
+    /// one request reaches. Returns false if one differs. Otherwise `place` is that of the next one, or 0 at the end.
+    pub(crate) async fn has_objects(
         &self,
         subdirectory: &str,
-        names: Vec<String>,
-    ) -> Result<Vec<Option<u64>>> {
-        match (self, names.first(), names.last()) {
-            (Self::Directory(directory), ..) => directory.lengths(subdirectory, names).await,
+        objects: impl ExactSizeIterator<Item = (String, u64)>,
+        place: &mut usize,
+    ) -> Result<bool> {
+        let count = objects.len();
+        let from = if *place < count { *place } else { 0 };
+        let (names, expected): (Vec<_>, Vec<_>) = objects.skip(from).take(PAGE_OBJECTS).unzip();
+        let lengths = match (self, names.first(), names.last()) {
+            (Self::Directory(directory), ..) => directory.lengths(subdirectory, names).await?,
             (Self::Bucket(bucket), Some(first), Some(last)) => {
-                let before = first.rsplit_once('.').map_or("", |(stem, _)| stem);
-                let listed = bucket.list(subdirectory, before, Some(last)).await?;
+                let before = &first[..first.len() - 1];
+                let listed = bucket
+                    .list(subdirectory, before, Some(last), PAGE_OBJECTS)
+                    .await?;
+                let end = listed
+                    .get(PAGE_OBJECTS - 1)
+                    .map_or(last, |it| first.max(&it.name));
                 let lengths: BTreeMap<_, _> =
                     listed.iter().map(|it| (&it.name, it.bytes)).collect();
-                Ok(names.iter().map(|it| lengths.get(it).copied()).collect())
+                let reached = names.iter().take_while(|it| *it <= end);
+                reached.map(|it| lengths.get(it).copied()).collect()
             }
-            _ => Ok(Vec::new()),
-        }
+            _ => Vec::new(),
+        };
+        *place = (from + lengths.len()) % count.max(1);
+        Ok(lengths
+            .iter()
+            .zip(expected)
+            .all(|(found, bytes)| *found == Some(bytes)))
     }
 
     /// Starts to read an object. Fails with [`Error::Missing`] if there is none.

@@ -87,14 +87,20 @@ impl Writer {
         &self.directory
     }
 
-    /// Archives consecutive entries as one segment. It may repeat entries of other segments.
-    pub async fn append(&self, entries: Vec<Entry>) -> Result<Segment> {
+    /// The keys for which it encrypts.
+    pub fn recipients(&self) -> &Recipients {
+        &self.recipients
+    }
+
+    /// Archives consecutive entries as one segment. It may repeat entries of other segments. `last_term` is the term of
+    /// the last one.
+    pub async fn append(&self, entries: Vec<Entry>, last_term: u64) -> Result<Segment> {
         let (store, id, recipients) = (
             &self.directory.store,
             self.directory.id(),
             self.recipients.clone(),
         );
-        let encode = move || segment::encode(id, &entries, &recipients);
+        let encode = move || segment::encode(id, &entries, last_term, &recipients);
         let (segment, bytes) = store.run(encode).await?;
         let name = self.directory.object(LOG, &segment.name());
         store.put(&name, bytes).await?;
@@ -196,6 +202,7 @@ impl Writer {
             true => BTreeMap::new(),
             false => self.reusable(&backups).await?,
         };
+        self.keep_readable(manifest, files, &mut reusable).await?;
         let is_new = |file: &&SnapshotFile| !reusable.contains_key(&self.content_name(file));
         let lengths = files.iter().filter(is_new).map(|file| file.bytes);
         options.progress.start(lengths.fold(0, u64::saturating_add));
@@ -249,6 +256,29 @@ impl Writer {
             }
         }
         Ok(reusable)
+    }
+
+    /// Removes the reusable files whose objects cannot be read, as in an archive storage class.
+    async fn keep_readable(
+        &self,
+        manifest: &Manifest,
+        files: &[SnapshotFile],
+        reusable: &mut BTreeMap<String, StoredFile>,
+    ) -> Result<()> {
+        for content in files.iter().map(|file| self.content_name(file)) {
+            let Some(stored) = reusable.get(&content) else {
+                continue;
+            };
+            let name = self.directory.object(FILES, &manifest.object_name(stored));
+            match self.directory.store.readable_length(&name).await {
+                Ok(_) => {}
+                Err(Error::Archived { .. } | Error::Denied { .. } | Error::Missing { .. }) => {
+                    reusable.remove(&content);
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     /// Copies a file and checks it against its description. Returns the length of its object.

@@ -266,6 +266,12 @@ pub trait Rules: fmt::Debug + Send + Sync + 'static {
         cursor
     }
 
+    /// Returns true if a leader that cannot make progress gives way to a node that can.
+    #[must_use]
+    fn gives_way(&self) -> bool {
+        true
+    }
+
     /// The first entry that a node archives when it takes over: the one after the archive's end, `archive_next`.
     /// `committed` is the node's own committed index.
     #[must_use]

@@ -90,7 +90,11 @@ pub async fn fetch(admin: &Admin, prefix: &str) -> Result<Attention, CallError> 
         problem_id: String::new(),
     };
     let asked_ms = now_ms();
-    let listed = admin.list_problems(request).await?;
+    let listed = match admin.list_problems(request).await {
+        // The stall is the cause, and has the names that the error lacks.
+        Err(_) if status.has_stalled() => return Ok(Attention::new(status, None, prefix)),
+        listed => listed?,
+    };
     let clock = cluster_problems::own_clock(listed.surveyed_at_ms, [asked_ms, now_ms()]);
     let mut attention = Attention::new(status, Some(listed), prefix);
     if let Some(notice) = clock {
@@ -145,6 +149,9 @@ impl Attention {
                 totals.backlog,
                 counted(totals.dead_letters, "dead letter")
             );
+        }
+        if let Some(tolerance) = self.cluster.tolerance {
+            text += &format!("; {}", tolerance.sentence());
         }
         if let Some(backup) = &self.cluster.backup {
             text += &match backup.restorable_through() {

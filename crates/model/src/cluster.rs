@@ -8,6 +8,7 @@ mod overview;
 mod reclaimed;
 mod reported;
 mod security;
+mod voters;
 
 pub use ask::status;
 pub use backup::{Backups, Gap, LastBackup};
@@ -16,6 +17,7 @@ pub use level::{Level, Levels, Support};
 pub use overview::overview;
 pub use reclaimed::Reclaimed;
 pub use security::{ClusterSecurity, InsecureClient, ListenerSecurity, NodeSecurity};
+pub use voters::Tolerance;
 
 use std::collections::BTreeMap;
 
@@ -23,6 +25,7 @@ use level::LEVEL_OF_0_1;
 use ordo_client::proto::{self, ClusterProblem, ClusterProblemKind, NodeRole};
 use ordo_format::escape::one_line;
 use ordo_format::{Card, Row, table};
+use ordo_wire::tolerance::Cause;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -45,6 +48,10 @@ pub struct Status {
     pub confirmed: bool,
     /// Number of the leader that a quorum knows; 0 for none.
     pub leader_id: u64,
+    /// A leader that other nodes reach, and the machine that asks does not. Nothing is confirmed then.
+    pub unreachable_leader_id: Option<u64>,
+    /// How many failures the cluster tolerates; null unless it is confirmed.
+    pub tolerance: Option<Tolerance>,
     /// Number of the node whose view this is.
     pub told_by: u64,
     /// The Raft term.
@@ -112,6 +119,14 @@ pub struct Member {
     /// Reason why it did not answer.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unreachable: Option<String>,
+    /// True if it did not answer, but responds to other nodes.
+    pub reached_by_other_nodes: bool,
+    /// Why it does not count toward the failures that the cluster tolerates, or would not as a voter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unhealthy: Option<String>,
+    /// The kind of that reason.
+    #[serde(skip)]
+    pub cause: Option<Cause>,
     /// `None` if it did not answer, runs version 0.1, or does not show this to the caller.
     pub security: Option<NodeSecurity>,
 }
@@ -158,7 +173,8 @@ pub struct Room {
 impl Status {
     /// Summarizes the answers: the view of the leader that a quorum confirms. `named` are the addresses given by the
     /// caller.
-    pub fn new(named: &[String], mut answers: Answers) -> Self {
+    pub fn new(named: &[String], answers: Answers) -> Self {
+        let answers = reported::typed(&answers);
         // Nodes from before a restore may still have a quorum. Those of version 0.1 report no incarnation.
         let all = || answers.values().flatten();
         let incarnation = all().map(|answer| answer.incarnation).fold(1, u32::max);
@@ -182,16 +198,24 @@ impl Status {
         let old = old_nodes(&answers, &whole)
             .map(|text| ClusterProblemKind::OldIncarnation.problem(text));
         let mut problems: Vec<_> = old.collect();
-        let nodes: Vec<Member> = whole
+        let mut nodes: Vec<Member> = whole
             .nodes
             .iter()
             .map(|node| {
-                let own = answers.remove(&node.public_address);
+                let own = answers.get(&node.public_address).cloned();
                 let own = own.unwrap_or_else(|| Err("not queried".to_owned()));
-                Member::new(node, own, confirmed.is_some(), &mut problems)
+                let is_heard = voters::silent_ms(&answers, node.node_id)
+                    .is_some_and(|ms| ms <= voters::HEARD_MS_MAX);
+                Member {
+                    reached_by_other_nodes: own.is_err() && is_heard,
+                    ..Member::new(node, own, confirmed.is_some(), &mut problems)
+                }
             })
             .collect();
         problems.extend(reported::problems(&whole));
+        let examine = |leader| voters::examine(leader, &answers, &mut nodes, &mut problems);
+        let tolerance = confirmed.as_ref().map(examine);
+        let hidden = voters::unreachable_leader(&answers, &nodes).filter(|_| confirmed.is_none());
         // Of an older and a newer node that say the same, the one that names a kind counts.
         problems.sort_by(|a, b| a.text.cmp(&b.text).then(b.kind.cmp(&a.kind)));
         problems.dedup_by(|a, b| a.text == b.text);
@@ -205,6 +229,8 @@ impl Status {
             held_interfaces: whole.held_interfaces,
             confirmed: confirmed.is_some(),
             leader_id: confirmed.map_or(0, |leader| leader.node_id),
+            unreachable_leader_id: hidden,
+            tolerance,
             told_by: whole.node_id,
             term: whole.term,
             last_log_index: whole.last_log_index,
@@ -247,6 +273,8 @@ impl Status {
             held_interfaces: 0,
             confirmed: false,
             leader_id: 0,
+            unreachable_leader_id: None,
+            tolerance: None,
             told_by: 0,
             term: 0,
             last_log_index: 0,
@@ -356,6 +384,9 @@ impl Member {
             room: capacity.as_ref().map(Room::from),
             own,
             unreachable,
+            reached_by_other_nodes: false,
+            unhealthy: None,
+            cause: None,
             security,
         }
     }
@@ -376,13 +407,6 @@ impl From<&proto::NodeRoom> for Room {
 }
 
 impl Room {
-    /// Returns true if the node has reached one of its limits.
-    fn is_short(&self) -> bool {
-        let (free, used) = (self.disk_free_bytes, self.memory_bytes);
-        free.is_some_and(|free| free < self.disk_free_bytes_min)
-            || used.is_some_and(|used| used > self.memory_bytes_max)
-    }
-
     /// Formats as `12.0 GiB of disk left, 300.0 MiB of memory used`; if one is short, only that one.
     pub fn sentence(&self) -> String {
         if let Some(free) = self
@@ -509,12 +533,16 @@ impl Card for Status {
             };
             return vec![("cluster", what.to_owned())];
         }
-        let leader = match self.leader_id {
-            0 => format!(
+        let leader = match (self.leader_id, self.unreachable_leader_id) {
+            (_, Some(leader)) => format!(
+                "node {leader}, which other nodes reach and this machine does not; showing the state known to node {}",
+                self.told_by
+            ),
+            (0, None) => format!(
                 "none confirmed by a quorum; showing the last state known to node {}",
                 self.told_by
             ),
-            leader => format!("node {leader}, in term {}", self.term),
+            (leader, None) => format!("node {leader}, in term {}", self.term),
         };
         let mut properties = vec![
             ("cluster", self.cluster_id.clone()),
@@ -527,6 +555,17 @@ impl Card for Status {
             ),
             ("held interfaces", unless_zero(self.held_interfaces)),
             ("leader", leader),
+            (
+                "voters",
+                self.tolerance.map_or_else(String::new, |it| {
+                    format!(
+                        "{} of {} healthy; {}",
+                        it.healthy_voters,
+                        it.voters,
+                        it.sentence()
+                    )
+                }),
+            ),
             (
                 "log",
                 format!(
@@ -557,8 +596,21 @@ impl Card for Status {
         let nodes = (!self.nodes.is_empty()).then(|| table(&self.nodes));
         let problems = (!self.problems.is_empty()).then(|| self.problems.join("\n"));
         let unreachable = self.nodes.iter().filter_map(|node| {
-            let why = one_line(node.unreachable.as_ref()?);
-            Some(format!("node {} is unreachable: {why}", node.node_id))
+            let Some(why) = node.unreachable.as_deref().map(one_line) else {
+                return node
+                    .unhealthy
+                    .clone()
+                    .filter(|_| node.cause == Some(Cause::Behind));
+            };
+            let only_here = if node.reached_by_other_nodes {
+                " from this machine"
+            } else {
+                ""
+            };
+            Some(format!(
+                "node {} is unreachable{only_here}: {why}",
+                node.node_id
+            ))
         });
         let parts: Vec<String> = nodes
             .into_iter()

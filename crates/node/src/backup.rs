@@ -5,6 +5,7 @@
 
 mod archiver;
 mod checker;
+mod continuity;
 mod scheduler;
 mod snapshot;
 mod uploader;
@@ -70,6 +71,8 @@ pub(crate) enum BackupError {
          all nodes"
     )]
     OtherRepository(String),
+    #[error("the cluster has begun another history in the repository meanwhile")]
+    OtherHistory,
     #[error("the thread for uploads has ended")]
     Stopped,
 }
@@ -107,7 +110,13 @@ pub(crate) async fn run(
         return Ok(());
     };
     let uploader = |name, niceness| {
-        let started = Uploader::start(&context, status, repository.clone(), name, niceness);
+        let started = Uploader::start(
+            &context,
+            Arc::clone(status),
+            repository.clone(),
+            name,
+            niceness,
+        );
         started.map_err(|error| ServeError::Server {
             server: "backup",
             error: error.to_string(),

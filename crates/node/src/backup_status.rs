@@ -6,6 +6,7 @@
 //! moment, the result is an extra backup or overlapping segments, which are harmless.
 
 mod check;
+mod history;
 mod show;
 #[cfg(test)]
 mod tests;
@@ -85,7 +86,7 @@ pub(crate) struct Retained {
 impl BackupStatus {
     pub(crate) fn new(own: u64, config: BackupConfig, metrics: Arc<Metrics>) -> Self {
         let mut state = State::default();
-        state.report.location = config.to.to_string();
+        (state.report.location, state.report.history) = (config.to.to_string(), 1);
         (state.report.can_check, state.report.encrypts) = (true, config.has_keys());
         Self {
             own,
@@ -136,9 +137,12 @@ impl BackupStatus {
         {
             report.location.clone_from(&state.report.location);
         }
-        if let Some(report) = &report
+        if let Some(report) = &mut report
             && report.location == state.report.location
+            && state.learn_history(report)
         {
+            let wanted = &mut state.report.backup_wanted_index;
+            *wanted = report.backup_wanted_index.max(*wanted);
             state.learn_archive(report.archive_next_index, report.gap);
             let age = report.last_backup_age_ms.map(Duration::from_millis);
             report
@@ -233,7 +237,8 @@ impl BackupStatus {
         self.lock().report.archive_error = sentence.unwrap_or_default();
     }
 
-    /// Returns true if the cluster has no full backup, an old one, or none after the archive's last gap or after damage.
+    /// Returns true if the cluster has no full backup, an old one, or none after the archive's last gap, after damage or after
+    /// an archive that could not be compared with the log.
     pub(crate) fn is_backup_due(&self) -> bool {
         self.lock().is_due(&self.config)
     }
@@ -248,14 +253,17 @@ impl BackupStatus {
     pub(crate) fn is_chosen(&self) -> bool {
         let state = self.lock();
         let last = state.report.last_backup.map(|it| it.node_id);
-        // Nodes of earlier versions do not know of damage.
+        // Nodes of earlier versions do not know of damage, of histories, or of a wanted backup.
         let is_repair = state.needs_repair();
+        let wanted = state.report.backup_wanted_index > state.report.last_backup.map(|it| it.index);
+        let needs_history = state.report.history > 1 || wanted;
         let able = state.reports(self.own).filter(|(node_id, report)| {
             let is_apart = *node_id == self.own && state.checks.is_apart;
             report.is_connected
                 && !report.is_backing_off
                 && !is_apart
                 && (report.can_check || !is_repair)
+                && (report.history > 0 || !needs_history)
         });
         let best = able
             .map(|(node_id, _)| node_id)
@@ -377,6 +385,7 @@ impl State {
         self.backup_age_ms()
             .is_none_or(|ms| ms >= config.interval_ms)
             || self.report.gap.map(|it| it.last_index) > backed_up
+            || self.report.backup_wanted_index > backed_up
             || self.needs_repair()
     }
 

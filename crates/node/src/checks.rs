@@ -13,7 +13,6 @@ use ordo_wire::internal::v1::{GetRoomResponse, SharedSetting};
 use ordo_wire::v1::{ClusterProblem, ClusterProblemKind as Kind};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 use tokio::time::Instant;
 
 /// The latest results of the checks.
@@ -26,6 +25,7 @@ pub(crate) struct Checks {
 struct State {
     settings: Vec<SharedSetting>,
     startup: Option<String>,
+    configured_peers: Option<Vec<u64>>,
     log_ahead_ms: Option<u64>,
     others: BTreeMap<u64, Answer>,
 }
@@ -77,9 +77,14 @@ impl Checks {
         self.lock().others.insert(node_id, answer);
     }
 
-    /// The time since another node's last answer, while that is recent.
-    pub(crate) fn silent_for(&self, node_id: u64) -> Option<Duration> {
-        Some(self.lock().others.get(&node_id)?.at.elapsed())
+    /// Takes the ids in `[[peers]]` of the configuration on disk.
+    pub(crate) fn set_configured_peers(&self, node_ids: Option<Vec<u64>>) {
+        self.lock().configured_peers = node_ids;
+    }
+
+    /// The ids in `[[peers]]` of the configuration on disk; `None` if it has not been read.
+    pub(crate) fn configured_peers(&self) -> Option<Vec<u64>> {
+        self.lock().configured_peers.clone()
     }
 
     /// A sentence for each setting in which the nodes differ.
@@ -146,10 +151,8 @@ mod tests {
         let kinds = Vec::from_iter(checks.problems().iter().map(ClusterProblem::kind));
         assert_eq!(kinds, [Kind::SettingsDiffer, Kind::ClocksDiffer]);
         assert_eq!(checks.clock_difference_ms(), 60_000);
-        assert_eq!(checks.silent_for(2), Some(Duration::ZERO));
 
         tokio::time::advance(RESOURCES_OLD).await;
-        assert_eq!(checks.silent_for(2), None);
         assert_eq!(checks.problems(), []);
     }
 }

@@ -16,6 +16,7 @@ use crate::transport::security::Security;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::{ChangeMembers, RaftMetrics, ReadPolicy, ServerState};
+use ordo_storage::log::Log;
 use ordo_storage::{MachineHandle, Member, TypeConfig};
 use ordo_tls::{Cause, HandshakeError};
 use ordo_wire::status::Failure;
@@ -49,6 +50,7 @@ pub struct Membership {
     pub(crate) identity: Arc<Identity>,
     pub(crate) config: Arc<Config>,
     pub(crate) peers: Peers,
+    pub(crate) log: Log,
     pub(crate) machine: MachineHandle<Event>,
     pub(crate) resources: Arc<ClusterResources>,
     pub(crate) security: Arc<Security>,
@@ -289,6 +291,11 @@ impl Membership {
                 self.peers.levels.check(node_id).map_err(unsupported)?;
                 self.peers.divergence.check(node_id).map_err(refused)?;
                 // It would hand leadership on at once.
+                if !self.is_storing(node_id) {
+                    return Err(refused(format!(
+                        "the disk of node {node_id} hangs or is very slow"
+                    )));
+                }
                 if let Some(lacks) = self.resources.lacks(node_id) {
                     return Err(refused(format!("node {node_id} lacks capacity: {lacks}")));
                 }
@@ -314,11 +321,20 @@ impl Membership {
         let last = metrics.last_log_index.unwrap_or(0);
         let able = metrics.membership_config.voter_ids().filter(|voter| {
             let has = matched(&metrics, *voter).unwrap_or(0);
-            *voter != own && has + CAUGHT_UP_ENTRIES >= last && self.resources.is_ample(*voter)
+            let is_fit = self.resources.is_ample(*voter) && self.is_fit_to_lead(*voter);
+            *voter != own && has + CAUGHT_UP_ENTRIES >= last && is_fit
         });
         let able: BTreeSet<u64> = able.collect();
         let leader = self.hand_to(&metrics, &able).await?;
         leader.ok_or_else(|| refused("no voter that has caught up and has capacity answers"))
+    }
+
+    /// Hands leadership to a voter without waiting for a change of the membership, which could not be committed.
+    /// Returns the new leader.
+    pub(crate) async fn give_way(&self, node_id: u64) -> Result<u64, Failure> {
+        let voters = BTreeSet::from([node_id]);
+        let leader = self.hand_to(&self.leading()?, &voters).await?;
+        leader.ok_or_else(|| refused(format!("node {node_id} does not answer")))
     }
 }
 

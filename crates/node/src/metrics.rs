@@ -7,6 +7,7 @@ mod checks;
 mod connections;
 mod divergence;
 mod interfaces;
+mod liveness;
 mod problems;
 mod timings;
 
@@ -17,6 +18,7 @@ pub(crate) use connections::ConnectionMetrics;
 pub(crate) use divergence::DivergenceMetrics;
 pub use interfaces::InterfaceMetrics;
 pub(crate) use interfaces::Survey;
+pub(crate) use liveness::LivenessMetrics;
 pub(crate) use problems::{ProblemCount, ProblemMetrics};
 pub(crate) use timings::TimingMetrics;
 
@@ -29,6 +31,7 @@ use prometheus_client::metrics::gauge::{ConstGauge, Gauge};
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 /// One label and its value, both from a fixed list.
 pub type Label = [(&'static str, &'static str); 1];
@@ -91,6 +94,7 @@ pub struct Metrics {
     pub raft: RaftMetrics,
     pub(crate) divergence: DivergenceMetrics,
     pub(crate) checks: CheckMetrics,
+    pub(crate) liveness: LivenessMetrics,
     /// Disk and memory used by storage.
     pub storage: StorageMetrics,
     pub(crate) backup: BackupMetrics,
@@ -152,6 +156,8 @@ pub struct StorageMetrics {
     pub disk_free_bytes_min: Gauge,
     /// Compactions that were run to reclaim disk space.
     pub disk_reclaims: Counter,
+    /// Time spent on automatic reclaiming.
+    pub disk_reclaim_seconds: Counter<f64, AtomicU64>,
 }
 
 impl Default for Metrics {
@@ -189,6 +195,7 @@ impl Default for Metrics {
             raft: RaftMetrics::default(),
             divergence: DivergenceMetrics::default(),
             checks: CheckMetrics::default(),
+            liveness: LivenessMetrics::default(),
             storage: StorageMetrics::default(),
             backup: BackupMetrics::default(),
             connections: ConnectionMetrics::default(),
@@ -241,6 +248,7 @@ impl Metrics {
         self.raft.register(&mut registry);
         self.divergence.register(&mut registry);
         self.checks.register(&mut registry);
+        self.liveness.register(&mut registry);
         self.storage.register(&mut registry);
         self.backup.register(&mut registry);
         self.connections.register(&mut registry);
@@ -508,6 +516,11 @@ impl StorageMetrics {
             "disk_reclaims",
             "Number of compactions run to reclaim disk space",
             self.disk_reclaims.clone(),
+        );
+        r.register(
+            "disk_reclaim_seconds",
+            "Time spent on reclaiming disk space automatically, including estimates, in seconds",
+            self.disk_reclaim_seconds.clone(),
         );
         r.register(
             "log_bytes",

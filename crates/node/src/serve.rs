@@ -10,10 +10,12 @@ mod descriptors;
 mod hand_over;
 mod health;
 mod http;
+mod liveness;
 mod machine;
 mod reclaim;
 mod resource_exchange;
 mod restart;
+mod scrub;
 mod seams;
 mod servers;
 mod stop;
@@ -160,11 +162,11 @@ pub async fn start_with<P: Components>(
         .map_err(storage_failed)?;
     refuse_rollback(&config, &peers, &mut storage, &mut started.machine).await?;
     let (log, store) = (storage.log, storage.store);
-    let network = PeerNetwork::new(peers, log.clone(), store.clone(), store.driver());
+    let network = PeerNetwork::new(peers, log.clone(), store.clone(), &config.raft);
     let raft_log = components.log(storage.raft_log);
     let raft = start_raft(&config, network, raft_log, started.machine).await?;
 
-    let context = Arc::new(basis.context(raft, store, started.intake));
+    let context = Arc::new(basis.context(raft, log.clone(), store, started.intake));
     let mut servers = servers::spawn(&context, listeners, &log);
     let consensus = components.consensus(RaftConsensus::new(context.raft.clone()));
     tasks::spawn(
@@ -231,8 +233,11 @@ impl Basis {
     }
 
     /// Joins it with what was started since.
-    fn context(self, raft: Raft, store: StateStore, intake: Intake) -> Context {
+    fn context(self, raft: Raft, log: Log, store: StateStore, intake: Intake) -> Context {
+        let sync_seconds = self.metrics.liveness.sync_seconds.clone();
+        log.on_sync(move |took| sync_seconds.observe(took.as_secs_f64()));
         let cluster = Membership {
+            log,
             raft: raft.clone(),
             identity: Arc::clone(&self.identity),
             config: Arc::clone(&self.config),

@@ -3,6 +3,7 @@
 //! - `log`: the Raft log's segment files; `raft_log` gives them to openraft.
 //! - `store`: the state on the disk, in RocksDB; `engine` is the interface for another map in its place.
 //! - `snapshot`: snapshots of the store: built, sent, received, kept.
+//! - `scrub`: verifies the files of a running node.
 //! - `stopped`: the log and the state of a stopped node, read without changing them.
 //! - `machine`: the thread that owns the state in memory and applies entries to it.
 
@@ -15,6 +16,7 @@ pub mod log;
 mod machine;
 mod raft_log;
 mod runtime;
+mod scrub;
 mod snapshot;
 mod stopped;
 mod store;
@@ -31,6 +33,7 @@ pub use machine::{
 };
 pub use raft_log::{APPEND_BYTES, LogEntries, RaftLog, decode_record};
 pub use runtime::OrdoRuntime;
+pub use scrub::Scrub;
 pub use snapshot::Sending;
 pub use snapshot::manifest::SnapshotFile;
 pub use snapshot::pinned::PinnedSnapshot;

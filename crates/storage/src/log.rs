@@ -21,6 +21,7 @@
 //! `docs/internals/storage-format.md` has the layout byte by byte.
 
 mod format;
+mod latency;
 mod meta;
 mod reader;
 mod recovery;
@@ -29,17 +30,20 @@ mod segment;
 mod shared;
 mod task;
 mod thread;
+mod verify;
 mod writer;
 
 use crate::disk::Disk;
 use crate::error::LogError;
 use bytes::Bytes;
+pub use latency::WriteLatency;
 pub use segment::{SpareJob, SpareMade};
 use shared::{Op, SharedLog};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 pub use thread::LogThread;
+pub(crate) use verify::LogCursor;
 pub use writer::{LogWriter, Step};
 
 /// Source of salts.
@@ -64,6 +68,8 @@ pub struct LogOptions {
     pub index_step_bytes: u64,
     /// Time without work after which the writer writes a marker.
     pub idle_marker_after: Duration,
+    /// Time without a sync after which the writer tries the disk, so that [`Log::write_latency`] shows one that hangs.
+    pub probe_after: Option<Duration>,
     /// Random values that no earlier use of a file had. A simulation passes a seeded source.
     pub salt: SaltSource,
 }
@@ -78,6 +84,7 @@ impl Default for LogOptions {
             spare_files_max: 4,
             index_step_bytes: 64 << 10,
             idle_marker_after: Duration::from_millis(100),
+            probe_after: None,
             salt: Box::new(|| uuid::Uuid::new_v4().as_u64_pair().0),
         }
     }
@@ -375,6 +382,16 @@ impl Log {
     /// Bytes of records written since the log was opened, with what fills their last blocks.
     pub fn written_bytes(&self) -> u64 {
         self.shared.written_bytes()
+    }
+
+    /// How long the writer waits for the disk.
+    pub fn write_latency(&self) -> WriteLatency {
+        self.shared.stopwatch.read()
+    }
+
+    /// Sets a callback for the duration of each write with its sync. Only the first call has an effect.
+    pub fn on_sync(&self, observe: impl Fn(Duration) + Send + Sync + 'static) {
+        let _ = self.shared.stopwatch.observer.set(Box::new(observe));
     }
 
     /// Bytes of records held in memory.

@@ -20,6 +20,7 @@ pub mod status;
 mod tags;
 pub mod text;
 pub mod token;
+pub mod tolerance;
 pub mod unary;
 pub mod units;
 

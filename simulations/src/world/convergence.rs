@@ -10,6 +10,11 @@ use std::sync::Arc;
 impl<C> World<'_, C> {
     /// The leader, as far as it is known.
     pub(super) fn leader(&self) -> Option<usize> {
+        self.leadership().map(|(_, at)| at)
+    }
+
+    /// The term of that leader, and the leader.
+    pub(super) fn leadership(&self) -> Option<(u64, usize)> {
         let leaders = self.hosts.iter().enumerate().filter_map(|(at, host)| {
             let context = host.running().filter(|_| !self.outside.contains(&at))?;
             let metrics = context.raft.metrics();
@@ -19,7 +24,7 @@ impl<C> World<'_, C> {
                 .is_leader()
                 .then_some((metrics.current_term, at))
         });
-        leaders.max().map(|(_, at)| at)
+        leaders.max()
     }
 
     /// Returns true if there is one leader that serves, everybody follows it, and all have applied the same.

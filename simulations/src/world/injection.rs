@@ -55,7 +55,10 @@ impl<C: Clients> World<'_, C> {
                 way,
                 clients,
                 ms,
-            } => self.cut_node(who, way, clients, ms),
+            } => {
+                let at = self.pick(who);
+                self.cut_off(at, way, clients, ms);
+            }
             Fault::CutPair { ms } => {
                 let (a, b) = (self.pick(Who::Any), self.pick(Who::Any));
                 if a == b {
@@ -225,8 +228,7 @@ impl<C: Clients> World<'_, C> {
         self.sim.bounce(name);
     }
 
-    fn cut_node(&mut self, who: Who, way: Way, clients: bool, ms: u64) {
-        let at = self.pick(who);
+    pub(super) fn cut_off(&mut self, at: usize, way: Way, clients: bool, ms: u64) {
         let name = self.hosts[at].name.clone();
         let others = match clients {
             true => self.everyone(),
@@ -282,7 +284,7 @@ impl<C: Clients> World<'_, C> {
             .collect()
     }
 
-    fn node_names(&self) -> Vec<String> {
+    pub(super) fn node_names(&self) -> Vec<String> {
         self.hosts.iter().map(|host| host.name.clone()).collect()
     }
 

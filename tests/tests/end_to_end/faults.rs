@@ -8,6 +8,7 @@ mod full_disk;
 mod kill;
 mod network;
 mod older_copy;
+mod partial;
 mod pause;
 mod power_loss;
 mod refused_start;

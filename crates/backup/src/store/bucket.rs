@@ -6,12 +6,12 @@ use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{
-    MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutPayload, PutPayloadMut,
+    GetOptions, MultipartUpload, ObjectStore, ObjectStoreExt, PutMode, PutPayload, PutPayloadMut,
 };
 
 use super::{Download, Listed};
 use crate::error::{Error, Result};
-use crate::limits::{LISTED_MAX, PART_BYTES};
+use crate::limits::PART_BYTES;
 
 /// Characters of a server's text that an error repeats.
 const QUOTED_MAX: usize = 300;
@@ -56,12 +56,13 @@ impl Bucket {
         Ok(names.map(str::to_owned).collect())
     }
 
-    /// With `through`, it ends once it has reached that name.
+    /// It ends after `count_max` objects and, with `through`, once it has reached that name.
     pub(super) async fn list(
         &self,
         directory: &str,
         after: &str,
         through: Option<&str>,
+        count_max: usize,
     ) -> Result<Vec<Listed>> {
         let path = self.path(directory)?;
         let mut objects = match after {
@@ -69,7 +70,7 @@ impl Bucket {
             after => (self.store).list_with_offset(Some(&path), &path.clone().join(after)),
         };
         let mut listed = Vec::new();
-        while listed.len() <= LISTED_MAX
+        while listed.len() < count_max
             && let Some(object) = objects.next().await
         {
             let object = object.map_err(|error| self.failed("list", directory, &error))?;
@@ -86,13 +87,18 @@ impl Bucket {
         Ok(listed)
     }
 
-    pub(super) async fn length(&self, name: &str) -> Result<Option<u64>> {
-        let found = self.store.head(&self.path(name)?).await;
-        match found.map_err(|error| self.failed("read", name, &error)) {
-            Ok(object) => Ok(Some(object.size)),
-            Err(Error::Missing { .. }) => Ok(None),
-            Err(error) => Err(error),
-        }
+    pub(super) async fn readable_length(&self, name: &str) -> Result<u64> {
+        let path = self.path(name)?;
+        let first_byte = GetOptions::new().with_range(Some(0..1));
+        let found = match self.store.get_opts(&path, first_byte).await {
+            // The object is empty, or the server does not know ranges.
+            Err(error @ object_store::Error::Generic { .. }) if is_about_range(&error) => {
+                self.store.get(&path).await
+            }
+            found => found,
+        };
+        let found = found.map_err(|error| self.failed("read", name, &error))?;
+        Ok(found.meta.size)
     }
 
     pub(super) async fn download(self: &Arc<Self>, name: &str) -> Result<Download> {
@@ -174,6 +180,7 @@ impl Bucket {
                 "the bucket of {} does not exist: {cause}",
                 self.url
             )),
+            (_, Some("InvalidObjectState")) => Error::Archived { object },
             (Some(507), _) | (_, Some("QuotaExceeded")) => Error::Full { object, cause },
             _ if is_denied => Error::Denied {
                 action,
@@ -290,6 +297,11 @@ async fn abort(bucket: Arc<Bucket>, name: String, mut multipart: Box<dyn Multipa
 pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let causes = std::iter::successors(Some(error), |error| error.source());
     causes.last().unwrap_or(error).to_string()
+}
+
+fn is_about_range(error: &object_store::Error) -> bool {
+    let text = error.to_string().to_lowercase();
+    text.contains("range") || text.contains("status code: 416")
 }
 
 fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {

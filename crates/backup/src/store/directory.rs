@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -57,11 +57,20 @@ impl Directory {
         .await
     }
 
-    pub(super) async fn list(&self, directory: &str, after: &str) -> Result<Vec<Listed>> {
+    pub(super) async fn list(
+        &self,
+        directory: &str,
+        after: &str,
+        before: Option<&str>,
+    ) -> Result<Vec<Listed>> {
         let (directory, after) = (self.path(directory), after.to_owned());
+        let before = before.map(str::to_owned);
         blocking(move || {
             scan(&directory, |name, entry| {
-                if name <= after || name.starts_with('.') {
+                if name <= after
+                    || before.as_ref().is_some_and(|it| name >= *it)
+                    || name.starts_with('.')
+                {
                     return Ok(None);
                 }
                 let metadata = fs::metadata(entry.path())?;
@@ -84,6 +93,17 @@ impl Directory {
             Ok(metadata.filter(fs::Metadata::is_file).map(|it| it.len()))
         };
         blocking(move || names.into_iter().map(length).collect()).await
+    }
+
+    pub(super) async fn modified(&self, directory: &str) -> Option<SystemTime> {
+        let path = self.path(directory);
+        // Opening it makes a network file system ask its server.
+        blocking(move || {
+            File::open(path)
+                .and_then(|it| it.metadata()?.modified())
+                .ok()
+        })
+        .await
     }
 
     pub(super) async fn download(&self, name: &str) -> Result<Download> {

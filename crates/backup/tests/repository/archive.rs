@@ -48,7 +48,7 @@ async fn a_time_stops_before_the_first_later_entry_even_if_the_clock_went_back()
     let mut log = entries(2, 6);
     log[0].wall_time_ms = 0;
     log[2].wall_time_ms = time_of(50);
-    let segment = writer.append(log.clone()).await.unwrap();
+    let segment = writer.append(log.clone(), 1).await.unwrap();
     assert_eq!(
         (segment.earliest_ms, segment.latest_ms),
         (time_of(3), time_of(50))
@@ -108,7 +108,7 @@ async fn a_clock_that_was_ahead_does_not_extend_the_restorable_times() {
     small_backup(&writer, 2).await;
     let mut stepped = entries(3, 4);
     stepped[1].wall_time_ms = future_ms;
-    writer.append(stepped).await.unwrap();
+    writer.append(stepped, 1).await.unwrap();
     backup_at(&writer, 5, future_ms, time_of(5)).await;
     archive(&writer, &[(5, 7)]).await;
     let span = Span {
@@ -183,7 +183,7 @@ async fn a_segment_needs_consecutive_entries_within_the_limit() {
         ([entries(1, 2), entries(4, 5)].concat(), "4 follows 2"),
         (large, "the limit is 134217728"),
     ] {
-        assert_says(&writer.append(entries).await.unwrap_err(), &[what]);
+        assert_says(&writer.append(entries, 1).await.unwrap_err(), &[what]);
     }
     assert!(store.requests().is_empty());
 }

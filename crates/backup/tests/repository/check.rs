@@ -114,40 +114,91 @@ async fn an_empty_repository_and_a_recorded_gap_are_no_damage_and_promise_nothin
 
     // An operator's backup is found without being expected.
     small_backup(&writer, 12).await;
+    // Every third check of a bucket lists the backups.
     let checked = check(&mut checker, &writer, &with_gap).await;
     assert_eq!(checked.restorable_index, Some(15));
 }
 
 #[tokio::test]
-async fn a_check_costs_the_same_however_much_is_retained() {
-    let mut costs = Vec::new();
-    for days in [1, 30] {
+async fn checks_cost_the_same_however_large_the_state_is_and_however_much_is_retained() {
+    const CHECKS: usize = 90;
+    // A state of 10 GB has about 160 files.
+    for (days, files) in [(1, 1), (30, 160)] {
         let store = FaultyStore::default();
         let (writer, _) = plain(&store.repository());
+        let names = Vec::from_iter((0..files).map(|it| format!("{it}.sst")));
+        let mut state = Snapshot::of(&Vec::from_iter(names.iter().map(|it| (&**it, 10))));
         let end = days * 20;
         for index in 1..=end {
             archive(&writer, &[(index, index)]).await;
             if index % 20 == 10 {
-                small_backup(&writer, index).await;
+                state.back_up(&writer, index).await.unwrap();
             }
         }
-        let mut checker = Checker::default();
-        check(&mut checker, &writer, &expected(end - 10, end)).await;
-        let written = vec![writer.append(entries(end + 1, end + 5)).await.unwrap()];
-        let next = Expected {
-            written,
-            ..expected(end - 10, end + 5)
-        };
+        let (mut checker, expected) = (Checker::default(), expected(end - 10, end));
+        while check(&mut checker, &writer, &expected)
+            .await
+            .oldest
+            .is_none()
+        {}
         store.fail(0..0);
-        let checked = check(&mut checker, &writer, &next).await;
-        assert_eq!(checked.restorable_index, Some(end + 5));
-        costs.push((store.requests().len(), store.listed()));
+        for _ in 0..CHECKS {
+            let checked = check(&mut checker, &writer, &expected).await;
+            assert_eq!(checked.restorable_index, Some(end));
+        }
+        // One check every 20 s for 31 days.
+        let monthly = store.requests().len() * (31 * 86_400 / 20) / CHECKS;
+        println!("{monthly} requests a month for {files} files and {days} backups");
+        assert!(monthly < 800_000);
 
         store.fail(0..1);
-        let failed = checker.check(writer.directory(), &next, time_of(end)).await;
+        let failed = checker
+            .check(writer.directory(), &expected, time_of(end))
+            .await;
         assert!(matches!(failed, Err(Error::Unavailable { .. })));
     }
-    assert_eq!(costs, [(4, 12); 2]);
+}
+
+#[tokio::test]
+async fn objects_in_an_archive_class_are_neither_restorable_nor_reused() {
+    for part in ["/files/", "/log/"] {
+        let store = FaultyStore::default();
+        let (writer, reader) = plain(&store.repository());
+        let (mut state, mut checker) = (Snapshot::of(&[("1.sst", 10)]), Checker::default());
+        state.back_up(&writer, 10).await.unwrap();
+        archive(&writer, &[(0, 15)]).await;
+        assert_eq!(
+            check(&mut checker, &writer, &expected(10, 15)).await.damage,
+            None
+        );
+        store.move_to_archive_class(part).await;
+        check(&mut checker, &writer, &expected(10, 15)).await;
+        let damage = check(&mut checker, &writer, &expected(10, 15)).await.damage;
+        assert!(damage.unwrap().contains("archive storage class"));
+        let manifest = state.back_up(&writer, 15).await.unwrap().manifest;
+        assert_eq!(download(&reader, &manifest).await.unwrap(), state.contents);
+    }
+}
+
+#[tokio::test]
+async fn the_oldest_restorable_time_moves_past_a_lost_segment() {
+    let (directory, repository) = in_directory();
+    let (writer, _) = plain(&repository);
+    small_backup(&writer, 10).await;
+    small_backup(&writer, 20).await;
+    archive(&writer, &[(0, 12), (13, 15)]).await;
+    let mut checker = Checker::default();
+    let behind = check(&mut checker, &writer, &expected(20, 15)).await;
+    assert_eq!(behind.oldest, None, "the archive has not caught up yet");
+    archive(&writer, &[(16, 25)]).await;
+    let mut oldest = async || {
+        let checked = check(&mut checker, &writer, &expected(20, 25)).await;
+        let oldest = checked.oldest.unwrap();
+        (oldest.time_ms, oldest.had_earlier)
+    };
+    assert_eq!(oldest().await, (time_of(10), false));
+    fs::remove_file(&objects(&directory, "log")[1]).unwrap();
+    assert_eq!(oldest().await.0, time_of(20));
 }
 
 #[tokio::test]
@@ -158,7 +209,7 @@ async fn a_time_in_the_future_is_not_reported_as_restorable() {
     archive(&writer, &[(4, 5)]).await;
     let mut stepped = entries(6, 6);
     stepped[0].wall_time_ms = future_ms;
-    writer.append(stepped).await.unwrap();
+    writer.append(stepped, 1).await.unwrap();
     let checked = check(&mut Checker::default(), &writer, &expected(3, 6)).await;
     assert_eq!(
         (checked.restorable_index, checked.restorable_ms),

@@ -30,6 +30,8 @@ struct State {
     /// The numbers of the requests that fail.
     failing: std::ops::Range<usize>,
     listed: usize,
+    /// The objects that a lifecycle rule has moved to an archive class.
+    archived: Vec<String>,
 }
 
 #[derive(Debug)]
@@ -63,6 +65,13 @@ impl FaultyStore {
             failing,
             ..State::default()
         };
+    }
+
+    /// Moves the objects whose names contain `part` to an archive class.
+    pub async fn move_to_archive_class(&self, part: &str) {
+        let mut names = self.names().await;
+        names.retain(|name| name.contains(part));
+        self.state.lock().unwrap().archived = names;
     }
 
     pub fn requests(&self) -> Vec<String> {
@@ -121,6 +130,12 @@ impl ObjectStore for FaultyStore {
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
         self.request(format!("get {path}")).await?;
+        if !options.head && (self.state.lock().unwrap().archived).contains(&path.to_string()) {
+            return Err(Error::PermissionDenied {
+                path: path.to_string(),
+                source: "status code: 403: <Code>InvalidObjectState</Code>".into(),
+            });
+        }
         self.memory.get_opts(path, options).await
     }
 

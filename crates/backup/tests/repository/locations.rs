@@ -86,12 +86,12 @@ async fn a_missing_directory_is_an_error_to_read_and_is_created_only_below_an_ex
     let error = open(&mount).find_cluster(None).await.unwrap_err();
     assert!(matches!(error, Error::NotFound(_)), "{error}");
     assert_says(&error, &["does not exist"]);
-    let error = plain(&open(&unmounted)).0.append(entries(1, 1)).await;
+    let error = plain(&open(&unmounted)).0.append(entries(1, 1), 1).await;
     assert_says(&error.unwrap_err(), &["create or mount it"]);
     assert!(!mount.exists());
 
     std::fs::write(&mount, "a file").unwrap();
-    let error = plain(&open(&mount)).0.append(entries(1, 1)).await;
+    let error = plain(&open(&mount)).0.append(entries(1, 1), 1).await;
     assert_says(&error.unwrap_err(), &[mount.to_str().unwrap()]);
 }
 

@@ -68,7 +68,7 @@ async fn a_refusal_is_repeated_without_secrets() {
         let (repository, requests) = mock(move |_| Some((status, code))).await;
         let (writer, _) = plain(&repository);
         for error in [
-            writer.append(entries(1, 1)).await.unwrap_err(),
+            writer.append(entries(1, 1), 1).await.unwrap_err(),
             repository.clusters().await.unwrap_err(),
         ] {
             assert!(is_expected(&error), "{error:?}");
@@ -94,7 +94,7 @@ async fn a_refusal_is_repeated_without_secrets() {
 async fn uploads_have_a_checksum() {
     let (repository, requests) = mock(|_| Some((200, ""))).await;
     let (writer, _) = plain(&repository);
-    writer.append(entries(1, 1)).await.unwrap();
+    writer.append(entries(1, 1), 1).await.unwrap();
     let requests = requests.lock().unwrap();
     assert!(requests[0].contains("\nx-amz-checksum-sha256: "));
 }
@@ -105,7 +105,7 @@ async fn a_failing_server_is_tried_a_few_times() {
         let (repository, requests) = mock(move |_| answer).await;
         let error = plain(&repository)
             .0
-            .append(entries(1, 1))
+            .append(entries(1, 1), 1)
             .await
             .unwrap_err();
         assert!((1..=5).contains(&requests.lock().unwrap().len()));

@@ -101,7 +101,7 @@ pub fn entries(first: u64, last: u64) -> Vec<Entry> {
 
 pub async fn archive(writer: &Writer, ranges: &[(u64, u64)]) {
     for (first, last) in ranges {
-        writer.append(entries(*first, *last)).await.unwrap();
+        writer.append(entries(*first, *last), 1).await.unwrap();
     }
 }
 

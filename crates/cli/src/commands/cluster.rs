@@ -45,7 +45,7 @@ pub enum Command {
     Promote(Node),
     /// Update the addresses of a node that was restarted elsewhere with its data directory.
     Move(Move),
-    /// Replace the data of a running node that has diverged with a copy from the leader.
+    /// Replace the data of a running node that has diverged or has a damaged file with a copy from the leader.
     ///
     /// The node stops voting, deletes its log, state and snapshots, starts again, catches up and gets its role back. The
     /// other voters must be a healthy majority whose states agree. The command waits up to one hour, or for --timeout
@@ -67,6 +67,8 @@ pub enum Command {
     /// responds. If it is interrupted, run it again.
     Recover(recover::Args),
     /// Transfer leadership to another node.
+    ///
+    /// Any member passes the request on, so it also works if the leader cannot be reached from this machine.
     Transfer(Transfer),
     /// Show the cluster's feature level and the highest level each node supports, or raise the level.
     Level(Level),

@@ -13,7 +13,7 @@ use crate::output::{self, Output};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The exit status is 0 whatever problems are found, and 5 if the cluster has no quorum.\n\n\
+    after_help = "The exit status is 0 whatever problems are found, and 5 if no leader with a quorum responds.\n\n\
                   Exit status with --check:\n  \
                   0  OK: no problem, or only notices\n  \
                   1  WARNING\n  \
@@ -41,10 +41,15 @@ pub async fn run(global: &Global, args: Args) -> Result<ExitCode> {
     }
     // A closed pipe must not hide a failure.
     let printed = Output::new(global.output).done(&attention.text(), &attention);
-    if !attention.cluster.confirmed {
-        bail!(Unavailable(
-            "without a quorum, the interfaces cannot be examined".to_owned()
-        ));
+    if attention.totals.is_none() {
+        let cluster = &attention.cluster;
+        let why = match cluster.confirmed || cluster.unreachable_leader_id.is_some() {
+            true => "without a response from the leader",
+            false => "without a quorum",
+        };
+        bail!(Unavailable(format!(
+            "{why}, the interfaces cannot be examined"
+        )));
     }
     printed.map(|()| ExitCode::SUCCESS)
 }

@@ -78,6 +78,8 @@ impl From<&Attention> for Check {
                 ("dead_letters", totals.dead_letters),
             ]);
         }
+        let tolerance = attention.cluster.tolerance;
+        data.extend(tolerance.map(|it| ("tolerated_failures", it.failures as u64)));
         let mut check = Self::new(state, &text);
         check.line += " |";
         for (label, value) in data {

@@ -1,12 +1,12 @@
 //! The problems of the cluster itself: its quorum, nodes, backups and certificates.
 
 use super::{Problem, Remedy, Severity};
-use crate::cluster::{Member, Status};
+use crate::cluster::{Member, Status, Tolerance};
 use crate::{span, word};
 use ordo_client::proto::ClusterProblemKind as Kind;
+use ordo_wire::tolerance::Cause;
+use ordo_wire::units::counted;
 
-/// Committed entries that a node may lack before it lags.
-const LAG_ENTRIES_MAX: u64 = 1_000;
 /// Milliseconds by which this machine's clock may differ from the time of the leader's survey.
 const OWN_CLOCK_MS_MAX: u64 = 60_000;
 
@@ -70,6 +70,23 @@ const fn describe(kind: Kind) -> (Severity, &'static str, &'static str) {
             "a-node-would-not-restart",
         ),
         Kind::ClocksDiffer => (Warning, "the nodes' clocks differ", "clocks-differ"),
+        Kind::StorageStalled => (
+            Warning,
+            "a node's disk hangs or is very slow",
+            "a-disk-hangs",
+        ),
+        Kind::CommitsStalled => (Critical, "the leader cannot commit", "nothing-is-committed"),
+        Kind::StorageDamaged => (Warning, "a node has a damaged file", "a-file-is-damaged"),
+        Kind::BackupRetention => (
+            Warning,
+            "the backups do not reach back as far as configured",
+            "backups-fail",
+        ),
+        Kind::HistoryForked => (
+            Critical,
+            "the nodes were reverted to an earlier state or cloned, so sequences may have been used twice",
+            "the-nodes-were-reverted-or-cloned",
+        ),
         Kind::Unspecified => (Warning, "the nodes report a problem", "troubleshooting"),
     }
 }
@@ -82,11 +99,12 @@ pub(super) fn of(status: &Status) -> Vec<Problem> {
         .filter(|node| node.unreachable.is_some() && !status.is_up(node))
         .collect();
     let mut problems = Vec::new();
-    if !status.confirmed {
-        problems.push(no_quorum(&down));
-    } else {
+    if status.confirmed || status.unreachable_leader_id.is_some() {
+        problems.extend(unreachable_from_here(status));
         problems.extend(nodes_down(status, &down));
         problems.extend(lagging(status));
+    } else {
+        problems.push(no_quorum(&down));
     }
     for reported in &status.typed_problems {
         let (kind, text) = (reported.kind(), &reported.text);
@@ -96,7 +114,9 @@ pub(super) fn of(status: &Status) -> Vec<Problem> {
             continue;
         }
         let name = match kind {
-            Kind::PeerConnection if !status.confirmed => "no_quorum".to_owned(),
+            Kind::PeerConnection if problems.iter().any(|it| it.kind == "no_quorum") => {
+                "no_quorum".to_owned()
+            }
             Kind::Unspecified => "cluster".to_owned(),
             kind => word(kind.as_str_name(), "CLUSTER_PROBLEM_KIND_"),
         };
@@ -105,13 +125,110 @@ pub(super) fn of(status: &Status) -> Vec<Problem> {
             Some(place) => problems[place].details.push(text.clone()),
             None => problems.push(Problem {
                 details: vec![text.clone()],
+                advice: advice(kind).to_owned(),
                 commands: commands(kind, status),
                 ..problem(&name, severity, sentence, troubleshooting)
             }),
         }
     }
+    name_the_stall(status, &mut problems);
+    problems.extend(too_few_voters(status));
     problems.extend(notices(status));
     problems
+}
+
+const fn advice(kind: Kind) -> &'static str {
+    match kind {
+        Kind::StorageStalled => "Repair the node's storage, or replace the node.",
+        Kind::CommitsStalled => "Repair the disk or the link. Commits then resume automatically.",
+        Kind::StorageDamaged => "Do not restart any node before this one has been rebuilt.",
+        Kind::HistoryForked => {
+            "Stop the senders and any clone, then follow the procedure for reverted machines in the manual."
+        }
+        _ => "",
+    }
+}
+
+/// Puts what names the node or link into the sentence of a stall. Where the cluster stands still, that comes first,
+/// since a monitoring plugin shows only one sentence.
+fn name_the_stall(status: &Status, problems: &mut [Problem]) {
+    for kind in ["storage_stalled", "commits_stalled"] {
+        let Some(place) = problems.iter().position(|it| it.kind == kind) else {
+            continue;
+        };
+        let stall = &mut problems[place];
+        stall.sentence = std::mem::take(&mut stall.details).join("; ");
+        if !status.confirmed {
+            stall.severity = Severity::Critical;
+        }
+        problems[..=place].rotate_right(1);
+    }
+}
+
+/// The members that other nodes reach, and this machine does not.
+fn unreachable_from_here(status: &Status) -> Option<Problem> {
+    let hidden = status.nodes.iter().filter(|it| it.reached_by_other_nodes);
+    let hidden = Vec::from_iter(hidden.filter(|it| it.node_id != status.leader_id));
+    let (kind, severity, what) = match (status.unreachable_leader_id, &hidden[..]) {
+        (Some(id), _) => (
+            "leader_unreachable",
+            Severity::Critical,
+            format!("the leader, node {id},"),
+        ),
+        (None, []) => return None,
+        (None, [only]) => (
+            "node_unreachable",
+            Severity::Warning,
+            format!("node {},", only.node_id),
+        ),
+        (None, _) => (
+            "node_unreachable",
+            Severity::Warning,
+            format!("{} nodes,", hidden.len()),
+        ),
+    };
+    let sentence = format!("this machine cannot reach {what} but other nodes can");
+    let mut problem = problem(kind, severity, &sentence, "a-node-is-down");
+    problem.details = unreachable(&hidden);
+    problem.advice =
+        "Check the node's public address and the network from here. Clients may be affected too."
+            .to_owned();
+    if status.unreachable_leader_id.is_some() {
+        let transfer = Remedy::new("Move leadership to another node", "ordo cluster transfer");
+        problem.commands.push(transfer);
+    }
+    Some(problem)
+}
+
+/// The cluster would tolerate less than it is set up for even if all its voters were healthy.
+fn too_few_voters(status: &Status) -> Option<Problem> {
+    let it = status
+        .tolerance
+        .filter(|it| it.voters < 2 * it.expected + 1)?;
+    let sentence = format!(
+        "the cluster has {} and {}, but is set up to tolerate {}",
+        counted(it.voters as u64, "voter"),
+        it.sentence(),
+        it.expected
+    );
+    let mut problem = problem(
+        "too_few_voters",
+        Severity::Warning,
+        &sentence,
+        "too-few-voters",
+    );
+    problem.advice = "Add a node and promote it. If the cluster is meant to be smaller, remove the other nodes from \
+                      [[peers]] in each configuration file."
+        .to_owned();
+    for learner in status.nodes.iter().filter(|it| !it.is_voter()) {
+        let id = learner.node_id;
+        let (purpose, command) = (
+            format!("Make node {id} a voter"),
+            format!("ordo cluster promote {id}"),
+        );
+        problem.commands.push(Remedy::new(&purpose, command));
+    }
+    Some(problem)
 }
 
 fn problem(
@@ -139,8 +256,13 @@ fn commands(kind: Kind, status: &Status) -> Vec<Remedy> {
             it.disk_free_bytes
                 .is_some_and(|free| free < it.disk_free_bytes_min)
         });
+        let is_damaged = node.cause == Some(Cause::Fault(Kind::StorageDamaged));
+        let needs_copy = match kind {
+            Kind::Diverged => node.diverged_index.is_some(),
+            _ => kind == Kind::StorageDamaged && is_damaged,
+        };
         match kind {
-            Kind::Diverged if node.diverged_index.is_some() => commands.push(Remedy::new(
+            _ if needs_copy => commands.push(Remedy::new(
                 &format!("Replace the data of node {id} with a copy from the leader"),
                 format!("ordo cluster rebuild {id}"),
             )),
@@ -180,9 +302,8 @@ fn nodes_down(status: &Status, down: &[&Member]) -> Option<Problem> {
         [only] => format!("node {} is unreachable", only.node_id),
         _ => format!("{} nodes are unreachable", down.len()),
     };
-    let voters = || status.nodes.iter().filter(|node| node.is_voter());
-    let up = voters().filter(|node| status.is_up(node)).count();
-    let risk = match up == voters().count() / 2 + 1 && up < voters().count() {
+    let is_at_risk = |it: Tolerance| it.failures == 0 && it.healthy_voters < it.voters;
+    let risk = match status.tolerance.is_some_and(is_at_risk) {
         true => "; one more failure would stop the cluster",
         false => "",
     };
@@ -210,14 +331,11 @@ fn unreachable(down: &[&Member]) -> Vec<String> {
 }
 
 fn lagging(status: &Status) -> Option<Problem> {
-    let behind = status.nodes.iter().filter_map(|node| {
-        // A new leader does not know yet what a node has.
-        let has = node.matched_index.max(node.own.as_ref()?.applied_index);
-        let lag = status.committed_index.saturating_sub(has);
-        (lag > LAG_ENTRIES_MAX)
-            .then(|| format!("node {} lacks {lag} committed log entries", node.node_id))
-    });
-    let details: Vec<String> = behind.collect();
+    let behind = status
+        .nodes
+        .iter()
+        .filter(|it| it.cause == Some(Cause::Behind));
+    let details = Vec::from_iter(behind.filter_map(|it| it.unhealthy.clone()));
     (!details.is_empty()).then(|| Problem {
         details,
         advice: "If it does not catch up, check its log, disk, memory and network.".to_owned(),

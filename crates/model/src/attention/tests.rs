@@ -238,7 +238,18 @@ fn a_lagging_node_is_a_warning_and_an_unraised_level_only_a_notice() {
     let lagging = attention(lagging, Vec::new());
     assert_eq!(
         lagging.problems[0].details,
-        ["node 3 lacks 4990 committed log entries"]
+        ["node 3 has not caught up: it has applied 10 of 5000 log entries"]
+    );
+    let unstored = status(3, |answer| {
+        (answer.last_log_index, answer.due_index) = (435, 400);
+        for node in &mut answer.nodes {
+            node.matched_index = if node.node_id == 3 { 320 } else { 435 };
+        }
+    });
+    assert_eq!(unstored.tolerance.map(|it| it.failures), Some(0));
+    assert_eq!(
+        attention(unstored, Vec::new()).problems[0].details,
+        ["node 3 has not caught up: it has stored 320 of 435 log entries"]
     );
     assert_eq!(Check::from(&lagging).state, CheckState::Warning);
 

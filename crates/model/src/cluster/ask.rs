@@ -3,14 +3,56 @@
 use futures_util::future::join_all;
 use ordo_client::{Admin, CallError};
 
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+use super::voters::{HEARD_MS_MAX, silent_ms};
 use super::{Answers, Status};
 
+pub(super) const ASK_AGAIN: Duration = Duration::from_millis(100);
 /// Most nodes asked for their status.
 pub(super) const NODES_MAX: usize = 64;
 
 /// Asks every known node: the given ones, and those that their answers name.
 pub async fn status(admin: &Admin, named: &[String], hash: bool) -> Result<Status, CallError> {
-    Ok(Status::new(named, answers(admin, named, hash).await?))
+    let mut answers = answers(admin, named, hash).await?;
+    await_news_of_absent(admin, &mut answers, hash).await;
+    Ok(Status::new(named, answers))
+}
+
+/// For each member that has not answered, waits until another node has had a response from it since, or has had none
+/// for some time. It may have stopped a moment ago, or only this machine may be unable to reach it.
+pub(super) async fn await_news_of_absent(admin: &Admin, answers: &mut Answers, hash: bool) {
+    let (began, mut waited_ms) = (Instant::now(), 0);
+    while waited_ms <= HEARD_MS_MAX {
+        let nodes = answers.values().flatten().flat_map(|it| &it.nodes);
+        let absent = nodes.filter(|it| !matches!(answers.get(&it.public_address), Some(Ok(_))));
+        let mut silences = absent.filter_map(|it| silent_ms(answers, it.node_id));
+        if !silences.any(|ms| (waited_ms..=HEARD_MS_MAX).contains(&ms)) {
+            return;
+        }
+        sleep(ASK_AGAIN).await;
+        waited_ms = began.elapsed().as_millis() as u64;
+        let mut newer = answers.clone();
+        refresh(admin, &mut newer).await;
+        for (answer, newer) in answers.values_mut().zip(newer.into_values()) {
+            match (answer, newer) {
+                // A hash belongs to the indexes that came with it.
+                (Ok(answer), Ok(newer)) if hash => answer.nodes = newer.nodes,
+                (answer, newer) => *answer = newer,
+            }
+        }
+    }
+}
+
+/// Asks the nodes that have answered again.
+pub(super) async fn refresh(admin: &Admin, answers: &mut Answers) {
+    let answering = answers.iter_mut().filter(|(_, answer)| answer.is_ok());
+    join_all(answering.map(|(address, answer)| async move {
+        let new = admin.cluster_status_of(address).await;
+        *answer = new.map_err(|error| error.to_string());
+    }))
+    .await;
 }
 
 /// The answers behind [`status`].

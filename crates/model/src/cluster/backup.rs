@@ -32,6 +32,10 @@ pub struct Backups {
     pub restorable_through_index: Option<u64>,
     /// The time of that point, in milliseconds since 1970. It stands still on an idle cluster.
     pub restorable_through_ms: Option<u64>,
+    /// The oldest time from which every later point can be restored, if that is known.
+    pub restorable_from_ms: Option<u64>,
+    /// The history that the nodes write: 1 unless they were reverted or cloned.
+    pub history: u64,
     /// How long ago that check began.
     pub checked_age_ms: Option<u64>,
     /// What it found missing or damaged; empty for nothing.
@@ -86,6 +90,8 @@ impl From<proto::BackupStatus> for Backups {
             }),
             restorable_through_index: wire.restorable_through_index,
             restorable_through_ms: wire.restorable_through_ms,
+            restorable_from_ms: wire.restorable_from_ms,
+            history: wire.history.max(1),
             checked_age_ms: wire.checked_age_ms,
             damage: wire.damage,
             check_error: wire.check_error,
@@ -96,12 +102,19 @@ impl From<proto::BackupStatus> for Backups {
 
 impl Backups {
     /// Names and values for people.
-    pub fn properties(&self) -> [(&'static str, String); 5] {
+    pub fn properties(&self) -> [(&'static str, String); 7] {
+        let history = (self.history > 1)
+            .then(|| format!("{} (the nodes were reverted or cloned)", self.history));
         [
             ("backups to", one_line(&self.location).into_owned()),
             ("last backup", self.backup_text()),
             ("log archive", self.archive_text()),
             ("restorable", self.restorable_text()),
+            (
+                "oldest restorable",
+                self.restorable_from_ms.map(time).unwrap_or_default(),
+            ),
+            ("history", history.unwrap_or_default()),
             ("last damage", one_line(&self.last_damage).into_owned()),
         ]
     }

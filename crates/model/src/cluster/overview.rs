@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use ordo_client::proto::GetClusterStatusResponse;
+use ordo_client::proto::{ClusterProblemKind as Kind, GetClusterStatusResponse};
 use ordo_client::{Admin, CallError};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::ask::{NODES_MAX, unanswered};
+use super::ask::{ASK_AGAIN, NODES_MAX, await_news_of_absent, unanswered};
+use super::voters::HEARD_MS_MAX;
 use super::{Answers, Member, Status};
 
 /// Time for a node from which the leader has received no report for some seconds.
 const GRACE: Duration = Duration::from_millis(50);
 /// Time for which a majority without a leader counts as holding an election.
 const ELECTION: Duration = Duration::from_secs(2);
-const ASK_AGAIN: Duration = Duration::from_millis(100);
 
 /// Asks all nodes that `admin` knows or discovers, and points its next call at the leader. It waits for an election,
 /// and hardly at all for a node that the leader does not reach either.
@@ -25,20 +25,22 @@ pub async fn overview(admin: &Admin) -> Result<Status, CallError> {
     let mut has_waited = false;
     loop {
         let named = admin.addresses();
-        let answers = ask(&named, |address| ask_one(admin, address)).await;
+        let mut answers = ask(&named, |address| ask_one(admin, address)).await;
         if !has_waited && answers.values().all(Result::is_err) {
             // Waits for a node as long as other calls do, and fails like them.
             admin.cluster_status().await?;
             has_waited = true;
             continue;
         }
+        await_news_of_absent(admin, &mut answers, false).await;
         if let Some((address, _)) = leader(&answers) {
             admin.try_first(address);
         }
         let status = Status::new(&named, answers);
         let voters = || status.nodes.iter().filter(|node| node.is_voter());
         let may_elect = 2 * voters().filter(|node| status.is_up(node)).count() > voters().count();
-        if status.confirmed || !may_elect || Instant::now() >= until {
+        let has_leader = status.confirmed || status.unreachable_leader_id.is_some();
+        if has_leader || !may_elect || Instant::now() >= until {
             return Ok(status);
         }
         sleep(ASK_AGAIN).await;
@@ -94,15 +96,24 @@ fn leader(answers: &Answers) -> Option<(&str, &GetClusterStatusResponse)> {
 /// Returns true if a confirmed leader has no recent report from any of these addresses.
 fn are_down(addresses: &BTreeSet<String>, answers: &Answers) -> bool {
     leader(answers).is_some_and(|(_, leader)| {
-        let mut reporting = leader.nodes.iter().filter(|node| node.room.is_some());
+        let mut reporting = leader.nodes.iter().filter(|node| {
+            node.room.is_some() || node.silent_ms.is_some_and(|ms| ms <= HEARD_MS_MAX)
+        });
         !reporting.any(|node| addresses.contains(&node.public_address))
     })
 }
 
 impl Status {
-    /// Returns true if a member has answered: at its address or, as the confirmed leader, at another one.
+    /// Returns true if a node's disk or the leader's commits have stalled.
+    pub fn has_stalled(&self) -> bool {
+        let mut kinds = self.typed_problems.iter().map(|it| it.kind());
+        kinds.any(|it| matches!(it, Kind::StorageStalled | Kind::CommitsStalled))
+    }
+
+    /// Returns true if a member has answered: at its address, to another node or, as the confirmed leader, at another
+    /// address.
     pub fn is_up(&self, node: &Member) -> bool {
-        node.own.is_some() || node.node_id == self.leader_id
+        node.own.is_some() || node.reached_by_other_nodes || node.node_id == self.leader_id
     }
 }
 

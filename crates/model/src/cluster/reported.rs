@@ -1,5 +1,6 @@
 //! The problems that a node reports. Nodes up to version 0.2 send only sentences, whose kinds are recognized here.
 
+use super::Answers;
 use ordo_client::proto::{ClusterProblem, ClusterProblemKind as Kind, GetClusterStatusResponse};
 
 /// Parts of the sentences of released nodes. The first match counts, so those that quote other errors come first.
@@ -41,6 +42,15 @@ pub(super) fn problems(answer: &GetClusterStatusResponse) -> Vec<ClusterProblem>
         true => answer.problems.iter().map(|text| recognize(text)).collect(),
         false => answer.typed_problems.clone(),
     }
+}
+
+/// The answers, all with `typed_problems`.
+pub(super) fn typed(answers: &Answers) -> Answers {
+    let mut answers = answers.clone();
+    for answer in answers.values_mut().flatten() {
+        answer.typed_problems = problems(answer);
+    }
+    answers
 }
 
 fn recognize(text: &str) -> ClusterProblem {

@@ -3,25 +3,29 @@
 //! The leader does it. It asks the repository where the archive ends whenever it takes over, and uploads one segment at
 //! a time, so a failure never leaves a hole. If the leader lacks the next entries, a follower that has them archives
 //! those. If no node has them, the leader records a gap and goes on behind it.
+//!
+//! Before each upload it makes sure that nobody else has extended the archive, and otherwise compares it with the log
+//! again. Its own memory is no evidence of that, since a hypervisor's snapshot may include it.
 
+use super::continuity;
 use super::uploader::Uploader;
 use super::{BackupError, TICK, exchange_time, refuse_plaintext};
 use crate::backup_status::BackupStatus;
 use crate::context::Context;
 use crate::log_throttle::LogThrottle;
 use openraft::async_runtime::WatchReceiver;
-use ordo_backup::{Entry, Gap, Writer};
+use ordo_backup::{Entry, Gap, Segment, Writer};
 use ordo_storage::log::{Log, Record};
 use ordo_storage::{EntryPayload, decode_record};
 use ordo_wire::v1::{ArchiveGap, LastBackup};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::time::{Instant, sleep, timeout};
 
 /// Size up to which a segment grows while the archive is behind, unless `backup.archive_bytes` is more.
 const SEGMENT_BYTES: u64 = 16 << 20;
 const SEGMENT_ENTRIES_MAX: u64 = 100_000;
 /// Time limit of one operation on the repository: enough for a full segment at 1 Mbit/s.
-const OPERATION_WITHIN: Duration = Duration::from_secs(180);
+pub(super) const OPERATION_WITHIN: Duration = Duration::from_secs(180);
 /// Pause after the first failure. It doubles with each further one.
 const BACKOFF_MIN: Duration = Duration::from_millis(250);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -31,6 +35,8 @@ const STAND_IN_WITHIN: Duration = Duration::from_secs(60);
 /// and the others may be stopping, too.
 const FLUSHES_AFTER: Duration = Duration::from_secs(10);
 const FLUSH_WITHIN: Duration = Duration::from_secs(2);
+/// Pause after the repository was ahead of this node, and no leader has said how far the log is committed.
+const UNCONFIRMED_PAUSE: Duration = Duration::from_secs(1);
 
 pub(super) struct Archiver<'a> {
     context: &'a Context,
@@ -49,6 +55,9 @@ pub(super) struct Archiver<'a> {
 #[derive(Clone, Copy)]
 struct Cursor {
     term: u64,
+    history: u64,
+    /// When the archive last changed as far as this node knows, if the store tells.
+    modified: Option<SystemTime>,
     /// The next entry to archive.
     next: u64,
     /// When the last upload of everything committed began.
@@ -59,6 +68,15 @@ struct Cursor {
     reported: Option<u64>,
     /// The newest backup when this node last asked whether the repository is encrypted; `None` if it has not asked.
     asked_after: Option<Option<LastBackup>>,
+}
+
+/// The outcome of an upload.
+enum Uploaded {
+    Segment(Segment, usize, Option<SystemTime>),
+    /// Its entries have just been purged.
+    Purged,
+    /// The archive already has entries from there on.
+    Preceded,
 }
 
 impl<'a> Archiver<'a> {
@@ -104,7 +122,7 @@ impl<'a> Archiver<'a> {
             self.responsible_at = Some(Instant::now());
             match self.step(leads).await {
                 Ok(true) => {}
-                Ok(false) => self.context.tick(TICK).await,
+                Ok(false) | Err(BackupError::OtherHistory) => self.context.tick(TICK).await,
                 Err(error) => sleep(self.failed(&error)).await,
             }
         }
@@ -112,7 +130,10 @@ impl<'a> Archiver<'a> {
 
     /// Does what is due. Returns true if there may be more.
     async fn step(&mut self, leads: bool) -> Result<bool, BackupError> {
-        let mut cursor = self.current_cursor().await?;
+        let Some(mut cursor) = self.current_cursor().await? else {
+            sleep(UNCONFIRMED_PAUSE).await;
+            return Ok(true);
+        };
         let first = self.log.bounds().first;
         if cursor.next < first {
             return self.pass_missing(cursor, first, leads).await;
@@ -147,7 +168,9 @@ impl<'a> Archiver<'a> {
             return Ok(());
         };
         while self.status.archive_next_index() <= Some(committed) {
-            let cursor = self.current_cursor().await?;
+            let Some(cursor) = self.current_cursor().await? else {
+                break;
+            };
             if cursor.next > committed || !self.append(cursor, committed).await? {
                 break;
             }
@@ -166,25 +189,30 @@ impl<'a> Archiver<'a> {
             || self.log.bytes_from(cursor.next) >= config.archive_bytes.min(kept_max / 2)
     }
 
-    async fn current_cursor(&mut self) -> Result<Cursor, BackupError> {
+    /// Finds where the archive ends, in a history that this node's log continues. `None` if that cannot be decided yet.
+    async fn current_cursor(&mut self) -> Result<Option<Cursor>, BackupError> {
         let term = self.context.raft.metrics().borrow_watched().current_term;
-        if let Some(cursor) = self.cursor.filter(|cursor| cursor.term == term) {
-            return Ok(cursor);
+        let is_current = |it: &Cursor| (it.term, it.history) == (term, self.status.history());
+        if let Some(cursor) = self.cursor.filter(is_current) {
+            return Ok(Some(cursor));
         }
-        let first = self.log.bounds().first;
-        let find = move |writer| find_end(writer, first);
-        let (next, gap) = self.uploader.run(OPERATION_WITHIN, find).await?;
-        self.status.archived(next, gap);
+        let Some(end) = continuity::find(self.context, self.status, &mut self.uploader).await?
+        else {
+            return Ok(None);
+        };
+        let (next, committed) = (end.next, self.log.committed().unwrap_or(0));
+        self.status.archived(next, end.gap);
         self.succeeded();
-        let committed = self.log.committed().unwrap_or(0);
-        Ok(*self.cursor.insert(Cursor {
+        Ok(Some(*self.cursor.insert(Cursor {
             term,
+            history: self.status.history(),
+            modified: None,
             next: self.context.rules.archive_goes_on_from(next, committed),
             flushed_at: None,
             moved_at: Instant::now(),
             reported: None,
             asked_after: None,
-        }))
+        })))
     }
 
     /// Uploads the next segment. Returns false if its entries have just been purged.
@@ -200,18 +228,39 @@ impl<'a> Archiver<'a> {
         let end = (committed + 1).min(next + SEGMENT_ENTRIES_MAX);
         let bytes_max = self.status.config.archive_bytes.max(SEGMENT_BYTES);
         let upload = move |writer: Writer| async move {
+            let directory = writer.directory();
+            let is_unchanged =
+                cursor.modified.is_some() && directory.archive_modified().await == cursor.modified;
+            if !is_unchanged && directory.archive_reaches(next).await? {
+                return Ok(Uploaded::Preceded);
+            }
             let records = log.read(next, end, bytes_max as usize)?;
             if records.first().is_none_or(|first| first.index != next) {
-                return Ok(None);
+                return Ok(Uploaded::Purged);
             }
             let bytes: usize = records.iter().map(Record::len).sum();
             let entries = records.into_iter().map(entry_of);
             let entries = entries.collect::<Result<Vec<_>, _>>()?;
-            Ok(Some((writer.append(entries).await?, bytes)))
+            let last = &entries[entries.len() - 1];
+            let term = decode_record(last.index, last.data.clone())?
+                .log_id
+                .leader_id
+                .term;
+            let segment = writer.append(entries, term).await?;
+            Ok(Uploaded::Segment(
+                segment,
+                bytes,
+                directory.archive_modified().await,
+            ))
         };
         let within = OPERATION_WITHIN * bytes_max.div_ceil(SEGMENT_BYTES) as u32;
-        let Some((segment, bytes)) = self.uploader.run(within, upload).await? else {
-            return Ok(false);
+        let (segment, bytes, modified) = match self.uploader.run(within, upload).await? {
+            Uploaded::Segment(segment, bytes, modified) => (segment, bytes, modified),
+            Uploaded::Purged => return Ok(false),
+            Uploaded::Preceded => {
+                self.cursor = None;
+                return Ok(true);
+            }
         };
         let metrics = &self.context.metrics.backup;
         metrics.archived_bytes.inc_by(bytes as u64);
@@ -222,6 +271,7 @@ impl<'a> Archiver<'a> {
             Cursor {
                 flushed_at,
                 asked_after,
+                modified,
                 ..cursor
             },
             segment.last + 1,
@@ -319,33 +369,14 @@ async fn recorded_end(
     Ok((end.max(gap.map(|gap| gap.last_index)), gap))
 }
 
-/// The next index to archive, and the last range that the archive lacks before it. The node's log begins at `first`.
-async fn find_end(writer: Writer, first: u64) -> Result<(u64, Option<ArchiveGap>), BackupError> {
-    if let (Some(last), gap) = recorded_end(&writer, first).await? {
-        return Ok((last + 1, gap));
-    }
-    // A new archive begins with the node's log, which is a gap only if the newest backup ends before that.
-    let backups = writer.directory().backups().await?.readable;
-    Ok(match backups.last() {
-        Some(newest) => (first.min(newest.snapshot.index + 1), None),
-        None => {
-            let before = first.checked_sub(1).map(|last_index| ArchiveGap {
-                first_index: 0,
-                last_index,
-            });
-            (first, before)
-        }
-    })
-}
-
-const fn gap_to_proto(gap: &Gap) -> ArchiveGap {
+pub(super) const fn gap_to_proto(gap: &Gap) -> ArchiveGap {
     ArchiveGap {
         first_index: gap.first,
         last_index: gap.last,
     }
 }
 
-fn entry_of(record: Record) -> Result<Entry, BackupError> {
+pub(super) fn entry_of(record: Record) -> Result<Entry, BackupError> {
     let (index, data) = (record.index, record.into_payload());
     let wall_time_ms = match decode_record(index, data.clone())?.payload {
         EntryPayload::Normal(entry) => ordo_wire::entry::wall_time_of(&entry.0).0,

@@ -1,22 +1,25 @@
 //! Checks regularly that the repository can be restored, and asks for a backup if it cannot.
 //!
 //! One node checks, normally the leader, because it knows which segments it has written. The others only confirm that
-//! they see the same backup, since any of them may lead next.
+//! they see the same backup, since any of them may lead next. For the same reason, all try whether they can write.
 
 use super::scheduler::last_backup;
 use super::uploader::Uploader;
 use super::{BackupError, TICK};
 use crate::backup_status::BackupStatus;
 use crate::context::Context;
-use ordo_backup::{Checked, Writer};
+use ordo_backup::{Checked, Location, Writer, time_text};
 use ordo_wire::internal::v1::RepositoryCheck;
 use ordo_wire::v1::LastBackup;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The interval of checks is that of the archive, within these limits.
+/// The interval of checks is that of the archive, or twice that for a bucket, within these limits.
 const CHECK_EVERY_MIN: Duration = Duration::from_secs(2);
 const CHECK_EVERY_MAX: Duration = Duration::from_secs(10);
+const BUCKET_EVERY_MAX: Duration = Duration::from_secs(20);
+/// Intervals between two tries of the credentials, and in a bucket between two confirmations.
+const RARELY: u32 = 9;
 const CHECK_WITHIN: Duration = Duration::from_secs(180);
 /// Pause before a second backup for damage that the first did not repair. It doubles with each further one.
 const REPAIR_PAUSE_MIN: Duration = Duration::from_secs(10);
@@ -36,6 +39,7 @@ pub(super) struct Checker<'a> {
     lacked_newest: bool,
     /// A single failure is not reported.
     has_failed: bool,
+    has_write_failed: bool,
 }
 
 /// The last request for a backup.
@@ -58,33 +62,52 @@ impl<'a> Checker<'a> {
             found_index: None,
             lacked_newest: false,
             has_failed: false,
+            has_write_failed: false,
         }
     }
 
     pub(super) async fn run(mut self) {
         let status = self.status;
         let every = Duration::from_millis(status.config.archive_interval_ms);
-        let every = every.clamp(CHECK_EVERY_MIN, CHECK_EVERY_MAX);
+        let is_bucket = matches!(status.config.to, Location::S3 { .. });
+        let every = match is_bucket {
+            true => (2 * every).clamp(CHECK_EVERY_MIN, BUCKET_EVERY_MAX),
+            false => every.clamp(CHECK_EVERY_MIN, CHECK_EVERY_MAX),
+        };
+        let mut rare_at = Instant::now();
         while self.context.identity.cluster_id().is_none() {
             self.context.tick(TICK).await;
         }
         loop {
             self.context.tick(TICK).await;
             let (checks, backup) = (status.checks(), status.last_backup());
-            let has_succeeded = match checks {
-                true => self.check().await,
-                false => self.confirm().await,
+            let is_rare = Instant::now() >= rare_at;
+            let mut has_succeeded = match checks {
+                true => self.check(is_rare).await,
+                false => self.confirm(is_rare || !is_bucket || self.has_failed).await,
             };
+            // Without a backup this may be a mount point, where nothing should be written.
+            if is_rare
+                && has_succeeded
+                && self.repair.is_none()
+                && status.checked_backup().is_some()
+            {
+                has_succeeded = self.try_write().await;
+                if has_succeeded {
+                    rare_at = Instant::now() + every * RARELY;
+                }
+            }
             let pause = if has_succeeded {
                 every
             } else {
                 CHECK_EVERY_MIN
             };
-            let until = Instant::now() + pause;
+            let (until, knows_backup) = (Instant::now() + pause, status.checked_backup().is_some());
             // Another backup changes the result, so it is checked at once.
             while Instant::now() < until
                 && status.checks() == checks
                 && (!checks || status.last_backup() == backup)
+                && status.checked_backup().is_some() == knows_backup
             {
                 self.context.tick(TICK).await;
             }
@@ -92,26 +115,75 @@ impl<'a> Checker<'a> {
     }
 
     /// Returns false if the repository could not be read.
-    async fn check(&mut self) -> bool {
+    async fn check(&mut self, looks_for_fork: bool) -> bool {
         let (began, now_ms) = (Instant::now(), (self.context.wall)());
         let (expected, before) = self.status.take_expected();
         let mut known = std::mem::take(&mut self.known);
         let check = move |writer: Writer| async move {
             let checked = known.check(writer.directory(), &expected, now_ms).await?;
-            Ok((known, checked))
+            let (directory, history) = (writer.directory(), writer.directory().history());
+            let fork = match looks_for_fork || history > 1 {
+                true => directory.last_fork().await?,
+                false => None,
+            };
+            // A restore finds this history only by its record.
+            if checked.newest.is_some() && fork.as_ref().map_or(1, |it| it.history) < history {
+                let reason = "the record of a revert or clone was missing".to_owned();
+                (directory.with_history(history - 1).fork(now_ms, reason)).await?;
+            }
+            Ok((known, checked, fork, writer.recipients().fingerprints()))
         };
         match self.uploader.run(CHECK_WITHIN, check).await {
-            Ok((known, checked)) => {
+            Ok((known, checked, fork, keys)) => {
                 (self.known, self.has_failed) = (known, false);
-                self.report(checked, before, began);
+                self.report(checked, &keys, before, began);
+                fork.inspect(|fork| self.status.saw_fork(fork));
             }
+            Err(BackupError::OtherHistory) => return false,
             Err(error) => self.failed(&error),
         }
         !self.has_failed
     }
 
-    /// `before` is the newest backup that was known when the check began.
-    fn report(&mut self, checked: Checked, before: Option<LastBackup>, began: Instant) {
+    /// Reads the credentials again, and tries them. Returns false if they do not work.
+    async fn try_write(&mut self) -> bool {
+        let node_id = self.context.config.node_id;
+        let write =
+            move |writer: Writer| async move { Ok(writer.directory().try_write(node_id).await?) };
+        self.uploader.reopen();
+        let error = self.uploader.run(CHECK_WITHIN, write).await.err();
+        let has_failed_before = std::mem::replace(&mut self.has_write_failed, error.is_some());
+        let error = error.filter(|_| has_failed_before);
+        self.status
+            .set_write_error(error.map(|it| it.text()).as_deref());
+        !self.has_write_failed
+    }
+
+    /// Says that the oldest restorable time is later than `backup.keep_for_ms` promises.
+    fn unmet_retention(&self, checked: &Checked) -> Option<String> {
+        let (oldest, keep_for_ms) = (
+            checked.oldest.as_ref()?,
+            self.status.config.retention.keep_for_ms?,
+        );
+        let promised_ms = (self.context.wall)().saturating_sub(keep_for_ms);
+        (oldest.had_earlier && oldest.time_ms > promised_ms).then(|| {
+            format!(
+                "the repository can restore every point only from {} on, although backup.keep_for_ms is {keep_for_ms}; earlier \
+                 backups or parts of the archive are missing or cannot be read",
+                time_text(oldest.time_ms),
+            )
+        })
+    }
+
+    /// `keys` are the fingerprints of the configured keys, and `before` is the newest backup that was known when the
+    /// check began.
+    fn report(
+        &mut self,
+        checked: Checked,
+        keys: &[String],
+        before: Option<LastBackup>,
+        began: Instant,
+    ) {
         match (&checked.damage, self.repair) {
             (Some(damage), None) => {
                 tracing::error!(
@@ -148,6 +220,9 @@ impl<'a> Checker<'a> {
         }
         let check = RepositoryCheck {
             age_ms: 0,
+            restorable_from_ms: checked.oldest.as_ref().map(|it| it.time_ms),
+            retention_unmet: self.unmet_retention(&checked).unwrap_or_default(),
+            other_key: other_key(&checked, keys).unwrap_or_default(),
             restorable_index: checked.restorable_index,
             restorable_ms: checked.restorable_ms,
             backup_id: checked.newest.map(|it| it.id).unwrap_or_default(),
@@ -158,10 +233,10 @@ impl<'a> Checker<'a> {
         self.status.checked(check, began);
     }
 
-    /// Looks for the backup that another node's check has found. Returns false if it is not there.
-    async fn confirm(&mut self) -> bool {
+    /// Looks for the backup that another node's check has found, if it `looks`. Returns false if it is not there.
+    async fn confirm(&mut self, looks: bool) -> bool {
         (self.known, self.repair) = (ordo_backup::Checker::default(), None);
-        let found = match self.status.checked_backup() {
+        let found = match self.status.checked_backup().filter(|_| looks) {
             None => Ok(()),
             Some(id) => {
                 let look = |writer: Writer| async move {
@@ -190,4 +265,18 @@ impl<'a> Checker<'a> {
             self.status.check_failed(&error.text(), is_apart);
         }
     }
+}
+
+/// Says that none of the configured `keys` opens the newest backup.
+fn other_key(checked: &Checked, keys: &[String]) -> Option<String> {
+    let newest = checked.newest.as_ref().filter(|it| it.is_encrypted())?;
+    (!keys.is_empty() && !keys.iter().any(|it| newest.recipients.contains(it))).then(|| {
+        format!(
+            "the newest backup, {}, is encrypted for {}, so the configured key, {}, cannot open it; keep the earlier \
+             private key, and take a backup with `ordo backup create`",
+            newest.id,
+            newest.recipients.join(" or "),
+            keys.join(" or ")
+        )
+    })
 }

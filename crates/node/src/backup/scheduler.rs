@@ -1,5 +1,6 @@
 //! Takes a full backup when one is due and this node is chosen for it, and prunes afterwards.
 
+use super::continuity;
 use super::uploader::Uploader;
 use super::{BackupError, BackupSnapshot, TICK, exchange_time, refuse_plaintext};
 use crate::backup_status::BackupStatus;
@@ -53,6 +54,7 @@ impl<'a> Scheduler<'a> {
             self.looked_at = Instant::now();
             match self.back_up_if_due().await {
                 Ok(()) => self.backoff = None,
+                Err(BackupError::OtherHistory) => self.status.set_running(false),
                 Err(error) => self.back_off(&error).await,
             }
         }
@@ -79,6 +81,11 @@ impl<'a> Scheduler<'a> {
     }
 
     async fn back_up_if_due(&mut self) -> Result<(), BackupError> {
+        // No node has compared the log with the repository yet, so the backup might belong to another history.
+        if self.status.archive_next_index().is_none() {
+            let end = continuity::find(self.context, self.status, &mut self.uploader);
+            end.await?.ok_or(BackupError::OtherHistory)?;
+        }
         let look = |writer: Writer| async move {
             let backups = writer.directory().backups().await?.readable;
             Ok(backups.last().map(last_backup))

@@ -2,7 +2,6 @@
 
 use super::BackupError;
 use crate::backup_status::BackupStatus;
-use crate::config::BackupConfig;
 use crate::context::Context;
 use crate::identity::Identity;
 use ordo_backup::{Repository, Writer};
@@ -22,7 +21,7 @@ const BLOCKING_THREADS_MAX: usize = 8;
 
 /// A connection to the repository, with a thread and a runtime of its own. In a simulation it has neither.
 pub(super) struct Uploader {
-    config: BackupConfig,
+    status: Arc<BackupStatus>,
     identity: Arc<Identity>,
     /// Replaces the configured repository.
     given: Option<Repository>,
@@ -35,7 +34,7 @@ pub(super) struct Uploader {
 impl Uploader {
     pub(super) fn start(
         context: &Context,
-        status: &BackupStatus,
+        status: Arc<BackupStatus>,
         given: Option<Repository>,
         name: &str,
         niceness: i32,
@@ -45,7 +44,7 @@ impl Uploader {
             Driver::Tasks => None,
         };
         Ok(Self {
-            config: status.config.clone(),
+            status,
             identity: Arc::clone(&context.identity),
             given,
             writer: None,
@@ -53,7 +52,12 @@ impl Uploader {
         })
     }
 
-    /// Runs `operation` on the cluster's directory. It is canceled after `within`, or if this future is dropped.
+    /// Has the next operation read the credentials and the keys again.
+    pub(super) fn reopen(&mut self) {
+        self.writer = None;
+    }
+
+    /// Runs `operation` on the directory of the cluster's current history. It is canceled after `within`, or if this future is dropped.
     pub(super) async fn run<T, F>(
         &mut self,
         within: Duration,
@@ -65,14 +69,19 @@ impl Uploader {
     {
         let no_cluster = || BackupError::NoLeader("this node has not joined a cluster".to_owned());
         let cluster_id = self.identity.cluster_id().ok_or_else(no_cluster)?;
-        let (opened, given, config) = (self.writer.take(), self.given.clone(), self.config.clone());
+        let history = self.status.history();
+        let opened = self
+            .writer
+            .take()
+            .filter(|it| it.directory().history() == history);
+        let (given, config) = (self.given.clone(), self.status.config.clone());
         let work = async move {
             let writer = match opened {
                 Some(writer) => writer,
                 None => {
                     let repository =
                         given.map_or_else(|| Repository::open(&config.to, &config.s3), Ok)?;
-                    let directory = repository.cluster(cluster_id);
+                    let directory = repository.cluster(cluster_id).with_history(history);
                     directory.writer(config.load_recipients()?)
                 }
             };
@@ -91,7 +100,10 @@ impl Uploader {
         let done = timeout(within, done).await;
         let (writer, value) = done.map_err(|_| BackupError::Silent(within))??;
         self.writer = Some(writer);
-        Ok(value)
+        match self.status.history() == history {
+            true => Ok(value),
+            false => Err(BackupError::OtherHistory),
+        }
     }
 }
 

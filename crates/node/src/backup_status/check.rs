@@ -98,6 +98,12 @@ impl BackupStatus {
         (state.checks.own, state.checks.is_apart) = (None, is_apart);
     }
 
+    /// Notes the result of this node's last attempts to write to the repository.
+    pub(crate) fn set_write_error(&self, error: Option<&str>) {
+        let sentence = error.map(|it| self.sentence("cannot write to the backup repository", it));
+        self.lock().report.write_error = sentence.unwrap_or_default();
+    }
+
     /// Asks for the last archived entry to be archived again, if this node archives.
     pub(crate) fn want_end_archived(&self) {
         self.lock().checks.wants_end = true;

@@ -49,7 +49,15 @@ impl BackupStatus {
         if state.due_since.is_some_and(|at| at.elapsed() > OVERDUE) {
             problems.push("a full backup has been due for more than an hour".to_owned());
         }
-        let problems = problems.into_iter().map(|text| Kind::Backup.problem(text));
+        let check = state.latest_check().unwrap_or_default();
+        let found = [
+            (Kind::Backup, check.other_key),
+            (Kind::BackupRetention, check.retention_unmet),
+            (Kind::HistoryForked, state.report.fork.clone()),
+        ];
+        let found = found.into_iter().filter(|(_, text)| !text.is_empty());
+        let problems = problems.into_iter().map(|text| (Kind::Backup, text));
+        let problems = problems.chain(found).map(|(kind, text)| kind.problem(text));
         let lacks = lacks(&status).map(|text| Kind::BackupNotRestorable.problem(text));
         let problems = problems.chain(lacks).collect();
         (status, problems)
@@ -88,6 +96,8 @@ impl BackupStatus {
             gap: state.open_gap(self.own),
             restorable_through_index: check.as_ref().and_then(|it| it.restorable_index),
             restorable_through_ms: check.as_ref().and_then(|it| it.restorable_ms),
+            restorable_from_ms: check.as_ref().and_then(|it| it.restorable_from_ms),
+            history: report.history,
             checked_age_ms: check.as_ref().map(|it| it.age_ms),
             damage: check.map(|it| it.damage).unwrap_or_default(),
             check_error: check_errors.into_iter().next().unwrap_or_default(),
@@ -105,7 +115,21 @@ impl BackupStatus {
         };
         let gap_entries = |gap: ArchiveGap| gap.last_index.saturating_sub(gap.first_index) + 1;
         let is_unrestorable = !status.damage.is_empty() || self.is_unconfirmed(state, &status);
+        let check = state.latest_check().unwrap_or_default();
         for (gauge, value) in [
+            (
+                &gauges.restorable_from_timestamp_seconds,
+                status.restorable_from_ms.unwrap_or(0) / 1_000,
+            ),
+            (
+                &gauges.retention_unmet,
+                u64::from(!check.retention_unmet.is_empty()),
+            ),
+            (&gauges.other_key, u64::from(!check.other_key.is_empty())),
+            (
+                &gauges.history_forked,
+                u64::from(!state.report.fork.is_empty()),
+            ),
             (
                 &gauges.restorable_index,
                 status.restorable_through_index.unwrap_or(0),
@@ -172,6 +196,7 @@ impl State {
             for (list, text) in errors.iter_mut().zip(texts) {
                 list.extend((!text.is_empty()).then(|| text.clone()));
             }
+            errors[2].extend((!report.write_error.is_empty()).then(|| report.write_error.clone()));
         }
         errors
     }

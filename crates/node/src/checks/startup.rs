@@ -5,7 +5,7 @@ use crate::identity;
 use ordo_storage::Member;
 use ordo_tls::Mode;
 use std::net::{IpAddr, SocketAddr, TcpListener};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use uuid::Uuid;
 
 /// Reasons that are named.
@@ -32,6 +32,8 @@ pub(crate) struct Checked {
     pub(crate) problem: Option<String>,
     /// The files that the configuration on disk names.
     pub(crate) files: Vec<PathBuf>,
+    /// That configuration, if it can be read.
+    pub(crate) next: Option<Config>,
 }
 
 impl Running<'_> {
@@ -52,15 +54,20 @@ impl Running<'_> {
             }
             file => Config::load(file, &source.overrides),
         };
-        let (reasons, files) = match next {
-            Ok(next) => (self.reasons(&next), next.files()),
-            Err(errors) => (errors.0.iter().map(unquoted).collect(), Vec::new()),
+        let (reasons, next) = match next {
+            Ok(next) => (self.reasons(&next), Some(next)),
+            Err(errors) => (errors.0.iter().map(unquoted).collect(), None),
         };
-        let problem = (!reasons.is_empty()).then(|| self.sentence(source.file.as_deref(), reasons));
-        Checked { problem, files }
+        Checked {
+            problem: (!reasons.is_empty()).then(|| Self::sentence(self.config, reasons)),
+            files: next.as_ref().map(Config::files).unwrap_or_default(),
+            next,
+        }
     }
 
-    fn sentence(&self, file: Option<&Path>, mut reasons: Vec<String>) -> String {
+    /// Says that the node with this configuration would not come back.
+    pub(crate) fn sentence(config: &Config, mut reasons: Vec<String>) -> String {
+        let file = config.source.as_ref().and_then(|it| it.file.as_deref());
         let more = reasons.len().saturating_sub(REASONS_MAX);
         reasons.truncate(REASONS_MAX);
         for reason in &mut reasons {
@@ -68,7 +75,7 @@ impl Running<'_> {
         }
         reasons.extend((more > 0).then(|| format!("{more} more")));
         let with = file.map_or_else(|| "its configuration".to_owned(), |it| format!("{it:?}"));
-        let (node_id, reasons) = (self.config.node_id, reasons.join("; "));
+        let (node_id, reasons) = (config.node_id, reasons.join("; "));
         format!("node {node_id} would not come back after a restart with {with}: {reasons}")
     }
 

@@ -12,12 +12,16 @@ use tokio::time::Instant;
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(1);
 
 impl Context {
-    /// Checks that this node takes part in a working cluster. An error says what is missing.
-    pub(crate) fn ready(&self) -> Result<(), String> {
+    /// Checks that this node takes part in a working cluster.
+    ///
+    /// # Errors
+    /// What is missing.
+    pub fn ready(&self) -> Result<(), String> {
         if self.stopping.is_cancelled() {
             return Err("this node is stopping".to_owned());
         }
         self.peers.divergence.check(self.config.node_id)?;
+        self.peers.liveness.check()?;
         let is_apart = self.resources.is_apart(&self.raft);
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

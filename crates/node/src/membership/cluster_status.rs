@@ -17,13 +17,28 @@ const HASH_WITHIN: Duration = Duration::from_secs(60);
 impl Membership {
     /// Status of the cluster as this node knows it.
     pub async fn status(&self, with_state_hash: bool) -> v1::GetClusterStatusResponse {
-        let metrics = self.metrics();
         let hash = match with_state_hash {
             true => self.state_hash().await,
             false => None,
         };
-        let leads = metrics.state == ServerState::Leader;
-        let leader_confirmed = leads && self.is_confirmed().await;
+        let leader_confirmed = self.leads(&self.metrics()) && self.is_confirmed().await;
+        self.describe(leader_confirmed, hash)
+    }
+
+    /// Returns true if this node leads, and no other node knows a later leader.
+    fn leads(&self, metrics: &RaftMetrics<TypeConfig>) -> bool {
+        metrics.state.is_leader() && self.peers.liveness.later_leader(metrics.vote).is_none()
+    }
+
+    /// The status without asking anybody. `hash` is that of the state, with its index.
+    pub(crate) fn describe(
+        &self,
+        is_confirmed: bool,
+        hash: Option<(u64, Vec<u8>)>,
+    ) -> v1::GetClusterStatusResponse {
+        let (metrics, liveness) = (self.metrics(), &self.peers.liveness);
+        let leads = self.leads(&metrics);
+        let leader_confirmed = leads && is_confirmed;
         let voters: BTreeSet<u64> = metrics.membership_config.voter_ids().collect();
         let levels = &self.peers.levels;
         let members = metrics.membership_config.nodes();
@@ -32,6 +47,7 @@ impl Membership {
         problems.extend(unsupported.map(|error| Kind::NodeTooOld.problem(error.to_string())));
         let no_leader = self.leader_problem(&metrics, leader_confirmed);
         problems.extend(no_leader.map(|text| Kind::PeerConnection.problem(text)));
+        problems.extend(liveness.problems());
         problems.extend(self.peers.divergence.problems());
         problems.extend(self.peers.rebuilding.problem());
         problems.extend(self.peers.checks.problems());
@@ -39,7 +55,7 @@ impl Membership {
         problems.extend(self.peers.dialer.problems(self.own_id()));
         let silent_for = |node_id| {
             if !leads {
-                return self.peers.checks.silent_for(node_id);
+                return liveness.silent_for(node_id);
             }
             let confirmations = &self.peers.confirmations;
             let sent = confirmations.latest_of(node_id, metrics.vote.leader_id);
@@ -63,10 +79,13 @@ impl Membership {
                 v1::NodeRole::Follower
             };
             let known = match *node_id == self.own_id() {
-                true => metrics.last_log_index,
+                true => self.log.last_synced_index(),
                 false => matched(&metrics, *node_id).filter(|_| leads),
             };
+            let report = liveness.report_of(*node_id).unwrap_or_default();
             v1::Node {
+                faults: report.faults,
+                unreached_node_ids: report.unreached_node_ids,
                 node_id: *node_id,
                 public_address: member.public.clone(),
                 peer_address: member.peer.clone(),
@@ -82,6 +101,12 @@ impl Membership {
                 },
             }
         });
+        let mut configured = self.peers.checks.configured_peers();
+        let configured = configured
+            .get_or_insert_with(|| self.config.peers.iter().map(|it| it.node_id).collect());
+        configured
+            .retain(|id| voters.contains(id) || metrics.membership_config.get_node(id).is_none());
+        let sync_age = self.log.write_latency().last_age;
         let index = |id: &Option<ordo_storage::LogId>| id.map_or(0, |id| id.index);
         let (applied_index, state_hash) =
             hash.unwrap_or_else(|| (index(&metrics.last_applied), Vec::new()));
@@ -113,6 +138,9 @@ impl Membership {
             incarnation: 0,
             held_interfaces: 0,
             wall_clock_ms: (self.wall)(),
+            due_index: if leads { liveness.due_index() } else { 0 },
+            log_sync_age_ms: Some(sync_age.map_or(u64::MAX, |it| it.as_millis() as u64)),
+            configured_voters: configured.len() as u32,
         }
     }
 
@@ -124,9 +152,13 @@ impl Membership {
     ) -> Option<String> {
         metrics.membership_config.nodes().next()?;
         let own = self.own_id();
+        // Consensus may be waiting for the disk, which is reported as such.
+        if !self.is_storing(own) {
+            return None;
+        }
         if metrics.state == ServerState::Leader {
             let text = || format!("node {own} is the leader, but no quorum responds to it");
-            return (!is_confirmed).then(text);
+            return (!is_confirmed && self.leads(metrics)).then(text);
         }
         // Consensus goes on naming a leader that has long been silent.
         let has_none = metrics.current_leader.is_none() || self.resources.is_apart(&self.raft);

@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use openraft::{ChangeMembers, RaftMetrics};
 use ordo_storage::TypeConfig;
 use ordo_wire::status::Failure;
-use ordo_wire::v1::{RebuildNodeRequest, RebuildNodeResponse, RebuildStep};
+use ordo_wire::v1::{ClusterProblemKind, RebuildNodeRequest, RebuildNodeResponse, RebuildStep};
 use std::collections::BTreeSet;
 use tokio::time::timeout;
 use tonic::Code;
@@ -69,7 +69,8 @@ impl Membership {
             }
             (_, Some(member)) => {
                 self.ask_members(&metrics).await;
-                if !request.force && self.peers.divergence.diverged_index(node_id).is_none() {
+                let has_diverged = self.peers.divergence.diverged_index(node_id).is_some();
+                if !request.force && !has_diverged && !self.is_damaged(node_id) {
                     return Err(refused(format!(
                         "node {node_id} has not diverged from a majority; use --force to drop its data anyway"
                     )));
@@ -171,6 +172,8 @@ impl Membership {
         let last = metrics.last_log_index.unwrap_or(0);
         let flaw = |voter: u64| match voter {
             _ if self.resources.lacks(voter).is_some() => Some("lacks capacity"),
+            _ if !self.is_storing(voter) => Some("has a disk that hangs or is very slow"),
+            _ if self.is_damaged(voter) => Some("has a damaged file"),
             _ if voter == self.own_id() => None,
             _ if !responding.contains(&voter) => Some("does not respond"),
             _ if divergence.diverged_index(voter).is_some() => Some("has diverged"),
@@ -198,6 +201,14 @@ impl Membership {
                  voters, and the cluster has {healthy}{flaws}"
             ))),
         }
+    }
+
+    fn is_damaged(&self, node_id: u64) -> bool {
+        let report = self.peers.liveness.report_of(node_id);
+        report.is_some_and(|it| {
+            it.faults()
+                .any(|it| it == ClusterProblemKind::StorageDamaged)
+        })
     }
 
     /// Refreshes what is known about the other members' states. Returns those that respond.

@@ -1,12 +1,18 @@
 //! Transfer of leadership from one node to another.
 
 use super::{ANSWER_WITHIN, CHANGE_WITHIN, Membership, matched, refused};
+use crate::raft::{Raft, is_storing};
 use openraft::async_runtime::WatchReceiver;
+use openraft::raft::VoteRequest;
 use openraft::{Instant as _, RaftMetrics, ReadPolicy};
-use ordo_storage::TypeConfig;
+use ordo_storage::{TypeConfig, Vote};
 use ordo_wire::status::Failure;
 use std::collections::BTreeSet;
-use tokio::time::{Instant, timeout};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout};
+
+/// Interval at which a leader that hands over looks at what the other nodes report.
+const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 impl Membership {
     /// The nodes beside this leader that answer now. Waits until they are `enough`, at most for [`ANSWER_WITHIN`].
@@ -39,7 +45,7 @@ impl Membership {
     }
 
     /// Hands leadership to the most up-to-date of `voters` that answers and, as far as is known, has capacity. `None`
-    /// if none of them answers. Voters that have diverged are left out.
+    /// if none of them answers. Voters that have diverged, or whose disks hang, are left out.
     pub(super) async fn hand_to(
         &self,
         metrics: &RaftMetrics<TypeConfig>,
@@ -48,10 +54,12 @@ impl Membership {
         let own = self.own_id();
         let mut voters = voters.clone();
         voters.retain(|voter| self.peers.divergence.diverged_index(*voter).is_none());
+        voters.retain(|voter| self.is_storing(*voter));
         let alive = self.answering(|alive| !voters.is_disjoint(alive)).await;
         let rank = |voter: &u64| {
             (
                 self.resources.lacks(*voter).is_none(),
+                self.is_fit_to_lead(*voter),
                 matched(metrics, *voter),
             )
         };
@@ -60,15 +68,24 @@ impl Membership {
         };
         let triggered = self.raft.trigger().transfer_leader(target).await;
         triggered.map_err(|error| refused(format!("this node is stopping: {error}")))?;
-        let mut leader = None;
-        let changed = self
-            .wait(|metrics| {
-                leader = metrics.current_leader.filter(|leader| *leader != own);
-                leader.is_some()
-            })
-            .await;
-        match leader {
-            Some(leader) if changed => Ok(Some(leader)),
+        tokio::spawn(step_down_later(self.raft.clone(), metrics.vote));
+        let mut changes = self.raft.server_metrics();
+        let taken_over = async {
+            loop {
+                let leader = changes.borrow_watched().current_leader;
+                // If this node's disk hangs, it cannot save the new vote, and only the others know the leader.
+                let leader = leader.filter(|leader| *leader != own);
+                match leader.or_else(|| self.peers.liveness.later_leader(metrics.vote)) {
+                    Some(leader) if leader != own => return Some(leader),
+                    _ => {}
+                }
+                if let Ok(Err(_)) = timeout(LOOK_EVERY, changes.changed()).await {
+                    return None;
+                }
+            }
+        };
+        match timeout(CHANGE_WITHIN, taken_over).await {
+            Ok(Some(leader)) => Ok(Some(leader)),
             _ => Err(refused(format!(
                 "node {target} did not take over within {} s",
                 CHANGE_WITHIN.as_secs()
@@ -76,9 +93,40 @@ impl Membership {
         }
     }
 
+    /// Returns false if a node has reported that its disk hangs or is very slow.
+    pub(super) fn is_storing(&self, node_id: u64) -> bool {
+        let report = self.peers.liveness.report_of(node_id);
+        report.as_ref().is_none_or(is_storing)
+    }
+
+    /// Returns false if a node has reported something for which it may soon give way.
+    pub(super) fn is_fit_to_lead(&self, node_id: u64) -> bool {
+        let report = self.peers.liveness.report_of(node_id);
+        report.is_none_or(|it| it.can_lead && it.faults.is_empty() && !it.is_backing_off)
+    }
+
     /// Returns true if a quorum confirms now that this node leads.
     pub(super) async fn is_confirmed(&self) -> bool {
         let confirmed = self.raft.ensure_linearizable(ReadPolicy::ReadIndex);
         matches!(timeout(ANSWER_WITHIN, confirmed).await, Ok(Ok(_)))
+    }
+}
+
+/// Makes this node a follower if it still leads with `vote` some time after a transfer has begun.
+///
+/// openraft never cancels a transfer, so a leader whose target fails would neither serve nor stand for election again,
+/// although it may have the longest log. It steps down when it grants a later vote. No node has the id 0, so that vote
+/// elects nobody, and every real candidate of the same term outranks it.
+async fn step_down_later(raft: Raft, vote: Vote) {
+    sleep(2 * Duration::from_millis(raft.config().election_timeout_max)).await;
+    if raft.is_leader() && raft.server_metrics().borrow_watched().vote == vote {
+        tracing::warn!("no other node has taken over: this node steps down");
+        let last_log_id = raft.data_metrics().borrow_watched().last_log;
+        let request = VoteRequest {
+            leadership_transfer: true,
+            ..VoteRequest::new(Vote::new(vote.leader_id.term + 1, 0), last_log_id)
+        };
+        // Fails only if consensus has stopped.
+        let _ = raft.vote(request).await;
     }
 }

@@ -24,6 +24,10 @@ pub(crate) struct BackupMetrics {
     pub(crate) backup_read_bytes: Counter,
     pub(crate) restorable_index: Gauge,
     pub(crate) restorable_timestamp_seconds: Gauge,
+    pub(crate) restorable_from_timestamp_seconds: Gauge,
+    pub(crate) retention_unmet: Gauge,
+    pub(crate) other_key: Gauge,
+    pub(crate) history_forked: Gauge,
     pub(crate) unrestorable: Gauge,
     pub(crate) check_failing: Gauge,
     pub(crate) backup_damage: Counter,
@@ -79,13 +83,33 @@ impl BackupMetrics {
             self.restorable_timestamp_seconds.clone(),
         );
         r.register(
+            "backup_restorable_from_timestamp_seconds",
+            "Oldest time from which every later point can be restored, in seconds since 1970; 0 while that is unknown",
+            self.restorable_from_timestamp_seconds.clone(),
+        );
+        r.register(
+            "backup_retention_unmet",
+            "1 if that time is later than backup.keep_for_ms promises, otherwise 0",
+            self.retention_unmet.clone(),
+        );
+        r.register(
+            "backup_other_key",
+            "1 if no configured key opens the newest backup, otherwise 0",
+            self.other_key.clone(),
+        );
+        r.register(
+            "backup_history_forked",
+            "1 if the repository shows that the nodes were reverted to an earlier state or cloned, otherwise 0",
+            self.history_forked.clone(),
+        );
+        r.register(
             "backup_unrestorable",
             "1 if the repository is damaged, or no check has found anything to restore for 45 s, otherwise 0",
             self.unrestorable.clone(),
         );
         r.register(
             "backup_check_failing",
-            "1 if some node cannot read the repository, or sees another one than the others, otherwise 0",
+            "1 if some node cannot read or write the repository, or sees another one than the others, otherwise 0",
             self.check_failing.clone(),
         );
         r.register(

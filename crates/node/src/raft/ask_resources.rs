@@ -19,7 +19,7 @@ pub(crate) async fn ask_resources(
         node_id,
         storage_id: member.storage_id,
     };
-    let mut client = peers.client(node_id, &member.peer, Purpose::Heartbeat)?;
+    let mut client = peers.client(node_id, &member.peer, Purpose::Poll)?;
     within(RESOURCES_ANSWERED_WITHIN, ask_over(&mut client, peers, to)).await
 }
 

@@ -6,6 +6,7 @@ use super::convert;
 use super::fence::Fences;
 use super::handshake::NodeName;
 use super::levels::Levels;
+use super::liveness::Liveness;
 use crate::checks::Checks;
 use crate::config::PeerConfig;
 use crate::divergence::{Divergence, Rebuilding};
@@ -45,13 +46,16 @@ pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time to find out who is at an address. There are two of them to ask within [`CONNECT_TIMEOUT`].
 const FOUND_WITHIN: Duration = Duration::from_millis(800);
 
-/// Calls of one purpose have a connection of their own, so that a snapshot or a full append window can't hold up a
-/// heartbeat.
+/// Calls of one purpose have a connection of their own, so that a snapshot, a full append window or a large packet that
+/// is lost can't hold up a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
     Log,
+    /// Also votes, transfers of leadership and small probes.
     Heartbeat,
     Snapshot,
+    Poll,
+    LargeProbe,
 }
 
 /// A node, its address and the purpose. Another node may get that address: see [`channel`].
@@ -70,6 +74,7 @@ pub(crate) struct Peers {
     pub(crate) divergence: Arc<Divergence>,
     pub(crate) rebuilding: Arc<Rebuilding>,
     pub(crate) checks: Arc<Checks>,
+    pub(crate) liveness: Arc<Liveness>,
     pub(crate) cut: LogCut,
     channels: Arc<Mutex<BTreeMap<ChannelKey, Channel>>>,
     /// Current addresses of the nodes, from the membership.
@@ -95,6 +100,7 @@ impl Peers {
             divergence: Arc::new(Divergence::new(Arc::clone(&identity))),
             rebuilding: Arc::new(Rebuilding::new(Arc::clone(&identity))),
             checks: Arc::new(Checks::new(identity.node_id())),
+            liveness: Arc::new(Liveness::new(identity.node_id())),
             identity,
             fences: Fences::default(),
             confirmations: Confirmations::default(),

@@ -1,4 +1,5 @@
-//! Lets any node commit audit rows and recovery tokens through the leader, and learn how far the leader has applied.
+//! Lets any node commit audit rows and recovery tokens through the leader, learn how far the leader has applied, and
+//! have it transfer leadership.
 
 use super::calls::{Peers, Purpose, within};
 use super::handle::Raft;
@@ -8,11 +9,15 @@ use openraft::ReadPolicy;
 use openraft::async_runtime::WatchReceiver;
 use ordo_core::{AccessChange, ClusterTime, Command, Entry, Reply, RunPosition, WallTime};
 use ordo_wire::internal::v1 as proto;
+use proto::peer_service_client::PeerServiceClient;
 use std::time::Duration;
 use tokio::time::Instant;
+use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 const FORWARD_WITHIN: Duration = Duration::from_secs(2);
+/// More than the leader takes to give up on a transfer.
+const HAND_OVER_WITHIN: Duration = Duration::from_secs(15);
 
 /// Reaches the leader, which may be this node.
 #[derive(Clone)]
@@ -30,9 +35,38 @@ impl Forwarder {
         if leader == Some(self.peers.identity.node_id()) {
             return within(FORWARD_WITHIN, self.commit(commands)).await;
         }
+        let (to, mut client) = self.leader()?;
+        let request = addressed(self.encode(commands), &self.peers.identity, to)?;
+        let response = within(FORWARD_WITHIN, client.forward(request)).await;
+        let response = response.map_err(|status| explained(to.node_id, status))?;
+        Ok(response.into_inner().applied_index)
+    }
+
+    /// Has another node, which leads, commit `audit` and transfer leadership to `node_id`, or for 0 to any voter.
+    /// Returns the new leader.
+    pub(crate) async fn hand_over(&self, audit: Command, node_id: u64) -> Result<u64, Status> {
+        let (to, mut client) = self.leader()?;
+        let audit = Some(self.encode(vec![audit]));
+        let request = proto::HandOverRequest { audit, node_id };
+        let request = addressed(request, &self.peers.identity, to)?;
+        let response = within(HAND_OVER_WITHIN, client.hand_over(request)).await?;
+        Ok(response.into_inner().leader_id)
+    }
+
+    fn leader(&self) -> Result<(NodeName, PeerServiceClient<Channel>), Status> {
+        let leader = self.raft.metrics().borrow_watched().current_leader;
         let members = membership(&self.raft);
         let leader = leader.and_then(|node_id| Some((node_id, members.get_node(&node_id)?)));
         let (node_id, member) = leader.ok_or_else(|| Status::unavailable("no leader is known"))?;
+        let to = NodeName {
+            node_id,
+            storage_id: member.storage_id,
+        };
+        let client = self.peers.client(node_id, &member.peer, Purpose::Heartbeat);
+        Ok((to, client?))
+    }
+
+    fn encode(&self, commands: Vec<Command>) -> proto::ForwardRequest {
         let entry = ordo_wire::entry::encode(&Entry {
             cluster_time: ClusterTime::default(),
             wall_time: WallTime::default(),
@@ -40,17 +74,7 @@ impl Forwarder {
             level: self.peers.levels.cluster.get(),
             commands,
         });
-        let to = NodeName {
-            node_id,
-            storage_id: member.storage_id,
-        };
-        let request = addressed(proto::ForwardRequest { entry }, &self.peers.identity, to)?;
-        let mut client = self
-            .peers
-            .client(node_id, &member.peer, Purpose::Heartbeat)?;
-        let response = within(FORWARD_WITHIN, client.forward(request)).await;
-        let response = response.map_err(|status| explained(node_id, status))?;
-        Ok(response.into_inner().applied_index)
+        proto::ForwardRequest { entry }
     }
 
     /// The leader's side. A node that has been removed gets nothing.

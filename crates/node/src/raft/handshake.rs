@@ -20,6 +20,8 @@ const TO: &str = "ordo-to";
 const LEVEL_MAX: &str = "ordo-level-max";
 /// In a candidate's call: its own membership, by which it counts the votes, names it with its storage.
 const MEMBER: &str = "ordo-member";
+/// In a stream of appends: it has one heartbeat.
+pub(super) const HEARTBEAT: &str = "ordo-heartbeat";
 
 /// Identifies a node in the membership: its number and the id of its data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,9 +81,13 @@ pub(crate) fn addressed<T>(
 }
 
 /// Adds to a candidate's call that its own membership names it.
-pub(crate) fn as_member<T>(mut request: Request<T>) -> Request<T> {
+pub(crate) fn as_member<T>(request: Request<T>) -> Request<T> {
+    flagged(request, MEMBER)
+}
+
+pub(super) fn flagged<T>(mut request: Request<T>, key: &'static str) -> Request<T> {
     let value = MetadataValue::from_static("true");
-    request.metadata_mut().insert(MEMBER, value);
+    request.metadata_mut().insert(key, value);
     request
 }
 

@@ -6,9 +6,11 @@ use super::calls::{Peers, Purpose, within};
 use super::confirmations::Confirmations;
 use super::convert;
 use super::fence::Fence;
-use super::handshake::{NodeName, addressed, as_member};
+use super::handshake::{HEARTBEAT, NodeName, addressed, as_member, flagged};
 use super::levels::Unsupported;
+use super::liveness::{LARGE_BYTES, Liveness, STALLED_AFTER};
 use super::snapshot;
+use crate::config::RaftTiming;
 use crate::level::SUPPORTED;
 use futures_util::stream::{self, Fuse, Stream, StreamExt};
 use openraft::base::{BoxFuture, BoxStream};
@@ -24,6 +26,7 @@ use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use ordo_storage::log::Log;
 use ordo_storage::{
     Driver, LeaderId, LogId, Member, Snapshot, SnapshotDirectory, StateStore, TypeConfig, Vote,
+    entry_bytes,
 };
 use ordo_wire::internal::v1 as proto;
 use proto::peer_service_client::PeerServiceClient;
@@ -58,16 +61,18 @@ pub(crate) struct PeerNetwork {
     store: StateStore,
     reach: Arc<Mutex<BTreeMap<u64, Arc<Reach>>>>,
     driver: Driver,
+    election: Duration,
 }
 
 impl PeerNetwork {
     /// Creates the network of the node that has this log and this state.
-    pub(crate) fn new(peers: Peers, log: Log, store: StateStore, driver: Driver) -> Self {
+    pub(crate) fn new(peers: Peers, log: Log, store: StateStore, timing: &RaftTiming) -> Self {
         Self {
+            driver: store.driver(),
+            election: 2 * Duration::from_millis(timing.election_ms_max),
             peers,
             log,
             store,
-            driver,
             reach: Arc::default(),
         }
     }
@@ -76,6 +81,7 @@ impl PeerNetwork {
         PeerLink {
             peers: self.peers.clone(),
             driver: self.driver,
+            election: self.election,
             purpose,
             address: member.peer.clone(),
             to: NodeName {
@@ -116,6 +122,8 @@ impl RaftNetworkFactory<TypeConfig> for PeerNetwork {
 pub(crate) struct PeerLink {
     peers: Peers,
     driver: Driver,
+    /// The longest time from a leader's last request until a follower stands for election.
+    election: Duration,
     purpose: Purpose,
     address: String,
     to: NodeName,
@@ -150,10 +158,10 @@ impl Reach {
 }
 
 impl PeerLink {
-    fn client(&self) -> Result<PeerServiceClient<Channel>, RPCError<TypeConfig>> {
+    fn client(&self, purpose: Purpose) -> Result<PeerServiceClient<Channel>, RPCError<TypeConfig>> {
         let place = self.peers.place_of(self.to, &self.address);
         self.peers
-            .client(self.to.node_id, &place, self.purpose)
+            .client(self.to.node_id, &place, purpose)
             .map_err(|status| self.failed(&status))
     }
 
@@ -241,11 +249,11 @@ impl PeerLink {
         }
         // All requests of one stream are of one leader in one term.
         let vote = first.vote.leader_id;
-        let mut client = self.client()?;
+        let mut client = self.client(self.purpose)?;
         let (node_id, levels) = (self.to.node_id, self.peers.levels.clone());
         let supported = match self.purpose {
             Purpose::Heartbeat => levels.check_follower(node_id, vote).map(|()| SUPPORTED),
-            Purpose::Log | Purpose::Snapshot => Ok(self.ask_level(&mut client).await?),
+            _ => Ok(self.ask_level(&mut client).await?),
         };
         let supported = supported.map_err(unsupported)?;
         let readable = move |request: &_| levels.check_entries(node_id, supported, request);
@@ -262,18 +270,20 @@ impl PeerLink {
                 ))
                 .take_while(move |request| ready(!cut.has(request) && readable(request).is_ok()))
                 .map(move |request| {
+                    let bytes: usize = request.entries.iter().map(entry_bytes).sum();
                     // Without a session nobody waits for the answer.
-                    let _ = sent.send(Instant::now());
+                    let _ = sent.send((Instant::now(), bytes >= LARGE_BYTES));
                     convert::append_to_proto(request, log.last_synced_index().unwrap_or(0))
                 })
         };
         let (requests, guard) = until_dropped(requests);
-        let call = client.append(self.request(requests)?);
+        let request = self.request(requests)?;
         // openraft gives a heartbeat no longer than that; for a stream the same would be too short on a slow network.
-        let limit = match self.purpose {
-            Purpose::Heartbeat => option.soft_ttl(),
-            Purpose::Log | Purpose::Snapshot => OPEN,
+        let (request, limit) = match self.purpose {
+            Purpose::Heartbeat => (flagged(request, HEARTBEAT), option.soft_ttl()),
+            _ => (request, OPEN),
         };
+        let call = client.append(request);
         let answers = within(limit, call)
             .await
             .map_err(|status| self.lost(&status))?
@@ -283,6 +293,7 @@ impl PeerLink {
             unanswered,
             follower,
             confirmations: self.peers.confirmations.clone(),
+            liveness: Arc::clone(&self.peers.liveness),
             vote,
             fence: Arc::clone(&self.fence),
             reach: Arc::clone(&self.reach),
@@ -391,10 +402,11 @@ where
 /// One stream of appends and what came back so far.
 struct Session {
     answers: Streaming<proto::AppendResponse>,
-    /// When each unanswered request was sent. They are answered in order.
-    unanswered: mpsc::UnboundedReceiver<Instant>,
+    /// When each unanswered request was sent, and true for a large one. They are answered in order.
+    unanswered: mpsc::UnboundedReceiver<(Instant, bool)>,
     follower: Arc<Follower>,
     confirmations: Confirmations,
+    liveness: Arc<Liveness>,
     vote: LeaderId,
     fence: Arc<Fence>,
     reach: Arc<Reach>,
@@ -454,8 +466,11 @@ impl Session {
                 if let Ok(Ok(Some(matched))) = &result {
                     self.follower.acknowledged(matched.index);
                 }
-                if let (Ok(sent), true) = (sent, follows && result.is_ok()) {
+                if let (Ok((sent, is_large)), true) = (sent, follows && result.is_ok()) {
                     self.confirmations.record(self.to.node_id, self.vote, sent);
+                    if is_large {
+                        self.liveness.sent_large(self.to.node_id, true);
+                    }
                 }
                 result
             }
@@ -517,7 +532,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let (mut client, request) = (
-            self.client()?,
+            self.client(Purpose::Heartbeat)?,
             self.candidacy(convert::vote_request_to_proto(&rpc))?,
         );
         let answer = within(option.soft_ttl(), client.vote(request))
@@ -536,11 +551,15 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        if self.peers.liveness.delays_candidacy(self.election) {
+            let text = "this node lets the others stand for election first";
+            return Err(RPCError::Network(NetworkError::from_string(text)));
+        }
         let request = proto::PreVoteRequest {
             vote: Some(convert::vote_to_proto(&rpc.vote)),
             last_log_id: rpc.last_log_id.as_ref().map(convert::log_id_to_proto),
         };
-        let (mut client, request) = (self.client()?, self.candidacy(request)?);
+        let (mut client, request) = (self.client(Purpose::Heartbeat)?, self.candidacy(request)?);
         let answer = within(option.soft_ttl(), client.pre_vote(request))
             .await
             .map_err(|status| self.failed(&status))?;
@@ -563,10 +582,13 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.peers.batching.suspend();
-        let (mut client, request) = (
-            self.client()?,
-            self.request(convert::transfer_to_proto(&req))?,
-        );
+        let mut request = convert::transfer_to_proto(&req);
+        // The successor would wait in vain for entries that this leader cannot replicate. The votes decide whether its
+        // log is long enough.
+        if self.peers.liveness.commit_wait() >= STALLED_AFTER / 2 {
+            request.last_log_id = None;
+        }
+        let (mut client, request) = (self.client(Purpose::Heartbeat)?, self.request(request)?);
         let call = client.transfer_leader(request);
         let answer = within(option.soft_ttl(), call)
             .await
@@ -585,7 +607,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             .check()
             .map_err(|lost| StreamingError::Unreachable(Unreachable::new(&lost)))?;
         self.check_own_state()?;
-        let mut client = self.client()?;
+        let mut client = self.client(self.purpose)?;
         self.ask_level(&mut client).await?;
         let head = convert::snapshot_head(&vote, &snapshot.meta);
         let (parts, held) =
@@ -599,7 +621,12 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
             let opened = opened
                 .await
                 .map_err(|_| snapshot::silent("receiver", silence));
-            let answers = opened??.into_inner();
+            let (liveness, node_id) = (&self.peers.liveness, self.to.node_id);
+            let answers = opened??.into_inner().inspect(|answer| {
+                if answer.as_ref().is_ok_and(|it| it.progress > 0) {
+                    liveness.snapshot_advanced(node_id);
+                }
+            });
             // Not before: a node that can't be reached must not hold up this one's next snapshot.
             let _sending = self.store.sending();
             snapshot::follow(answers, held, silence).await

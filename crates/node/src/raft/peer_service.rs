@@ -4,11 +4,12 @@ use super::fence::Fences;
 use super::forward::Forwarder;
 use super::handle::Raft;
 use super::handshake::{
-    self, NodeName, check, check_caller_level, check_candidate, check_certificate, check_vote,
+    self, HEARTBEAT, NodeName, check, check_caller_level, check_candidate, check_certificate,
+    check_vote,
 };
 use super::levels::Levels;
 use super::succession::Succession;
-use super::{convert, rebuild, snapshot};
+use super::{convert, heartbeat, rebuild, snapshot};
 use crate::backup_status::BackupStatus;
 use crate::config::TlsConfig;
 use crate::identity::{Identity, IdentityError};
@@ -17,17 +18,21 @@ use crate::limits::PEER_MESSAGE_BYTES_MAX;
 use crate::log_throttle::LogThrottle;
 use crate::resources::cluster::ClusterResources;
 use crate::transport::net::Remote;
+use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::async_runtime::WatchReceiver;
-use ordo_storage::{Snapshot, StateStore};
+use openraft::type_config::TypeConfigExt;
+use ordo_storage::{Snapshot, StateStore, TypeConfig};
 use ordo_wire::internal::v1 as proto;
+use ordo_wire::status::Failure;
+use ordo_wire::v1::TransferLeadershipResponse;
 use prost::Message;
 use proto::install_snapshot_request::Part;
 use proto::peer_service_server::PeerServiceServer;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
@@ -35,9 +40,17 @@ use uuid::Uuid;
 /// Pause before a stream of appends is ended for lack of disk space: the leader opens the next one at once.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
 
+/// Time after which a node whose disk hangs takes no more appends: each would wait in its memory.
+const HUNG_REFUSES_AFTER: Duration = Duration::from_secs(60);
+
+/// Transfers this node's leadership to a node, or to any, and returns the new leader.
+pub(crate) type HandOver =
+    Box<dyn Fn(Option<u64>) -> BoxFuture<'static, Result<u64, Failure>> + Send + Sync>;
+
 /// The peer protocol's server.
 pub(crate) struct PeerService {
     raft: Raft,
+    hand_over: HandOver,
     succession: Succession,
     forwarder: Forwarder,
     identity: Arc<Identity>,
@@ -63,11 +76,13 @@ impl PeerService {
         public: String,
         backups: Option<Arc<BackupStatus>>,
         resources: Arc<ClusterResources>,
+        hand_over: HandOver,
     ) -> PeerServiceServer<Self> {
         let (raft, peers) = (forwarder.raft.clone(), forwarder.peers.clone());
         PeerServiceServer::new(Self {
             forwarder,
-            succession: Succession::new(raft.clone()),
+            succession: Succession::new(raft.clone(), Arc::clone(&peers.liveness)),
+            hand_over,
             raft,
             identity,
             tls: peers.dialer.tls.clone(),
@@ -186,18 +201,27 @@ impl proto::peer_service_server::PeerService for PeerService {
     ) -> Result<Response<AppendStream>, Status> {
         let from = self.check(&request)?;
         self.resources.was_led();
+        if self.forwarder.peers.liveness.write_wait() >= HUNG_REFUSES_AFTER {
+            return Err(Status::unavailable("its disk does not respond"));
+        }
+        let is_heartbeat = request.metadata().contains_key(HEARTBEAT);
+        let (tell_first, first) = oneshot::channel();
         let fence = self.fences.of(from.node_id, from.storage_id);
         let requests = (
             request.into_inner(),
             fence,
             self.succession.appends_from(from.node_id),
             Arc::clone(&self.resources),
-            Some(self.raft.metrics().borrow_watched().last_log_index),
+            Some((
+                self.raft.metrics().borrow_watched().last_log_index,
+                tell_first,
+            )),
         );
         // A broken or malformed request ends the stream that openraft reads; requests taken before are still answered.
         let requests = stream::unfold(requests, move |state| async move {
             // The end of the log is known for the stream's first request only.
-            let (mut requests, fence, mut appends, resources, log_end) = state;
+            let (mut requests, fence, mut appends, resources, first) = state;
+            let (log_end, tell_first) = first.unzip();
             let mut request = match requests.message().await {
                 Ok(request) => request?,
                 Err(status) => {
@@ -222,6 +246,10 @@ impl proto::peer_service_server::PeerService for PeerService {
                 Ok(request) => {
                     fence.has(request.vote.leader_id, synced);
                     appends.received();
+                    if let Some(tell) = tell_first {
+                        // Only the response to a heartbeat waits for it.
+                        let _ = tell.send((request.vote, TypeConfig::now()));
+                    }
                     Some((request, (requests, fence, appends, resources, None)))
                 }
                 Err(error) => {
@@ -230,13 +258,15 @@ impl proto::peer_service_server::PeerService for PeerService {
                 }
             }
         });
-        let answers = self
-            .raft
-            .stream_append(requests)
-            .map(|answer| match answer {
-                Ok(result) => Ok(convert::appended_to_proto(&result)),
-                Err(fatal) => Err(stopped(fatal)),
-            });
+        let answers = self.raft.stream_append(requests);
+        let answers = match is_heartbeat {
+            true => heartbeat::answer(self.raft.clone(), answers, first).left_stream(),
+            false => answers.right_stream(),
+        };
+        let answers = answers.map(|answer| match answer {
+            Ok(result) => Ok(convert::appended_to_proto(&result)),
+            Err(fatal) => Err(stopped(fatal)),
+        });
         Ok(Response::new(Box::pin(answers)))
     }
 
@@ -411,6 +441,28 @@ impl proto::peer_service_server::PeerService for PeerService {
         let from = self.check(&request)?;
         let applied_index = self.forwarder.serve(from, request.into_inner()).await?;
         Ok(Response::new(proto::ForwardResponse { applied_index }))
+    }
+
+    async fn hand_over(
+        &self,
+        request: Request<proto::HandOverRequest>,
+    ) -> Result<Response<TransferLeadershipResponse>, Status> {
+        let from = self.check(&request)?;
+        let proto::HandOverRequest { audit, node_id } = request.into_inner();
+        self.forwarder
+            .serve(from, audit.unwrap_or_default())
+            .await?;
+        let transferred = (self.hand_over)((node_id != 0).then_some(node_id)).await;
+        let leader_id = transferred.map_err(|failure| failure.to_status())?;
+        Ok(Response::new(TransferLeadershipResponse { leader_id }))
+    }
+
+    async fn probe(
+        &self,
+        request: Request<proto::ProbeRequest>,
+    ) -> Result<Response<proto::ProbeResponse>, Status> {
+        self.check(&request)?;
+        Ok(Response::new(self.forwarder.peers.liveness.report()))
     }
 
     async fn get_room(

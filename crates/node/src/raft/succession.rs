@@ -3,13 +3,13 @@
 //! Without this, followers wait for an election time-out besides the lease that every leader has.
 
 use super::handle::Raft;
+use super::liveness::Liveness;
 use openraft::async_runtime::WatchReceiver;
 use ordo_storage::LogId;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::time::Instant;
 
 /// Least time between the candidacies of two followers: the first one should win, and not share the votes.
 const APART_MIN: Duration = Duration::from_millis(100);
@@ -22,8 +22,7 @@ pub(crate) struct Succession {
     raft: Raft,
     /// Number of candidacies that were planned. Only the last one counts.
     planned: Arc<AtomicU64>,
-    /// When a leader's last request arrived.
-    heard_at: Arc<Mutex<Instant>>,
+    liveness: Arc<Liveness>,
 }
 
 /// A stream of appends, while it lasts.
@@ -34,11 +33,11 @@ pub(crate) struct AppendsFrom {
 }
 
 impl Succession {
-    pub(crate) fn new(raft: Raft) -> Self {
+    pub(crate) fn new(raft: Raft, liveness: Arc<Liveness>) -> Self {
         Self {
             raft,
             planned: Arc::default(),
-            heard_at: Arc::new(Mutex::new(Instant::now())),
+            liveness,
         }
     }
 
@@ -54,7 +53,7 @@ impl Succession {
     /// Notes a candidate whose log ends at `last`. One that got its entries in batches may lack some, and then this node
     /// does not leave it the time to win, however the leader has failed.
     pub(crate) fn asked_by(&self, candidate: u64, last: Option<LogId>) {
-        let is_silent = self.heard_at().elapsed() >= self.lease();
+        let is_silent = self.liveness.unled_for() >= self.lease();
         let leader = self.raft.server_metrics().borrow_watched().current_leader;
         if let Some(leader) = leader.filter(|_| is_silent && !self.raft.is_leader())
             && last < self.raft.data_metrics().borrow_watched().last_log
@@ -103,16 +102,12 @@ impl Succession {
     fn lease(&self) -> Duration {
         Duration::from_millis(self.raft.config().election_timeout_max)
     }
-
-    fn heard_at(&self) -> MutexGuard<'_, Instant> {
-        self.heard_at.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl AppendsFrom {
     pub(crate) fn received(&mut self) {
         self.requests += 1;
-        *self.succession.heard_at() = Instant::now();
+        self.succession.liveness.led();
     }
 }
 

@@ -119,7 +119,8 @@ impl<'a> Recovery<'a> {
             }
         };
         let directory = repository.cluster(node.cluster_id);
-        let asked = timeout(COMPARE_WITHIN, last_index_in(&directory, last));
+        let asked = async { last_index_in(&directory.find_history(None).await?, last).await };
+        let asked = timeout(COMPARE_WITHIN, asked);
         let warning = match cluster.options.watch.until_stopped(asked).await? {
             Ok(Ok(end)) => end.filter(|end| *end > last).map(|end| {
                 format!(

@@ -10,6 +10,7 @@ use futures_util::future::join;
 use ordo_core::FeatureLevel;
 use ordo_core::limits::CLOCK_TOLERANCE_MS;
 use ordo_storage::Member;
+use ordo_wire::internal::v1::SharedSetting;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
@@ -48,16 +49,25 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
 async fn watch_files(context: &Arc<Context>) {
     let mut last = Last::default();
     loop {
-        let context = Arc::clone(context);
-        let look = move || {
-            last.update(&context);
-            last
-        };
+        let shared = Arc::clone(context);
+        let look = move || (last.update(&shared), last);
         // It fails only while the runtime shuts down.
-        let Ok(updated) = tokio::task::spawn_blocking(look).await else {
+        let Ok((settings, updated)) = tokio::task::spawn_blocking(look).await else {
             return;
         };
         last = updated;
+        if let Some(settings) = settings {
+            let checked = &mut last.checked;
+            if let (None, Some(next)) = (&checked.problem, &checked.next) {
+                let reason = super::tls::objection_to_restart(context, next).await;
+                checked.problem = reason.map(|it| Running::sentence(&context.config, vec![it]));
+            }
+            let (checks, next) = (&context.peers.checks, checked.next.as_ref());
+            checks.set_configured_peers(
+                next.map(|it| it.peers.iter().map(|it| it.node_id).collect()),
+            );
+            checks.set_own(settings, checked.problem.clone());
+        }
         sleep(LOOK_EVERY).await;
     }
 }
@@ -78,8 +88,8 @@ async fn watch_log_time(context: &Context) {
 }
 
 impl Last {
-    /// Checks again if anything has changed, or if that is due. It blocks.
-    fn update(&mut self, context: &Context) {
+    /// Checks again if anything has changed, or if that is due, and then returns this node's settings. It blocks.
+    fn update(&mut self, context: &Context) -> Option<Vec<SharedSetting>> {
         let (config, gate) = (&*context.config, &context.gate);
         let members = super::resource_exchange::members(&context.raft);
         let circumstances = Circumstances {
@@ -98,7 +108,7 @@ impl Last {
             && members == self.members
             && circumstances == self.circumstances
         {
-            return;
+            return None;
         }
         let running = Running {
             config,
@@ -107,7 +117,6 @@ impl Last {
             has_peers: members.len() > 1,
         };
         let (checked, own) = (running.check(), settings::of(config, &circumstances));
-        context.peers.checks.set_own(own, checked.problem.clone());
         *self = Self {
             at: Some(Instant::now()),
             members,
@@ -115,6 +124,7 @@ impl Last {
             versions,
             checked,
         };
+        Some(own)
     }
 }
 

@@ -19,6 +19,8 @@ use ordo_server::http::{Accepted, OPENMETRICS, Shutdown};
 use ordo_storage::log::Log;
 use ordo_storage::{LogId, StateStore};
 use ordo_wire::limits::METRICS_CACHED_FOR;
+use ordo_wire::tolerance;
+use ordo_wire::v1::ClusterProblemKind as Kind;
 use prometheus_client::metrics::counter::Counter;
 use std::io;
 use std::sync::Arc;
@@ -85,6 +87,7 @@ impl Pages {
             cached.surveyed = Some(Instant::now());
         }
         self.look_at_consensus();
+        self.look_at_liveness();
         let divergence = &self.context.peers.divergence;
         self.context.metrics.divergence.show(divergence);
         self.context.metrics.checks.show(&self.context.peers.checks);
@@ -104,6 +107,31 @@ impl Pages {
         let text = text.unwrap_or_default();
         cached.page = Some((Instant::now(), text.clone()));
         text
+    }
+
+    fn look_at_liveness(&self) {
+        let (context, gauges) = (&self.context, &self.context.metrics.liveness);
+        let (liveness, writes) = (&context.peers.liveness, self.log.write_latency());
+        gauges
+            .commit_wait_seconds
+            .set(liveness.commit_wait().as_secs_f64());
+        gauges.sync_wait_seconds.set(writes.current.as_secs_f64());
+        let is_damaged = liveness
+            .report()
+            .faults()
+            .any(|it| it == Kind::StorageDamaged);
+        gauges.storage_damaged.set(i64::from(is_damaged));
+        let status = context.cluster.describe(true, None);
+        let voters = match status.leader_confirmed {
+            true => tolerance::assess(&status, &tolerance::Answers::new(), None, None),
+            false => tolerance::Assessment::default(),
+        };
+        gauges
+            .tolerated_failures
+            .set(gauge_of(voters.tolerated() as u64));
+        gauges
+            .tolerated_failures_expected
+            .set(gauge_of(voters.expected as u64));
     }
 
     /// Updates the gauges of consensus.

@@ -2,14 +2,15 @@
 //!
 //! The task estimates which ranges of keys are worth compacting, compacts them in steps, and renews the snapshot after
 //! each step. A range is rewritten only to free a good part of it, so a state that does not change is not rewritten,
-//! and one that drains is rewritten a bounded number of times. `compact.rs` truncates the log.
+//! and one that drains is rewritten a bounded number of times. Unless space is short, the task rests in
+//! proportion to its work. `compact.rs` truncates the log.
 
 use super::compact::{purge_limit, retained};
 use crate::context::Context;
 use crate::resources::disk_space::{Reclaimed, Space};
 use openraft::async_runtime::WatchReceiver;
 use ordo_storage::log::Log;
-use ordo_storage::{Driver, RangeEstimate, StoreError};
+use ordo_storage::{Driver, RangeEstimate, StateStore, StoreError};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{Reason, ReclaimDiskResponse};
 use std::sync::Arc;
@@ -26,6 +27,8 @@ const POLL_EVERY: Duration = Duration::from_millis(100);
 const PEERS_WITHIN: Duration = Duration::from_secs(5);
 /// Time to wait for consensus to take a snapshot.
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(600);
+/// How many times longer than it has worked the task rests, unless space is short. It then works 4% of the time.
+const REST_FACTOR: u32 = 24;
 /// Longest pause between two compactions that free little.
 const PAUSE_MAX: Duration = Duration::from_secs(3_600);
 /// Reclaimable bytes from which a busy node with enough space compacts, if they are most of its state.
@@ -50,6 +53,7 @@ pub(super) async fn run(context: Arc<Context>, log: Log, stop: CancellationToken
         estimate: None,
         misjudged: None,
         held_back: None,
+        rest_until: Instant::now(),
     };
     let work = async {
         loop {
@@ -61,7 +65,7 @@ pub(super) async fn run(context: Arc<Context>, log: Log, stop: CancellationToken
                 }
                 () = sleep(EVERY), if looks => {
                     // The store reports its own failures, and anything else is tried again.
-                    if let Err(failure) = reclaimer.look().await {
+                    if let Err(failure) = reclaimer.look_if_rested().await {
                         tracing::debug!("no disk space was reclaimed: {}", failure.text);
                     }
                 }
@@ -81,6 +85,7 @@ struct Reclaimer {
     misjudged: Option<(u64, Attempt)>,
     /// The last compaction of everything for a writer that was held back.
     held_back: Option<Attempt>,
+    rest_until: Instant,
 }
 
 struct Estimate {
@@ -122,11 +127,31 @@ impl Attempt {
 }
 
 impl Reclaimer {
-    async fn look(&mut self) -> Result<(), Failure> {
+    async fn look_if_rested(&mut self) -> Result<(), Failure> {
         let Some((space, is_quiet)) = self.context.resources.disk.latest() else {
             return Ok(());
         };
         let is_held_back = self.context.resources.disk.take_held_back();
+        let (is_urgent, began) = (space.is_short() || is_held_back, Instant::now());
+        if !is_urgent && began < self.rest_until {
+            return Ok(());
+        }
+        let looked = self.look(space, is_quiet, is_held_back).await;
+        let took = began.elapsed();
+        let seconds = &self.context.metrics.storage.disk_reclaim_seconds;
+        seconds.inc_by(took.as_secs_f64());
+        if !is_urgent {
+            self.rest_until = Instant::now() + took * REST_FACTOR;
+        }
+        looked
+    }
+
+    async fn look(
+        &mut self,
+        space: Space,
+        is_quiet: bool,
+        is_held_back: bool,
+    ) -> Result<(), Failure> {
         let version = (self.applied_index(), space.store.table_bytes);
         let is_current = self.is_estimate_current(version, &space);
         let is_old = |it: &Estimate| it.at.elapsed() >= estimate_every(&space, is_quiet, it.took);
@@ -217,7 +242,7 @@ impl Reclaimer {
         Ok(())
     }
 
-    /// Flushes and compacts ranges of keys. Returns the bytes by which the compactions shrank the tables.
+    /// Flushes and compacts ranges of keys. Returns the bytes that the compactions freed.
     async fn compact(&mut self, ranges: Vec<KeyRange>) -> Result<u64, Failure> {
         let began = Instant::now();
         self.check_flush().await?;
@@ -231,8 +256,7 @@ impl Reclaimer {
                 let before;
                 (before, next) = self.context.resources.disk.compacting(step).await?;
                 self.renew_snapshot().await?;
-                let after = self.space().await?.store.table_bytes;
-                freed += before.saturating_sub(after);
+                freed += (self.removed_bytes().await? - before).max(0).unsigned_abs();
             }
         }
         self.estimate().await?;
@@ -242,12 +266,12 @@ impl Reclaimer {
         Ok(freed)
     }
 
-    /// Returns the bytes of the tables before the step, and the key at which the next one begins.
+    /// Returns [`Self::removed_bytes`] before the step, and the key at which the next one begins.
     async fn compact_step(
         &self,
         first: Vec<u8>,
         end: Vec<u8>,
-    ) -> Result<(u64, Option<Vec<u8>>), Failure> {
+    ) -> Result<(i64, Option<Vec<u8>>), Failure> {
         let store = &self.context.store;
         let _pause = store.pause_compactions().await.map_err(failed)?;
         let mut before = self.space().await?;
@@ -259,8 +283,16 @@ impl Reclaimer {
         if before.free < before.compaction_needs() {
             return Err(no_space("compact", before.compaction_needs(), &before));
         }
+        let removed = self.removed_bytes().await?;
         let next = store.compact_step(first, end).await;
-        Ok((before.store.table_bytes, next.map_err(failed)?))
+        Ok((removed, next.map_err(failed)?))
+    }
+
+    /// What flushes have added to the tables and is no longer there. Unlike their size, ingest does not change it.
+    async fn removed_bytes(&self) -> Result<i64, Failure> {
+        let stats = self.context.read_store_as(&self.reader, StateStore::stats);
+        let stats = stats.await.ok_or_else(|| failed(StoreError::Stopped))?;
+        Ok(stats.written_bytes.cast_signed() - stats.table_bytes.cast_signed())
     }
 
     async fn renew_snapshot(&self) -> Result<(), Failure> {
@@ -371,9 +403,14 @@ fn worth_compacting(
     space: &Space,
     is_quiet: bool,
 ) -> (Vec<KeyRange>, u64) {
+    // Compressing live rows is worth it only for lack of space: most of them are deleted soon.
+    let kept = |range: &RangeEstimate| match space.is_short() {
+        true => range.live_bytes,
+        false => range.live_bytes + range.compressible_bytes,
+    };
     let all_bytes: u64 = ranges.iter().map(|range| range.bytes).sum();
     // A row at the edge of a range may be counted for its neighbour. Such errors cancel out in the total.
-    let all = all_bytes.saturating_sub(ranges.iter().map(|range| range.live_bytes).sum());
+    let all = all_bytes.saturating_sub(ranges.iter().map(kept).sum());
     let is_mostly_dead = all >= BUSY_BYTES_MIN && all >= all_bytes / 3 * 2;
     let percent_min = match space {
         _ if space.is_short() => 15,
@@ -383,7 +420,7 @@ fn worth_compacting(
     };
     let (mut joined, mut gain, mut gap) = (Vec::<KeyRange>::new(), 0, 0);
     for range in ranges {
-        let reclaimable = range.bytes.saturating_sub(range.live_bytes);
+        let reclaimable = range.bytes.saturating_sub(kept(range));
         if reclaimable * 100 < range.bytes * percent_min {
             gap += range.bytes;
             continue;
@@ -396,8 +433,10 @@ fn worth_compacting(
         gap = 0;
     }
     let gain = gain.min(all);
-    // However small a range is, whole files are rewritten for it, and all of the newest ones.
-    match gain >= all_bytes.min(REWRITTEN_BYTES_MAX) / 16 {
+    // However small a range is, whole files are rewritten for it. Each flushed file spans all keys, including the one
+    // that brings the latest deletions, so the level below those is rewritten too.
+    let rewritten_per_gain = if space.is_short() { 16 } else { 4 };
+    match gain >= all_bytes.min(REWRITTEN_BYTES_MAX) / rewritten_per_gain {
         true => (joined, gain),
         false => (Vec::new(), 0),
     }
@@ -443,12 +482,23 @@ mod tests {
 
     /// What is compacted of ranges of 100 MiB with so many live MiB each.
     fn chosen(live_mib: &[u64], free_mib: u64, is_quiet: bool) -> (Vec<KeyRange>, u64) {
+        chosen_of(live_mib, 0, free_mib, is_quiet)
+    }
+
+    /// The same where compression would free `compressible_mib` of each range.
+    fn chosen_of(
+        live_mib: &[u64],
+        compressible_mib: u64,
+        free_mib: u64,
+        is_quiet: bool,
+    ) -> (Vec<KeyRange>, u64) {
         let ranges = (0..).zip(live_mib).map(|(n, live)| RangeEstimate {
             first: vec![n],
             end: vec![n + 1],
             bytes: 100 * MIB,
             live_bytes: live * MIB,
             live_raw_bytes: live * MIB,
+            compressible_bytes: compressible_mib * MIB,
             sampled_keys: Vec::new(),
         });
         let space = Space {
@@ -496,5 +546,16 @@ mod tests {
             "too little"
         );
         assert_eq!(chosen(&[0; 12], 100_000, false).1, 1_200, "mostly dead");
+        assert_eq!(
+            chosen(&[100, 100, 100, 50], 100_000, true),
+            nothing,
+            "it rewrites too much"
+        );
+        assert_eq!(
+            chosen_of(&[20; 4], 80, 100_000, true),
+            nothing,
+            "all rows are live"
+        );
+        assert_eq!(chosen_of(&[20; 4], 80, 10, true).1, 320, "space is short");
     }
 }

@@ -66,7 +66,9 @@ pub(super) async fn ask_others(
         });
         let mut reached = false;
         for (node_id, answer) in join_all(answers).await {
-            reached |= matches!(&answer, Ok(answer) if answer.room.is_some());
+            // A learner that has not received the membership yet calls nobody.
+            let votes = raft.voter_ids().any(|it| it == node_id);
+            reached |= votes && matches!(&answer, Ok(answer) if answer.room.is_some());
             if let (Some(backups), Ok(answer)) = (&backups, &answer) {
                 backups.receive(node_id, answer);
             }

@@ -6,7 +6,7 @@ use crate::config::{Config, Port};
 use crate::context::Context;
 use crate::error::ServeError;
 use crate::limits::{PEER_MESSAGE_BYTES_MAX, PROGRESS_BYTES};
-use crate::raft::{KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, PeerService, WINDOW_BYTES};
+use crate::raft::{HandOver, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, PeerService, WINDOW_BYTES};
 use crate::services;
 use crate::transport::net::{ConnectionTracker, Listening};
 use crate::transport::request_limiter::{self, RequestLimiter};
@@ -213,6 +213,11 @@ fn serve_peers(
     closing: &CancellationToken,
     tasks: &mut Tasks,
 ) -> ConnectionTracker {
+    let cluster = Arc::clone(&context.cluster);
+    let hand_over: HandOver = Box::new(move |node_id| {
+        let cluster = Arc::clone(&cluster);
+        Box::pin(async move { cluster.transfer(node_id).await })
+    });
     let service = PeerService::server(
         context.forwarder(),
         Arc::clone(&context.identity),
@@ -220,6 +225,7 @@ fn serve_peers(
         context.config.public_address(),
         context.backups.clone(),
         Arc::clone(&context.resources),
+        hand_over,
     );
     let server = Server::builder()
         .initial_stream_window_size(WINDOW_BYTES)

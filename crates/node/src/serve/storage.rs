@@ -17,6 +17,9 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
+/// Time without a write to the log after which the disk is tried.
+const DISK_PROBE_AFTER: Duration = Duration::from_secs(1);
+
 /// A simulation's disk and map, driven by tasks.
 pub struct SimulatedStorage {
     /// The log's directory.
@@ -89,6 +92,7 @@ pub(super) async fn open_storage(
             };
             let log_options = LogOptions {
                 segment_bytes: limits.segment,
+                probe_after: Some(DISK_PROBE_AFTER),
                 ..LogOptions::default()
             };
             let disk = FileDisk::open(identity.directory("log")).map_err(storage_failed)?;
@@ -99,7 +103,11 @@ pub(super) async fn open_storage(
             (log, Some(thread), store, raft_log)
         }
         Some(simulated) => {
-            let (log, writer) = Log::open(simulated.disk, simulated.log).map_err(storage_failed)?;
+            let log_options = LogOptions {
+                probe_after: Some(DISK_PROBE_AFTER),
+                ..simulated.log
+            };
+            let (log, writer) = Log::open(simulated.disk, log_options).map_err(storage_failed)?;
             let snapshots = identity.directory("snapshots");
             let store = StateStore::open_with(simulated.state, &snapshots, options)
                 .map_err(storage_failed)?;

@@ -23,7 +23,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::network::RPCOption;
 use openraft::raft::AppendEntriesRequest;
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
-use ordo_storage::{Driver, TypeConfig};
+use ordo_storage::TypeConfig;
 use ordo_test_support::waiting::{PATIENCE, eventually, until};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{NodeRole, Reason};
@@ -297,7 +297,7 @@ async fn a_call_whose_answers_nobody_reads_any_more_sends_nothing_more() {
     let metrics = context.raft.metrics().borrow_watched().clone();
     let member = metrics.membership_config.get_node(&follower).unwrap();
     let (peers, store) = (context.peers.clone(), context.store.clone());
-    let mut network = PeerNetwork::new(peers, node.log.clone(), store, Driver::Threads);
+    let mut network = PeerNetwork::new(peers, node.log.clone(), store, &context.config.raft);
     let mut link = network.new_client(follower, member).await;
     let (sender, requests) = mpsc::channel(1);
     let heartbeat = AppendEntriesRequest::<TypeConfig> {

@@ -4,9 +4,11 @@
 //! a node has restarted. Each node therefore makes a new one to every other member regularly, and also tries new files
 //! with them before it uses those.
 
+use crate::config::Config;
 use crate::context::Context;
+use crate::metrics::ConnectionMetrics;
 use crate::transport::peer_dialer::PeerDialer;
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join_all};
 use openraft::async_runtime::WatchReceiver;
 use ordo_tls::{Connector, LoadError, RELOAD_EVERY};
 use std::collections::BTreeMap;
@@ -38,7 +40,8 @@ async fn follow_files(context: &Context) {
         };
         if let (Some(Ok(read)), Some(in_use)) = (&files, &dialer.connector)
             && let Some(renewed) = &read.renewed
-            && let Some(error) = objection(dialer, in_use, renewed, &others(context)).await
+            && let Some(error) =
+                objection((dialer, Some(in_use)), (dialer, renewed), &others(context)).await
         {
             files = Some(Err(error));
         }
@@ -47,18 +50,43 @@ async fn follow_files(context: &Context) {
     }
 }
 
+/// Why the peer port's TLS settings in `next`, which this node has not loaded, fail with a member.
+pub(super) async fn objection_to_restart(context: &Context, next: &Config) -> Option<String> {
+    let dialer = &*context.peers.dialer;
+    if next.tls == dialer.tls {
+        return None;
+    }
+    // The repository's files have no part in this.
+    let next = Config {
+        backup: None,
+        ..next.clone()
+    };
+    let tls = next.tls.clone();
+    let files = spawn_blocking(move || next.load_files()).await.ok()?.ok()?;
+    let renewed = files.connector?;
+    let trial = PeerDialer::new(
+        Arc::clone(&dialer.plain),
+        tls,
+        None,
+        ConnectionMetrics::default(),
+    );
+    let in_use = (dialer, dialer.connector.as_deref());
+    let error = objection(in_use, (&trial, &renewed), &others(context)).await?;
+    Some(error.text)
+}
+
 /// Why the `renewed` files fail with a member with which those `in_use` may work. A member that is down has no say.
 async fn objection(
-    dialer: &PeerDialer,
-    in_use: &Connector,
-    renewed: &Connector,
+    (dialer, in_use): (&PeerDialer, Option<&Connector>),
+    (trial, renewed): (&PeerDialer, &Connector),
     members: &BTreeMap<u64, String>,
 ) -> Option<LoadError> {
     let trials = members.iter().map(|(node_id, address)| async move {
-        let tried = dialer.try_handshake(renewed, *node_id, address).await;
+        let tried = trial.try_handshake(renewed, *node_id, address).await;
         let error = tried.err().filter(|error| error.is_refusal())?;
-        let before = dialer.try_handshake(in_use, *node_id, address).await;
-        (!before.is_err_and(|error| error.is_refusal())).then(|| LoadError {
+        let before = in_use.map(|it| dialer.try_handshake(it, *node_id, address));
+        let before = OptionFuture::from(before).await.and_then(Result::err);
+        (!before.is_some_and(|error| error.is_refusal())).then(|| LoadError {
             setting: "certificate or ca",
             text: format!(
                 "the new files do not work with node {node_id} at {address}: {error}; every node's CA file must \

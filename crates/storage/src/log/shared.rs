@@ -4,6 +4,7 @@
 //! are written. There is one lock. Async tasks take it, so it is held briefly and never across a disk operation.
 
 use super::format::Position;
+use super::latency::Stopwatch;
 use super::reader::{ReadPlan, Region};
 use super::segment::Segment;
 use super::{Done, LogBounds, PurgePoint, RECORD_BYTES_MAX, Record, Vote};
@@ -355,6 +356,7 @@ pub(crate) struct SharedLog {
     reclaimable_bytes: AtomicU64,
     syncs: AtomicU64,
     written_bytes: AtomicU64,
+    pub stopwatch: Stopwatch,
 }
 
 impl SharedLog {
@@ -366,6 +368,7 @@ impl SharedLog {
             reclaimable_bytes: AtomicU64::new(0),
             syncs: AtomicU64::new(0),
             written_bytes: AtomicU64::new(0),
+            stopwatch: Stopwatch::default(),
         }
     }
 

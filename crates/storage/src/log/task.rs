@@ -17,11 +17,7 @@ impl LogWriter {
         let wake = Arc::clone(&work);
         self.shared.set_notify(Box::new(move || wake.notify_one()));
         loop {
-            let pause = delay();
-            if !pause.is_zero() {
-                sleep(pause).await;
-            }
-            let step = self.step();
+            let step = self.after(delay(), Self::step).await;
             if let Some(job) = self.spare_job() {
                 let made = job.run();
                 self.spare_made(made);
@@ -34,7 +30,16 @@ impl LogWriter {
                         if self.write_marker() == Step::Failed {
                             return;
                         }
-                        work.notified().await;
+                        while let Some(after) = self.options.probe_after
+                            && timeout(after, work.notified()).await.is_err()
+                        {
+                            if self.after(delay(), Self::probe).await == Step::Failed {
+                                return;
+                            }
+                        }
+                        if self.options.probe_after.is_none() {
+                            work.notified().await;
+                        }
                     }
                 }
                 Step::Closed => {
@@ -45,5 +50,13 @@ impl LogWriter {
                 Step::Failed => return,
             }
         }
+    }
+
+    async fn after(&mut self, pause: Duration, step: fn(&mut Self) -> Step) -> Step {
+        self.shared.stopwatch.start();
+        if !pause.is_zero() {
+            sleep(pause).await;
+        }
+        self.measured(step)
     }
 }

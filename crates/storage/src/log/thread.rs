@@ -70,6 +70,9 @@ impl LogWriter {
                     {
                         return;
                     }
+                    if self.is_probe_due() && self.timed(Self::probe, &mut logged) == Step::Failed {
+                        return;
+                    }
                 }
                 Step::Closed => {
                     // The failure was logged and recorded, and nobody is left to notify.
@@ -85,7 +88,8 @@ impl LogWriter {
     fn timed(&mut self, step: fn(&mut Self) -> Step, logged: &mut Option<Instant>) -> Step {
         let (syncs, bytes) = (self.shared.syncs(), self.shared.written_bytes());
         let (generation, began) = (self.meta.meta.generation, Instant::now());
-        let step = step(self);
+        self.shared.stopwatch.start();
+        let step = self.measured(step);
         let took = began.elapsed();
         if took >= SLOW && logged.is_none_or(|at| at.elapsed() >= SLOW_LOGGED_EVERY) {
             *logged = Some(Instant::now());
@@ -99,6 +103,14 @@ impl LogWriter {
             );
         }
         step
+    }
+
+    /// A slow disk is tried again at once, so that it stops counting as slow as soon as it has recovered.
+    fn is_probe_due(&self) -> bool {
+        let latency = self.shared.stopwatch.read();
+        let is_due =
+            |after| !latency.slow_for.is_zero() || latency.last_age.is_none_or(|it| it >= after);
+        self.options.probe_after.is_some_and(is_due) && self.is_idle()
     }
 
     fn is_idle(&self) -> bool {

@@ -70,6 +70,7 @@ pub struct LogWriter {
     pub(super) force_entry: bool,
     group: VecDeque<Op>,
     waiting: Vec<Done>,
+    probes: u64,
     /// A spare was asked for in this segment.
     pub(super) spare_asked: bool,
     /// One is being made.
@@ -132,6 +133,7 @@ impl LogWriter {
             force_entry: true,
             group: VecDeque::new(),
             waiting: Vec::new(),
+            probes: 0,
             spare_asked: false,
             spare_is_made: false,
             has_thread: false,
@@ -181,6 +183,30 @@ impl LogWriter {
             Ok(()) => Step::Worked,
             Err(error) => self.fail(error),
         }
+    }
+
+    /// Writes and syncs a block of zeros where the next batch will be, which leaves the log as it is.
+    pub(super) fn probe(&mut self) -> Step {
+        let (file, name) = (&self.active.file, &self.active.name);
+        let zeros = vec![0; BLOCK.min(self.active.length - self.offset) as usize];
+        let written = file.write_at(&zeros, self.offset);
+        let written = written.map_err(LogError::io("write", name));
+        match written.and_then(|()| file.sync_data().map_err(LogError::io("sync", name))) {
+            Ok(()) => {
+                self.probes += 1;
+                Step::Worked
+            }
+            Err(error) => self.fail(error),
+        }
+    }
+
+    /// Takes a step for which the stopwatch was started.
+    pub(super) fn measured(&mut self, step: fn(&mut Self) -> Step) -> Step {
+        let syncs = |it: &Self| (it.shared.syncs(), it.meta.meta.generation, it.probes);
+        let before = syncs(self);
+        let step = step(self);
+        self.shared.stopwatch.stop(syncs(self) != before);
+        step
     }
 
     fn take_group(&mut self) -> bool {

@@ -96,6 +96,14 @@ pub trait Engine: Send + Sync + 'static {
     /// Pauses background work for which the disk has no space, or resumes it. Called several times a second.
     fn regulate(&self) {}
 
+    /// Checks that the store's files are there, as opening it would. A flush or a compaction may make this fail once.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    fn check_files(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Called after the last write: compactions end as soon as they can.
     fn end_writes(&self) {}
 }
@@ -125,6 +133,8 @@ pub struct RangeEstimate {
     pub live_bytes: u64,
     /// Bytes of the live rows without compression.
     pub live_raw_bytes: u64,
+    /// The part of what a compaction would free that comes from compressing live rows, which a flush does not do.
+    pub compressible_bytes: u64,
     /// Keys of a few of the live rows, chosen by size. One of them is deleted if much of the range is.
     pub sampled_keys: Vec<Vec<u8>>,
 }

@@ -397,6 +397,14 @@ impl Engine for RocksEngine {
         self.regulate_compaction(0);
     }
 
+    fn check_files(&self) -> Result<(), StoreError> {
+        let mut options = self.counting.clone();
+        options.set_max_open_files(OPEN_FILES_MAX);
+        let directory = &self.directory.path;
+        let listed = listed_tables(options, directory)?;
+        listed.iter().try_for_each(|it| check_table(directory, it))
+    }
+
     fn end_writes(&self) {
         self.db.cancel_all_background_work(false);
     }
@@ -408,30 +416,41 @@ impl Engine for RocksEngine {
 /// When it can't sync its list with a new file in it, it removes the name that it gave to the file, and the list may
 /// have been written all the same. Then the file still has its first name, and gets the other one again.
 fn check_tables(shared: &RocksShared, directory: &Path) -> Result<Vec<LiveFile>, StoreError> {
-    let mut options = shared.options();
-    // Otherwise nothing is opened where one of those 16 is missing.
-    options.set_paranoid_checks(false);
-    let listed = DB::open_for_read_only(&options, directory, false).and_then(|db| db.live_files());
+    let listed = listed_tables(shared.options(), directory)?;
     let new = directory.join(NEW_TABLE);
-    let listed = listed.map_err(|error| not_opened(directory, &error))?;
     for file in &listed {
-        let name = file.name.trim_start_matches('/');
-        let (path, bytes) = (directory.join(name), file.size as u64);
-        let is_whole = |path: &Path| fs::metadata(path).is_ok_and(|there| there.len() == bytes);
-        if !is_whole(&path) && is_whole(&new) {
+        if check_table(directory, file).is_err() && has_length_of(&new, file) {
             // If it is another table after all, RocksDB finds that out by its id.
-            rename(&new, &path)?;
+            rename(&new, &directory.join(file.name.trim_start_matches('/')))?;
         }
-        if !is_whole(&path) {
-            return Err(StoreError::Damage {
-                directory: directory.display().to_string(),
-                what: format!("{name} is missing, or does not have the expected {bytes} bytes"),
-            });
-        }
+        check_table(directory, file)?;
     }
     // What a crash left of a table that RocksDB did not take, or a second name of one that it took.
     remove_file(&new)?;
     Ok(listed)
+}
+
+/// Reads RocksDB's list of table files from the disk.
+fn listed_tables(mut options: Options, directory: &Path) -> Result<Vec<LiveFile>, StoreError> {
+    // Otherwise nothing is opened where one of the first 16 is missing.
+    options.set_paranoid_checks(false);
+    let listed = DB::open_for_read_only(&options, directory, false).and_then(|db| db.live_files());
+    listed.map_err(|error| not_opened(directory, &error))
+}
+
+fn has_length_of(path: &Path, file: &LiveFile) -> bool {
+    fs::metadata(path).is_ok_and(|there| there.len() == file.size as u64)
+}
+
+fn check_table(directory: &Path, file: &LiveFile) -> Result<(), StoreError> {
+    let (name, bytes) = (file.name.trim_start_matches('/'), file.size);
+    match has_length_of(&directory.join(name), file) {
+        true => Ok(()),
+        false => Err(StoreError::Damage {
+            directory: directory.display().to_string(),
+            what: format!("{name} is missing, or does not have the expected {bytes} bytes"),
+        }),
+    }
 }
 
 /// Writes a table file, and returns its size in bytes.

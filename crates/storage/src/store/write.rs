@@ -102,6 +102,13 @@ impl StateStore {
         engine.behind()
     }
 
+    /// The bytes that flushes have written, and true if a write buffer waits for one.
+    #[must_use]
+    pub fn flush_progress(&self) -> (u64, bool) {
+        let buffer = self.engine();
+        (buffer.engine().sizes().written, buffer.waiting_tables() > 0)
+    }
+
     /// Pauses automatic compactions while the disk has no space for them, and resumes them. Call this several times a
     /// second: one compaction follows another without a write in between.
     pub fn regulate_compaction(&self) {

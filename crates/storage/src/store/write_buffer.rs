@@ -300,13 +300,18 @@ impl WriteBuffer {
 
     /// The reason why writes take more and more memory, if they do: data is written faster than the disk takes it.
     pub(crate) fn behind(&self) -> Option<String> {
-        let waiting = self.shared.tables().len() - 1;
+        let waiting = self.waiting_tables();
         if waiting >= TABLES_BEHIND {
             return Some(format!(
                 "{waiting} write buffers are waiting to be written to the disk; the limit is {TABLES_BEHIND}"
             ));
         }
         self.shared.engine.behind()
+    }
+
+    /// The number of tables that wait to be written.
+    pub(crate) fn waiting_tables(&self) -> usize {
+        self.shared.tables().len() - 1
     }
 
     /// Bytes of changes that the engine does not have yet, for metrics.

@@ -44,6 +44,7 @@ pub fn tiny(seed: u64) -> LogOptions {
         spare_files_max: 2,
         index_step_bytes: 8192,
         idle_marker_after: Duration::from_millis(5),
+        probe_after: None,
         salt: Box::new(move || random.next()),
     }
 }

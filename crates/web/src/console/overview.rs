@@ -96,6 +96,9 @@ impl Health {
         };
         let (tone, text) = match (critical, warnings) {
             _ if attention.cluster.nodes.is_empty() => ("critical", "No cluster".to_owned()),
+            _ if attention.cluster.unreachable_leader_id.is_some() => {
+                ("critical", "Leader unreachable".to_owned())
+            }
             _ if !attention.cluster.confirmed => ("critical", "No quorum".to_owned()),
             (0, 0) => ("ok", "Healthy".to_owned()),
             (0, _) => ("warning", counted(warnings, "warning") + more),

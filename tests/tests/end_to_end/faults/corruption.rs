@@ -347,6 +347,9 @@ async fn a_snapshot_that_is_harmed_on_the_leader_reaches_nobody_and_stops_it() {
         async || (purged(&data) > 100 && !data.join("snapshots/building").exists()).then_some(()),
     )
     .await;
+    // Otherwise the scrub could find the damage first, and make the leader give way.
+    let third = 3 - leader - away;
+    nodes.nodes[third].kill().unwrap();
     // Covers every snapshot: the state's own tables are the same files.
     let mut names = Vec::new();
     let snapshots = nodes.nodes[leader].data.join("snapshots");
@@ -363,6 +366,7 @@ async fn a_snapshot_that_is_harmed_on_the_leader_reaches_nobody_and_stops_it() {
         "{names:?}: {said}"
     );
     // The other two have everything.
+    nodes.start(third).await;
     send_singly(&cluster, sent + 1, sent + 10).await.unwrap();
     nodes.agree().await;
 }

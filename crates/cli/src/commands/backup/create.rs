@@ -11,18 +11,18 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 use ordo_backup::{
-    ArchiveInfo, BackupOptions, Created, Recipients, SnapshotFile, SnapshotInfo, SnapshotSource,
-    SourceError, Writer,
+    ArchiveInfo, BackupOptions, ClusterDirectory, Created, Recipients, SnapshotFile, SnapshotInfo,
+    SnapshotSource, SourceError, Writer,
 };
 use ordo_cli_support::shutdown::Signals;
-use ordo_client::{BackupReader, Uuid};
+use ordo_client::{Admin, BackupReader, Uuid};
 
 use super::progress;
 use super::repository::S3;
 use crate::args::{self, Global};
 use crate::commands::now_ms;
 use crate::exit::Conflict;
-use crate::output::Output;
+use crate::output::{Output, note};
 use crate::views::CreatedBackup;
 
 /// A node gives up on a caller that reads much slower.
@@ -72,10 +72,12 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
         None => Recipients::parse(&args.recipient)?,
     };
     let repository = args.s3.open(&args.to)?;
-    let reader = global.admin()?.read_backup(args.node).await?;
+    let admin = global.admin()?;
+    let reader = admin.read_backup(args.node).await?;
     let cluster_id = Uuid::from_slice(&reader.snapshot().cluster_id)
         .context("the node sent an invalid cluster id")?;
-    let directory = repository.cluster(cluster_id);
+    let directory = repository.cluster(cluster_id).find_history(None).await?;
+    let directory = own_history(&admin, directory, reader.snapshot().index).await?;
     if recipients.is_empty()
         && !args.unencrypted
         && let Some(reason) = directory.encryption().await?
@@ -100,6 +102,33 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     let created = progress::show("uploading", &options.progress, upload).await?;
     let view = CreatedBackup::new(repository.to_string(), &created);
     Output::new(global.output).done(&view.text(), &view)
+}
+
+/// Begins another history if a backup has entries that the cluster has not committed. It would otherwise stay the newest.
+async fn own_history(
+    admin: &Admin,
+    directory: ClusterDirectory,
+    index: u64,
+) -> Result<ClusterDirectory> {
+    let newest = directory.backups().await?.readable.pop();
+    let Some(ahead) = newest.map(|it| it.snapshot.index).filter(|it| *it > index) else {
+        return Ok(directory);
+    };
+    // That backup may have been taken since this snapshot.
+    let status = admin.cluster_status().await?;
+    if !status.leader_confirmed || status.last_log_index >= ahead {
+        return Ok(directory);
+    }
+    let reason = format!(
+        "a backup reaches log entry {ahead}, but the cluster's log ends at {}",
+        status.last_log_index
+    );
+    note(&format!(
+        "warning: {reason}, so its nodes were reverted or cloned, and sequences may have been used twice; this backup \
+         begins another history"
+    ));
+    let fork = directory.fork(now_ms(), reason).await?;
+    Ok(directory.with_history(fork.history))
 }
 
 /// Uploads the snapshot. A signal makes its source fail, so that the backup deletes what it has written.

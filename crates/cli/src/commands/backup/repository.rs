@@ -8,6 +8,7 @@ use ordo_client::Uuid;
 use ordo_node::config::BackupConfig;
 
 use crate::exit::{Exit, UsageError};
+use crate::output::note;
 
 /// The backups of one cluster.
 #[derive(Debug, clap::Args)]
@@ -38,6 +39,10 @@ struct Directory {
     /// restore.
     #[arg(long, value_name = "ID")]
     cluster_id: Option<Uuid>,
+    /// The history to use, from 1, if the cluster's nodes were reverted to an earlier state or cloned. Default: the
+    /// newest.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    history: Option<u64>,
     #[command(flatten)]
     s3: S3,
 }
@@ -102,7 +107,15 @@ impl ConfiguredSource {
 
 impl Directory {
     async fn find(&self, repository: Repository) -> Result<(Repository, ClusterDirectory)> {
-        let directory = repository.find_cluster(self.cluster_id).await?;
+        let cluster = repository.find_cluster(self.cluster_id).await?;
+        let directory = cluster.find_history(self.history).await?;
+        if let (None, newest @ 2..) = (self.history, directory.history()) {
+            note(&format!(
+                "warning: the nodes of this cluster were reverted or cloned, so it has {newest} histories; this uses \
+                 the newest, and --history {} the one before",
+                newest - 1
+            ));
+        }
         Ok((repository, directory))
     }
 }
@@ -147,6 +160,7 @@ pub fn exit_of(error: &anyhow::Error) -> Option<Exit> {
         | Error::Missing { .. }
         | Error::Truncated { .. }
         | Error::Damaged { .. }
+        | Error::Archived { .. }
         | Error::NewerFormat { .. }
         | Error::Segment { .. }
         | Error::Gap { .. } => Exit::Failure,

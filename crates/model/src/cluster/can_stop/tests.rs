@@ -1,11 +1,11 @@
-use ordo_client::proto::{ClusterProblem, NodeRoom, NodeSecurity};
+use ordo_client::proto::{ClusterProblem, Node, NodeRoom, NodeSecurity};
 
 use super::StopVerdict::{Hidden, NotMember, NotNow, Safe, TooFewVoters};
 use super::*;
 
 const PROOF: Proof = Proof {
     index: 100,
-    silent_ms: 200,
+    age_ms: 200,
 };
 
 /// The answers of a healthy cluster that node 1 leads.
@@ -23,6 +23,7 @@ impl Nodes {
                 _ if node_id <= voters => NodeRole::Follower,
                 _ => NodeRole::Learner,
             }),
+            matched_index: PROOF.index,
             room: Some(NodeRoom::default()),
             silent_ms: (teller != node_id).then_some(50),
             ..Node::default()
@@ -60,6 +61,17 @@ impl Nodes {
         judge(&status, &self.0, node_id, PROOF)
     }
 
+    /// The failures that `ordo status` says are tolerated, and the kinds of its problems.
+    fn shown(&self) -> (Option<usize>, String) {
+        let shown = crate::attention::Attention::new(Status::new(&[], self.0.clone()), None, "");
+        let problems = shown
+            .problems
+            .iter()
+            .filter(|it| it.kind != "feature_level");
+        let kinds = Vec::from_iter(problems.map(|it| it.kind.as_str())).join(" ");
+        (shown.cluster.tolerance.map(|it| it.failures), kinds)
+    }
+
     fn verdicts<const N: usize>(&self, ids: [u64; N]) -> [StopVerdict; N] {
         ids.map(|node_id| self.stop(node_id).verdict)
     }
@@ -95,7 +107,14 @@ fn only_voters_other_than_the_node_form_the_quorum() {
 #[test]
 fn a_voter_that_answers_counts_only_if_it_is_healthy() {
     type Change = fn(&mut GetClusterStatusResponse);
-    let cases: [(u64, Change, &str); 10] = [
+    let cases: [(u64, Change, &str); 13] = [
+        (1, |it| it.nodes[2].matched_index = 99, "stored 99 of 100"),
+        (3, |it| it.log_sync_age_ms = Some(201), "write to its disk"),
+        (
+            3,
+            |it| it.nodes[2].push_faults(Kind::StorageDamaged),
+            "damaged",
+        ),
         (3, |it| it.applied_index = 99, "applied 99 of 100"),
         (3, |it| it.not_ready = "it stops".into(), "it stops"),
         (3, |it| it.leader_id = 0, "does not follow node 1"),
@@ -122,7 +141,7 @@ fn a_voter_that_answers_counts_only_if_it_is_healthy() {
                     ..NodeRoom::default()
                 });
             },
-            "LOW DISK",
+            "low on disk space",
         ),
     ];
     for (teller, change, expected) in cases {
@@ -153,6 +172,57 @@ fn the_remaining_voters_must_reach_each_other_in_both_directions() {
         it.typed_problems = [3, 4, 5].map(cannot_connect).into();
     });
     assert_eq!(cut_off.stop(1).healthy_voters, [3, 4, 5]);
+}
+
+#[test]
+fn the_status_counts_the_same_voters() {
+    type Change = fn(&mut GetClusterStatusResponse);
+    let cases: [(u64, Change, u64, &str); 4] = [
+        (
+            1,
+            |it| (it.nodes[2].matched_index, it.due_index) = (5, 90),
+            3,
+            "node_lagging",
+        ),
+        (
+            1,
+            |it| it.nodes[0].push_faults(Kind::StorageStalled),
+            1,
+            "storage_stalled",
+        ),
+        (
+            2,
+            |it| it.nodes[1].unreached_node_ids = vec![3],
+            3,
+            "peer_connection",
+        ),
+        (
+            1,
+            |it| it.nodes[2].silent_ms = Some(10_001),
+            3,
+            "peer_connection",
+        ),
+    ];
+    for (teller, change, flawed, kind) in cases {
+        let nodes = Nodes::new(3, 0).with(teller, change);
+        assert_eq!(nodes.shown(), (Some(0), kind.to_owned()));
+        assert_eq!(nodes.stop(flawed).verdict, Safe, "{kind}");
+        assert_eq!(nodes.stop(flawed % 3 + 1).verdict, NotNow, "{kind}");
+    }
+    let shrunk = Nodes::new(1, 0).with(1, |it| it.configured_voters = 3);
+    for (nodes, tolerated, kinds) in [
+        (Nodes::new(1, 0), Some(0), ""),
+        (Nodes::new(3, 2), Some(1), ""),
+        (Nodes::new(5, 0), Some(2), ""),
+        (shrunk, Some(0), "too_few_voters"),
+        (Nodes::new(2, 0), Some(0), "too_few_voters"),
+        (Nodes::new(4, 1), Some(1), "too_few_voters"),
+        // The other nodes still have responses from these.
+        (Nodes::new(3, 0).without(3), Some(1), "node_unreachable"),
+        (Nodes::new(3, 0).without(1), None, "leader_unreachable"),
+    ] {
+        assert_eq!(nodes.shown(), (tolerated, kinds.to_owned()));
+    }
 }
 
 #[test]

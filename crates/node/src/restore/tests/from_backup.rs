@@ -89,7 +89,7 @@ impl Site {
                 wall_time_ms: if index % 6 == 0 { 0 } else { clock(index) },
                 data: records[index as usize].clone(),
             });
-            writer.append(archived.collect()).await.unwrap();
+            writer.append(archived.collect(), 1).await.unwrap();
         }
         Self {
             reader: directory.reader(Identities::default()),

@@ -258,7 +258,7 @@ async fn a_recovery_warns_beforehand_if_the_archive_reaches_further() {
             wall_time_ms: time_of(index),
             data: Bytes::from_static(b"entry"),
         };
-        writer.append(vec![entry]).await.unwrap();
+        writer.append(vec![entry], 1).await.unwrap();
         let recovery = prepare(&config, &options, seams(&[])).await.unwrap();
         match (index, recovery.warnings()) {
             (5, []) => {}

@@ -1,11 +1,12 @@
 //! Scheduled backups and the log archive, with a repository that works, fails or hangs.
 
-use super::{Cluster, PATIENCE, get, until};
+use super::{Cluster, PATIENCE, eventually, get, until};
 use crate::config::BackupConfig;
 use crate::serve::Seams;
 use ordo_backup::object_store::memory::InMemory;
 use ordo_backup::object_store::throttle::{ThrottleConfig, ThrottledStore};
 use ordo_backup::{ClusterDirectory, Identities, Repository, Until, generate_key};
+use ordo_core::{Command, HashState};
 use ordo_storage::decode_record;
 use ordo_wire::v1::{BackupStatus, LastBackup};
 use std::fs;
@@ -83,6 +84,21 @@ impl Cluster {
         let mut last = 0;
         for _ in 0..count {
             last = self.write().await;
+        }
+        last
+    }
+
+    /// The same for entries that differ, since they have a time.
+    async fn write_timed(&self, count: usize) -> u64 {
+        let forwarder = self.context(self.leader_with_quorum().await).forwarder();
+        let command = || {
+            vec![Command::HashState(HashState {
+                is_announcement: true,
+            })]
+        };
+        let mut last = 0;
+        for _ in 0..count {
+            last = eventually("a commit", async || forwarder.forward(command()).await.ok()).await;
         }
         last
     }
@@ -375,4 +391,95 @@ async fn a_hanging_repository_stops_neither_writes_nor_the_shutdown() {
     cluster.until(1, "the lag is reported", lags).await;
     assert_eq!(cluster.backups(1).0.last_backup, None);
     timeout(PATIENCE, cluster.shutdown()).await.unwrap();
+}
+
+#[tokio::test]
+async fn after_a_revert_the_two_histories_are_kept_apart() {
+    // The archive is ahead of the log, or has other entries at the same indexes.
+    for (recipients, is_ahead) in [(vec![], true), (vec![generate_key().recipient], false)] {
+        let (mount, is_plain) = (Mount::new(), recipients.is_empty());
+        let config = BackupConfig {
+            recipients,
+            ..mount.config()
+        };
+        let mut cluster = Cluster::backed_up(1, config, None).await;
+        let is_restorable = |it: &BackupStatus| it.restorable_through_index.is_some();
+        cluster.until(1, "there is a backup", is_restorable).await;
+        let (directory, data) = (cluster.repository_directory(), cluster.data_dir(1));
+        cluster.stop(1).await;
+        let copy = data.with_extension("copy");
+        let copied = std::process::Command::new("cp")
+            .arg("-a")
+            .args([&data, &copy])
+            .status();
+        assert!(copied.unwrap().success());
+        cluster.start_node(1, Seams::default()).await;
+        let abandoned = cluster.write_timed(5).await;
+        cluster.until_archived(1, abandoned).await;
+        cluster.stop(1).await;
+        let first = directory.inventory().await.unwrap();
+
+        fs::remove_dir_all(&data).unwrap();
+        fs::rename(copy, &data).unwrap();
+        mount.set_works(false);
+        cluster.start_node(1, Seams::default()).await;
+        let written = cluster.write_timed(if is_ahead { 1 } else { 10 }).await;
+        mount.set_works(true);
+        let goes_on =
+            |it: &BackupStatus| it.history == 2 && it.restorable_through_index >= Some(written);
+        cluster
+            .until(1, "the new history is backed up", goes_on)
+            .await;
+        let reason = if is_ahead { "log ends at" } else { "differs" };
+        let problems = cluster.backups(1).1;
+        assert!(problems.concat().contains(reason), "{problems:?}");
+        let forks = format!("mount/backups/{}/forks", directory.id());
+        if is_ahead {
+            fs::remove_dir_all(mount.0.path().join(forks)).unwrap();
+            eventually("the record is written again", async || {
+                directory.last_fork().await.unwrap()
+            })
+            .await;
+        }
+        // A restart does not forget it.
+        cluster.stop(1).await;
+        cluster.start_node(1, Seams::default()).await;
+        let is_reported = || cluster.backups(1).1.concat().contains("as history 2");
+        until("it is reported again", is_reported).await;
+        cluster.shutdown().await;
+        assert_eq!(
+            directory.inventory().await.unwrap().segments,
+            first.segments
+        );
+        if is_plain {
+            assert!(restorable_index(&directory).await >= abandoned);
+            let reached = restorable_index(&directory.with_history(2)).await;
+            assert!((written..abandoned).contains(&reached), "{reached}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn another_key_and_a_repository_that_cannot_be_written_are_reported() {
+    let mount = Mount::new();
+    let with_new_key = || BackupConfig {
+        recipients: vec![generate_key().recipient],
+        ..mount.config()
+    };
+    let mut cluster = Cluster::backed_up(1, with_new_key(), None).await;
+    let has_oldest = |it: &BackupStatus| it.restorable_from_ms.is_some();
+    cluster.until(1, "there is a backup", has_oldest).await;
+    let probes = format!(
+        "mount/backups/{}/probes",
+        cluster.repository_directory().id()
+    );
+    cluster.stop(1).await;
+    let _ = fs::remove_dir_all(mount.0.path().join(&probes));
+    fs::write(mount.0.path().join(probes), "").unwrap();
+    cluster.backup = Some(with_new_key());
+    cluster.start_node(1, Seams::default()).await;
+    for text in ["cannot open it", "probes"] {
+        until(text, || cluster.backups(1).1.concat().contains(text)).await;
+    }
+    cluster.shutdown().await;
 }

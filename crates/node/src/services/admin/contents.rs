@@ -123,7 +123,7 @@ classify! {
     NoteDeliveryResponse {}
     InitClusterResponse { cluster_id }
     GetClusterStatusResponse {
-        state_agreement not_ready membership_changing
+        state_agreement not_ready membership_changing due_index log_sync_age_ms configured_voters
         incarnation held_interfaces typed_problems wall_clock_ms
         cluster_id node_id leader_id term last_log_index committed_index applied_index snapshot_index nodes state_hash
         backup

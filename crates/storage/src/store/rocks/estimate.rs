@@ -71,11 +71,29 @@ impl RocksEngine {
                 bytes,
                 live_bytes: scaled(window.live),
                 live_raw_bytes: scaled(window.live_raw),
+                compressible_bytes: 0,
                 sampled_keys: window.keys,
             });
             offset += bytes;
         }
+        self.attribute_compression(&mut ranges);
         Ok(ranges)
+    }
+
+    /// Tells live rows that are not compressed yet from deleted ones. A window does not show which files its rows are
+    /// in, so the live rows are taken to be in uncompressed files as far as those can hold them.
+    fn attribute_compression(&self, ranges: &mut [RangeEstimate]) {
+        let files = self.db.live_files().unwrap_or_default();
+        let last_level = files.iter().map(|it| it.level).max().unwrap_or(0);
+        let flushed = files.iter().filter(|it| it.level < last_level.max(1));
+        let uncompressed: u64 = flushed.map(|it| it.size as u64).sum();
+        let stored = |it: &RangeEstimate| it.live_raw_bytes.min(it.bytes);
+        let all_stored: u64 = ranges.iter().map(stored).sum();
+        for range in ranges {
+            let most = u128::from(stored(range).saturating_sub(range.live_bytes));
+            let part = most * u128::from(uncompressed.min(all_stored));
+            range.compressible_bytes = (part / u128::from(all_stored.max(1))) as u64;
+        }
     }
 
     /// Bytes of the table files that belong to keys before `key`, to a block.

@@ -2,7 +2,7 @@
 
 use super::Operator;
 use crate::config::PeerConfig;
-use crate::services::leadership::lead;
+use crate::services::leadership::{lead, not_leader};
 use ordo_core::{Command, FeatureLevel, RaiseLevel};
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
@@ -96,8 +96,19 @@ impl Operator {
             None => "leadership to any other voter".to_owned(),
             Some(node_id) => format!("leadership to node {node_id}"),
         };
-        self.record("transfer", detail).await?;
-        let leader_id = self.reader.context.cluster.transfer(target).await?;
+        let context = &self.reader.context;
+        let leader_id = if context.raft.is_leader() {
+            self.record("transfer", detail).await?;
+            context.cluster.transfer(target).await?
+        } else {
+            // The caller may want a transfer because it cannot reach the leader.
+            let audit = self.actor.records("transfer", "", detail);
+            let forwarded = context.forwarder().hand_over(audit, request.node_id).await;
+            forwarded.map_err(|status| match Failure::from_status(&status) {
+                failure if failure.reason == v1::Reason::Unspecified => not_leader(context),
+                failure => failure,
+            })?
+        };
         Ok(v1::TransferLeadershipResponse { leader_id })
     }
 }

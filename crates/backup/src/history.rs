@@ -1,0 +1,81 @@
+//! Keeps the histories of one cluster apart.
+//!
+//! Nodes that are reverted to an earlier state, or cloned, write other entries under indexes that the archive already
+//! has. They then record a fork, and continue in a directory of their own, so that no restore mixes the two.
+
+use serde::{Deserialize, Serialize};
+
+use crate::directory::ClusterDirectory;
+use crate::document;
+use crate::error::{Error, Result};
+
+const FORKS: &str = "forks";
+
+/// The record of a history's beginning. The first history has none.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fork {
+    /// The number of the new history, from 2.
+    pub history: u64,
+    /// When the difference was found, in milliseconds since 1970.
+    pub found_ms: u64,
+    /// How the cluster's log differed from the history before.
+    pub reason: String,
+}
+
+impl ClusterDirectory {
+    /// The record of the cluster's newest history, unless it has only one.
+    pub async fn last_fork(&self) -> Result<Option<Fork>> {
+        let listed = self.store.list(&self.forks(), "").await?;
+        let mut names = listed
+            .iter()
+            .rev()
+            .filter_map(|it| it.name.strip_suffix(".json"));
+        let Some(history) = names.find_map(|it| it.parse().ok()) else {
+            return Ok(None);
+        };
+        let name = self.fork_name(history);
+        let read = self.store.get(&name).await;
+        let read = read.and_then(|it| document::decode(&self.store.describe(&name), &it));
+        // The name is all that keeps the histories apart.
+        let fork = match read {
+            Ok(fork) => fork,
+            Err(error) => Fork {
+                reason: error.into_damage()?,
+                ..Fork::default()
+            },
+        };
+        Ok(Some(Fork { history, ..fork }))
+    }
+
+    /// The directory of the given history, or else of the newest.
+    pub async fn find_history(&self, history: Option<u64>) -> Result<Self> {
+        let newest = self.last_fork().await?.map_or(1, |it| it.history);
+        match history.unwrap_or(newest) {
+            history if (1..=newest).contains(&history) => Ok(self.with_history(history)),
+            history => Err(Error::NotFound(format!(
+                "{} has no history {history}; its newest is {newest}",
+                self.with_history(1)
+            ))),
+        }
+    }
+
+    /// Begins the history after this one, unless another node has just done so.
+    pub async fn fork(&self, found_ms: u64, reason: String) -> Result<Fork> {
+        let fork = Fork {
+            history: self.history() + 1,
+            found_ms,
+            reason,
+        };
+        let name = self.fork_name(fork.history);
+        self.store.create(&name, document::encode(&fork)).await?;
+        Ok(fork)
+    }
+
+    fn forks(&self) -> String {
+        format!("{}/{FORKS}", self.id())
+    }
+
+    fn fork_name(&self, history: u64) -> String {
+        format!("{}/{history:020}.json", self.forks())
+    }
+}

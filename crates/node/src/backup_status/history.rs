@@ -1,0 +1,80 @@
+//! The history in the repository that the cluster writes. Everything else that a node knows belongs to one history.
+
+use super::{BackupStatus, State, printable};
+use ordo_backup::{Fork, time_text};
+use ordo_wire::internal::v1::BackupReport;
+
+impl BackupStatus {
+    /// The number of the history, from 1.
+    pub(crate) fn history(&self) -> u64 {
+        self.lock().report.history
+    }
+
+    /// Continues in the history that begins with `fork`, unless this node is already there or further.
+    pub(crate) fn enter_history(&self, fork: &Fork) {
+        self.lock().enter_history(fork.history, sentence(fork));
+    }
+
+    /// Notes a fork in the repository. A node that has been writing an earlier history stays there, since the later
+    /// one may be a clone's.
+    pub(crate) fn saw_fork(&self, fork: &Fork) {
+        let mut state = self.lock();
+        match state.report.archive_next_index {
+            None => state.enter_history(fork.history, sentence(fork)),
+            Some(_) if fork.history > state.report.history => state.report.fork = sentence(fork),
+            Some(_) => {}
+        }
+    }
+
+    /// Asks for a backup that includes the entry at `index`.
+    pub(crate) fn want_backup(&self, index: u64) {
+        let wanted = &mut self.lock().report.backup_wanted_index;
+        *wanted = Some(index).max(*wanted);
+    }
+}
+
+impl State {
+    /// Follows another node to a later history. Returns false if its report is about an earlier one.
+    pub(super) fn learn_history(&mut self, report: &mut BackupReport) -> bool {
+        self.enter_history(report.history, report.fork.clone());
+        if self.report.fork.is_empty() {
+            self.report.fork.clone_from(&report.fork);
+        }
+        let is_same = report.history.max(1) == self.report.history;
+        report.check.take_if(|_| !is_same);
+        is_same
+    }
+
+    fn enter_history(&mut self, history: u64, fork: String) {
+        if history <= self.report.history {
+            return;
+        }
+        tracing::error!(history, "{fork}");
+        self.report = BackupReport {
+            history,
+            fork,
+            archive_next_index: None,
+            gap: None,
+            last_backup: None,
+            backup_wanted_index: None,
+            ..std::mem::take(&mut self.report)
+        };
+        (self.unchecked_gap, self.backup_age) = (None, None);
+        self.checks = super::Checks::default();
+        // The first backup of the new history has as long as that of a new cluster.
+        self.checks.restorable_at = Some(tokio::time::Instant::now());
+        for report in self.others.values_mut().filter_map(|it| it.0.as_mut()) {
+            report.check = None;
+        }
+    }
+}
+
+fn sentence(fork: &Fork) -> String {
+    format!(
+        "at {}, {}; the repository keeps what came before as history {}, and what follows as history {}",
+        time_text(fork.found_ms),
+        printable(&fork.reason),
+        fork.history.saturating_sub(1),
+        fork.history
+    )
+}

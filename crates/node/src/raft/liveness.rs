@@ -1,0 +1,263 @@
+//! Measures whether this node and the others make progress, and decides when a leader gives way.
+//!
+//! Heartbeats are small and need no disk, so they show neither a disk that hangs nor a link that loses large packets.
+//! Each node therefore times its own writes, and probes every other node with small and large requests. The responses
+//! are small, and say whether their sender could lead. `serve/liveness.rs` takes the measurements.
+
+mod decisions;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use decisions::is_storing;
+
+use ordo_storage::log::WriteLatency;
+use ordo_storage::{LogId, Vote};
+use ordo_wire::internal::v1::ProbeResponse;
+use ordo_wire::v1::ClusterProblemKind as Kind;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Time without progress from which a disk, a follower or the commits count as stalled.
+pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(5);
+/// The same for flushes of the state and for apply, whose single steps may be long.
+const STATE_STALLED_AFTER: Duration = Duration::from_secs(15);
+/// Bytes of a request that shows that a link carries large packets: more than a jumbo frame.
+pub(crate) const LARGE_BYTES: usize = 10 << 10;
+/// Interval and time limit of small probes, and of large ones.
+pub(crate) const SMALL_PROBE_EVERY: Duration = Duration::from_secs(1);
+pub(crate) const LARGE_PROBE_EVERY: Duration = Duration::from_secs(2);
+/// Probes in a row that fail before a link counts as broken. They are counted and not timed, so that a node whose
+/// process was suspended does not blame its links.
+const FAILURES_MAX: u32 = 3;
+/// Age from which a response is ignored.
+const RESPONSE_OLD: Duration = Duration::from_secs(3);
+/// Time for which a node that gave way once is a successor only for a leader with a known fault, and the time by which
+/// it stands for election later than the others. Both double each time that it gives way again.
+const BACKOFF_PERIOD: Duration = Duration::from_secs(120);
+const BACKOFF_DOUBLINGS_MAX: u32 = 5;
+const CANDIDACY_DELAY: Duration = Duration::from_secs(2);
+const CANDIDACY_DELAY_MAX: Duration = Duration::from_secs(8);
+
+/// This node's measurements, and the other nodes' last responses.
+pub(crate) struct Liveness {
+    state: Mutex<State>,
+    /// When a leader's last request arrived, or this node last led.
+    led_at: Mutex<Instant>,
+}
+
+/// This node's situation, taken twice a second.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Observation {
+    pub(crate) vote: Option<Vote>,
+    pub(crate) leads: bool,
+    /// Two sets while the voters change.
+    pub(crate) voters: Vec<BTreeSet<u64>>,
+    /// The other members, each with the last index that it has stored for this leader.
+    pub(crate) others: BTreeMap<u64, u64>,
+    pub(crate) last_log_id: Option<LogId>,
+    pub(crate) committed_index: u64,
+    /// `None` while a snapshot is installed.
+    pub(crate) applied_index: Option<u64>,
+    pub(crate) writes: WriteLatency,
+    /// What other checks have found that keeps this node from counting as healthy.
+    pub(crate) faults: Vec<Kind>,
+}
+
+#[derive(Default)]
+struct State {
+    node_id: u64,
+    own: Observation,
+    links: BTreeMap<u64, Link>,
+    commits: Stall,
+    apply: Stall,
+    flushes: Stall,
+    /// This leader's last log indexes, from one that is [`STALLED_AFTER`] old on.
+    appended: VecDeque<(Instant, u64)>,
+    /// When this node last gave way, and how often it had done so shortly before.
+    gave_way: Option<(Instant, u32)>,
+    /// What the scrub has found.
+    damage: Option<String>,
+}
+
+/// What is known of another node, and of the connections to it.
+#[derive(Default)]
+struct Link {
+    /// The last response to a small probe; without contents from a version that has no probes.
+    response: Option<(Instant, Option<ProbeResponse>)>,
+    small_failures: u32,
+    /// When a large request last arrived there.
+    large_at: Option<Instant>,
+    large_failures: u32,
+    replication: Stall,
+}
+
+/// The time for which a position has not moved although there is work.
+#[derive(Default)]
+struct Stall {
+    position: u64,
+    since: Option<Instant>,
+}
+
+impl Stall {
+    fn update(&mut self, position: u64, has_work: bool) {
+        let has_moved = std::mem::replace(&mut self.position, position) != position;
+        let since = self.since.filter(|_| !has_moved);
+        self.since = has_work.then(|| since.unwrap_or_else(Instant::now));
+    }
+
+    fn duration(&self) -> Duration {
+        self.since.map_or(Duration::ZERO, |at| at.elapsed())
+    }
+}
+
+impl Liveness {
+    pub(crate) fn new(node_id: u64) -> Self {
+        Self {
+            state: Mutex::new(State {
+                node_id,
+                ..State::default()
+            }),
+            led_at: Mutex::new(Instant::now()),
+        }
+    }
+
+    /// Takes this node's situation.
+    pub(crate) fn observe(&self, mut seen: Observation) {
+        let (state, now) = (&mut *self.lock(), Instant::now());
+        // A leader whose disk hangs cannot save its successor's vote, and consensus then goes on naming it.
+        seen.leads &= state.later_leader(seen.vote).is_none();
+        let continues = seen.leads && state.own.leads && seen.vote == state.own.vote;
+        let last = seen.last_log_id.map_or(0, |id| id.index);
+        let (committed, applied) = (seen.committed_index, seen.applied_index);
+        state.links.retain(|id, _| seen.others.contains_key(id));
+        for (node_id, stored) in &seen.others {
+            let link = state.links.entry(*node_id).or_default();
+            link.replication
+                .update(*stored, continues && *stored < last);
+        }
+        state
+            .commits
+            .update(committed, continues && committed < last);
+        let is_behind = applied.is_some_and(|it| it < committed);
+        state.apply.update(applied.unwrap_or(0), is_behind);
+        if !continues {
+            state.appended.clear();
+        }
+        state.appended.push_back((now, last));
+        while (state.appended.get(1)).is_some_and(|(at, _)| now - *at >= STALLED_AFTER) {
+            state.appended.pop_front();
+        }
+        if seen.leads {
+            self.led();
+        }
+        state.own = seen;
+    }
+
+    /// Takes the bytes that flushes of the state have written, and whether more wait.
+    pub(crate) fn flushed(&self, bytes: u64, has_work: bool) {
+        self.lock().flushes.update(bytes, has_work);
+    }
+
+    /// Takes the result of a scrub.
+    pub(crate) fn set_damage(&self, damage: Option<String>) {
+        self.lock().damage = damage;
+    }
+
+    /// Takes the result of a small probe: `None` if there was no response.
+    pub(crate) fn probed(&self, node_id: u64, response: Option<Option<ProbeResponse>>) {
+        self.update(node_id, |link| match response {
+            None => link.small_failures = link.small_failures.saturating_add(1),
+            Some(response) => {
+                // Large probes of a node that was down say nothing about their size.
+                if std::mem::take(&mut link.small_failures) >= FAILURES_MAX {
+                    link.large_failures = 0;
+                }
+                link.response = Some((Instant::now(), response));
+            }
+        });
+    }
+
+    /// Notes whether a large request has arrived at a node, be it a probe or an append.
+    pub(crate) fn sent_large(&self, node_id: u64, has_arrived: bool) {
+        self.update(node_id, |link| match has_arrived {
+            true => (link.large_at, link.large_failures) = (Some(Instant::now()), 0),
+            false => link.large_failures = link.large_failures.saturating_add(1),
+        });
+    }
+
+    /// Notes that a node has received more of a snapshot.
+    pub(crate) fn snapshot_advanced(&self, node_id: u64) {
+        self.sent_large(node_id, true);
+        self.update(node_id, |link| link.replication.since = None);
+    }
+
+    /// Returns true unless entries have just shown what a large probe would.
+    pub(crate) fn needs_large_probe(&self, node_id: u64) -> bool {
+        let at = self.lock().links.get(&node_id).and_then(|it| it.large_at);
+        at.is_none_or(|at| at.elapsed() >= LARGE_PROBE_EVERY / 2)
+    }
+
+    /// Notes that a leader's request has arrived.
+    pub(crate) fn led(&self) {
+        *self.led_at.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    }
+
+    /// The time since a leader's last request.
+    pub(crate) fn unled_for(&self) -> Duration {
+        let at = self.led_at.lock().unwrap_or_else(PoisonError::into_inner);
+        at.elapsed()
+    }
+
+    /// Notes that this node gives way.
+    pub(crate) fn gives_way(&self) {
+        let mut state = self.lock();
+        let last = (state.gave_way).filter(|(at, n)| at.elapsed() < 2 * BACKOFF_PERIOD * (1 << n));
+        let doublings = last.map_or(0, |(_, n)| BACKOFF_DOUBLINGS_MAX.min(n + 1));
+        state.gave_way = Some((Instant::now(), doublings));
+    }
+
+    /// Returns true while this node lets the others stand for election first. They do so within `election`. It is
+    /// never barred, since it may have the longest log.
+    pub(crate) fn delays_candidacy(&self, election: Duration) -> bool {
+        let state = self.lock();
+        let backoff = state.backoff().map(|n| CANDIDACY_DELAY * (1 << n));
+        // A slow disk would delay its request for votes until that only deposes the next leader.
+        let slow = (!state.own.writes.slow_for.is_zero()).then_some(STALLED_AFTER);
+        let delay = backoff.max(slow).map(|it| it.min(CANDIDACY_DELAY_MAX));
+        delay.is_some_and(|delay| self.unled_for() < election + delay)
+    }
+
+    fn update(&self, node_id: u64, change: impl FnOnce(&mut Link)) {
+        self.lock().links.get_mut(&node_id).map(change);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    /// The doublings of the backoff, while it lasts.
+    fn backoff(&self) -> Option<u32> {
+        let (at, doublings) = self.gave_way?;
+        (at.elapsed() < BACKOFF_PERIOD * (1 << doublings)).then_some(doublings)
+    }
+}
+
+impl Link {
+    fn responds(&self) -> bool {
+        matches!(self.response, Some((at, _)) if at.elapsed() < RESPONSE_OLD)
+    }
+
+    /// The node's recent account of itself.
+    fn report(&self) -> Option<&ProbeResponse> {
+        let (_, report) = self.response.as_ref().filter(|_| self.responds())?;
+        report.as_ref()
+    }
+
+    const fn is_broken(&self) -> bool {
+        self.small_failures >= FAILURES_MAX || self.large_failures >= FAILURES_MAX
+    }
+}

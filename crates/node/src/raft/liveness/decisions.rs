@@ -1,0 +1,279 @@
+//! What follows from the measurements: this node's report and problems, and whether another node should lead.
+
+use super::{FAILURES_MAX, Link, Liveness, STALLED_AFTER, STATE_STALLED_AFTER, State};
+use crate::raft::convert;
+use ordo_storage::Vote;
+use ordo_wire::internal::v1::{DiskState, ProbeResponse};
+use ordo_wire::v1::{ClusterProblem, ClusterProblemKind as Kind};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Time without commits after which a leader gives way although no measurement explains it.
+const UNEXPLAINED_AFTER: Duration = Duration::from_secs(10);
+
+/// The node to which this leader should give way.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Successor {
+    pub(crate) node_id: u64,
+    /// What is wrong, as a sentence.
+    pub(crate) reason: String,
+}
+
+/// Returns false if a node's report says that its disk keeps it from storing entries in time.
+pub(crate) fn is_storing(report: &ProbeResponse) -> bool {
+    !matches!(report.disk(), DiskState::Slow | DiskState::Hung)
+}
+
+impl Liveness {
+    /// This node's account of itself.
+    pub(crate) fn report(&self) -> ProbeResponse {
+        self.lock().report()
+    }
+
+    /// A node's recent account of itself.
+    pub(crate) fn report_of(&self, node_id: u64) -> Option<ProbeResponse> {
+        let state = self.lock();
+        match node_id == state.node_id {
+            true => Some(state.report()),
+            false => state.links.get(&node_id)?.report().cloned(),
+        }
+    }
+
+    /// The time since a node's last response, while that is recent.
+    pub(crate) fn silent_for(&self, node_id: u64) -> Option<Duration> {
+        let at = self.lock().links.get(&node_id)?.response.as_ref()?.0;
+        Some(at.elapsed()).filter(|it| *it < STALLED_AFTER)
+    }
+
+    /// The leader that another node follows with a later vote than `vote`.
+    pub(crate) fn later_leader(&self, vote: Vote) -> Option<u64> {
+        self.lock().later_leader(Some(vote))
+    }
+
+    /// The last index that this leader had appended [`STALLED_AFTER`] ago; 0 on any other node.
+    pub(crate) fn due_index(&self) -> u64 {
+        let oldest = self.lock().appended.front().copied();
+        let due = oldest.filter(|(at, _)| at.elapsed() >= STALLED_AFTER);
+        due.map_or(0, |(_, index)| index)
+    }
+
+    /// The time since this leader's last commit, while entries wait.
+    pub(crate) fn commit_wait(&self) -> Duration {
+        self.lock().commits.duration()
+    }
+
+    /// The duration of the log's write in progress.
+    pub(crate) fn write_wait(&self) -> Duration {
+        self.lock().own.writes.current
+    }
+
+    /// Checks that this node's disk responds and that the cluster commits. An error says what does not.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let state = self.lock();
+        let mut reports = state.links.values().filter_map(Link::report);
+        if state.disk() == DiskState::Hung {
+            Err("this node's disk does not respond".to_owned())
+        } else if state.stalled_commits().is_some() || reports.any(|it| it.cannot_commit) {
+            Err("the leader cannot commit".to_owned())
+        } else {
+            Ok(())
+        }
+    }
+
+    /// What an operator should look at.
+    pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
+        let state = self.lock();
+        let own = state.node_id;
+        let stalled = state.stalled_storage();
+        let stalled = stalled.map(|it| Kind::StorageStalled.problem(it));
+        let commits = state.stalled_commits();
+        let commits = commits.map(|it| Kind::CommitsStalled.problem(it));
+        let damage = state.damage.as_ref().map(|it| {
+            Kind::StorageDamaged.problem(format!(
+                "node {own} has a damaged file, and may not come back after a restart: {it}"
+            ))
+        });
+        let links = state.links.iter();
+        let lossy = links.filter(|(_, it)| it.responds() && it.large_failures >= FAILURES_MAX);
+        let lossy = lossy.map(|(node_id, _)| ClusterProblem {
+            unreachable_node_id: *node_id,
+            ..Kind::PeerConnection.problem(format!(
+                "{}, although small ones arrive; check the MTU and the firewalls between them",
+                loses_large(own, *node_id)
+            ))
+        });
+        let problems = [commits, stalled, damage].into_iter().flatten();
+        problems.chain(lossy).collect()
+    }
+
+    /// The node that should lead instead of this one, if this one has a fault and that one has shown that it would do
+    /// better.
+    pub(crate) fn successor(&self) -> Option<Successor> {
+        let state = self.lock();
+        if !state.own.leads {
+            return None;
+        }
+        // A successor may share a fault that no probe shows. So each node is tried for one only once per backoff.
+        let proven = state.proven_fault();
+        let needs_flawless = proven.is_none();
+        let reason = proven.or_else(|| state.suspected_fault())?;
+        let candidates = state.links.iter().filter_map(|(node_id, link)| {
+            let report = link.report().filter(|it| it.can_lead)?;
+            let is_flawless = report.faults.is_empty() && !report.is_backing_off;
+            let rank = (is_flawless, link.replication.position, *node_id);
+            (is_flawless || !needs_flawless).then_some(rank)
+        });
+        let (.., node_id) = candidates.max()?;
+        Some(Successor { node_id, reason })
+    }
+}
+
+impl State {
+    fn report(&self) -> ProbeResponse {
+        let mut faults = self.own.faults.clone();
+        faults.extend(self.stalled_storage().map(|_| Kind::StorageStalled));
+        faults.extend(self.damage.as_ref().map(|_| Kind::StorageDamaged));
+        let broken = self.links.iter().filter(|(_, link)| link.is_broken());
+        ProbeResponse {
+            disk: self.disk().into(),
+            faults: faults.into_iter().map(Into::into).collect(),
+            unreached_node_ids: broken.map(|(node_id, _)| *node_id).collect(),
+            last_log_id: self.own.last_log_id.as_ref().map(convert::log_id_to_proto),
+            vote: self.own.vote.as_ref().map(convert::vote_to_proto),
+            can_lead: self.can_lead(),
+            is_backing_off: self.backoff().is_some(),
+            cannot_commit: self.stalled_commits().is_some(),
+        }
+    }
+
+    pub(super) fn later_leader(&self, own: Option<Vote>) -> Option<u64> {
+        let reports = self.links.values().filter_map(Link::report);
+        let votes = reports.filter_map(|it| convert::vote(it.vote).ok());
+        let leaders = votes.filter(|it| it.committed).map(|it| it.leader_id);
+        let later = leaders.filter(|it| own.is_some_and(|own| *it > own.leader_id));
+        later.max().map(|it| it.node_id)
+    }
+
+    fn disk(&self) -> DiskState {
+        match self.own.writes {
+            writes if writes.current >= STALLED_AFTER => DiskState::Hung,
+            writes if writes.slow_for >= STALLED_AFTER => DiskState::Slow,
+            writes if writes.slow_for.is_zero() => DiskState::Fast,
+            _ => DiskState::Delayed,
+        }
+    }
+
+    /// Returns true if the voters for which `own` or `other` is true are a quorum.
+    fn is_quorum(&self, own: bool, other: impl Fn(&Link) -> bool) -> bool {
+        let counts = |node_id: &&u64| match **node_id == self.node_id {
+            true => own,
+            false => self.links.get(node_id).is_some_and(&other),
+        };
+        let is_majority = |set: &BTreeSet<u64>| set.iter().filter(counts).count() > set.len() / 2;
+        !self.own.voters.is_empty() && self.own.voters.iter().all(is_majority)
+    }
+
+    /// Returns true if this node has recent evidence that it would win an election, and could then commit.
+    fn can_lead(&self) -> bool {
+        let is_fast = |link: &Link| link.report().is_some_and(|it| it.disk() == DiskState::Fast);
+        let would_vote = |link: &Link| {
+            let last = link.report().and_then(|it| it.last_log_id);
+            is_fast(link) && last.map(convert::log_id) <= self.own.last_log_id
+        };
+        let would_store = |link: &Link| {
+            let has_arrived = link.large_at.is_some_and(|at| at.elapsed() < STALLED_AFTER);
+            is_fast(link) && has_arrived && link.large_failures == 0
+        };
+        let newest_voters = self.own.voters.last();
+        newest_voters.is_some_and(|it| it.contains(&self.node_id))
+            && self.disk() == DiskState::Fast
+            && self.stalled_storage().is_none()
+            && !self.own.faults.contains(&Kind::Diverged)
+            && self.is_quorum(true, would_vote)
+            && self.is_quorum(true, would_store)
+    }
+
+    fn stalled_storage(&self) -> Option<String> {
+        let node_id = self.node_id;
+        let (what, duration) = match self.disk() {
+            DiskState::Hung => ("has not completed a write", self.own.writes.current),
+            DiskState::Slow => (
+                "has taken over a second for each write",
+                self.own.writes.slow_for,
+            ),
+            _ if self.flushes.duration() >= STATE_STALLED_AFTER => (
+                "has not completed a flush of the state",
+                self.flushes.duration(),
+            ),
+            _ => {
+                let seconds = self.apply.duration().as_secs();
+                return (seconds >= STATE_STALLED_AFTER.as_secs()).then(|| {
+                    format!("node {node_id} has not applied a committed entry for {seconds} s")
+                });
+            }
+        };
+        let seconds = duration.as_secs();
+        Some(format!("the disk of node {node_id} {what} for {seconds} s"))
+    }
+
+    /// Says why this leader cannot commit, whether or not an entry waits. Where no quorum responds at all, it has
+    /// nothing to add.
+    fn stalled_commits(&self) -> Option<String> {
+        let is_hung = |link: &Link| link.report().is_some_and(|it| it.disk() == DiskState::Hung);
+        let can_store = |link: &Link| !link.is_broken() && !is_hung(link);
+        let is_stalled = self.commits.duration() >= STALLED_AFTER
+            || !self.is_quorum(self.disk() != DiskState::Hung, can_store);
+        (self.own.leads && is_stalled && self.is_quorum(true, Link::responds)).then(|| {
+            let own = self.node_id;
+            format!(
+                "the leader, node {own}, cannot commit: {}",
+                self.obstacles()
+            )
+        })
+    }
+
+    /// A fault of this leader that a node which can lead does not have.
+    fn proven_fault(&self) -> Option<String> {
+        let can_store = |link: &Link| !link.is_broken() && link.report().is_none_or(is_storing);
+        match self.disk() {
+            DiskState::Hung | DiskState::Slow => self.stalled_storage(),
+            _ => (!self.is_quorum(true, can_store)).then(|| self.obstacles()),
+        }
+    }
+
+    /// A fault of this leader that the next one may have, too, or that does not stop the cluster yet.
+    fn suspected_fault(&self) -> Option<String> {
+        let advances = |link: &Link| link.replication.duration() < UNEXPLAINED_AFTER;
+        let is_stuck =
+            self.commits.duration() >= UNEXPLAINED_AFTER && !self.is_quorum(true, advances);
+        let stuck = is_stuck.then(|| self.obstacles());
+        stuck
+            .or_else(|| self.stalled_storage())
+            .or_else(|| self.damage.clone())
+    }
+
+    /// What is wrong with each voter, for a leader.
+    fn obstacles(&self) -> String {
+        let (own, last) = (self.node_id, self.own.last_log_id.map_or(0, |id| id.index));
+        let voters = BTreeSet::from_iter(self.own.voters.iter().flatten());
+        let others = voters.into_iter().filter_map(|node_id| {
+            let link = self.links.get(node_id)?;
+            let stored = link.replication.position;
+            Some(match link.report().map(ProbeResponse::disk) {
+                _ if !link.responds() => format!("node {node_id} does not respond to node {own}"),
+                Some(DiskState::Hung) => format!("the disk of node {node_id} does not respond"),
+                Some(DiskState::Slow) => format!("the disk of node {node_id} is very slow"),
+                _ if link.large_failures > 0 => loses_large(own, *node_id),
+                _ if stored < last => {
+                    format!("node {node_id} has stored {stored} of {last} log entries")
+                }
+                _ => return None,
+            })
+        });
+        Vec::from_iter(self.stalled_storage().into_iter().chain(others)).join("; ")
+    }
+}
+
+fn loses_large(from: u64, to: u64) -> String {
+    format!("large packets from node {from} do not arrive at node {to}")
+}

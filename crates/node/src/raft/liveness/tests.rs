@@ -1,0 +1,141 @@
+use super::*;
+use openraft::vote::RaftLeaderId;
+use ordo_storage::LeaderId;
+use tokio::time::advance;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// Three nodes that exchange probes. Each has the log through index 10.
+struct Nodes {
+    nodes: BTreeMap<u64, Liveness>,
+    leader: u64,
+    /// The leader's log goes on to this index, without a commit.
+    last_index: u64,
+    /// The index that the followers have stored.
+    stored: u64,
+    hung: BTreeMap<u64, Duration>,
+    down: Vec<u64>,
+    /// Links that lose large packets.
+    lossy: Vec<(u64, u64)>,
+}
+
+impl Nodes {
+    fn new() -> Self {
+        Self {
+            nodes: (1..=3).map(|id| (id, Liveness::new(id))).collect(),
+            leader: 1,
+            last_index: 10,
+            stored: 10,
+            hung: BTreeMap::new(),
+            down: Vec::new(),
+            lossy: Vec::new(),
+        }
+    }
+
+    /// Lets time pass, and returns the leader's successor.
+    async fn after(&mut self, seconds: u32) -> Option<u64> {
+        for _ in 0..seconds {
+            advance(SECOND).await;
+            self.hung.values_mut().for_each(|it| *it += SECOND);
+            for (id, node) in &self.nodes {
+                let current = self.hung.get(id).copied().unwrap_or_default();
+                let last = if *id == self.leader {
+                    self.last_index
+                } else {
+                    10
+                };
+                let others = (1..=3).filter(|it| it != id);
+                node.observe(Observation {
+                    leads: *id == self.leader,
+                    voters: vec![BTreeSet::from([1, 2, 3])],
+                    others: others.clone().map(|it| (it, self.stored)).collect(),
+                    last_log_id: Some(LogId::new(LeaderId::new(1, 1), last)),
+                    committed_index: 10,
+                    writes: WriteLatency {
+                        current,
+                        slow_for: current,
+                        last_age: None,
+                    },
+                    ..Observation::default()
+                });
+                for to in others {
+                    let is_up = !self.down.contains(&to);
+                    node.probed(to, is_up.then(|| Some(self.nodes[&to].report())));
+                    node.sent_large(to, is_up && !self.lossy.contains(&(*id, to)));
+                }
+            }
+        }
+        self.nodes[&self.leader].successor().map(|it| it.node_id)
+    }
+
+    fn stall(&self) -> String {
+        let mut problems = self.nodes[&self.leader].problems().into_iter();
+        let stall = problems.find(|it| it.kind() == Kind::CommitsStalled);
+        stall.map(|it| it.text).unwrap_or_default()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_whose_disk_hangs_gives_way_only_to_a_healthy_quorum() {
+    let mut nodes = Nodes::new();
+    assert_eq!(nodes.after(20).await, None);
+    nodes.hung.insert(1, Duration::ZERO);
+    assert_eq!(nodes.after(4).await, None);
+    assert_eq!(
+        (nodes.after(1).await, nodes.stall()),
+        (Some(3), String::new())
+    );
+    nodes.hung.insert(2, Duration::ZERO);
+    assert_eq!(nodes.after(7).await, None);
+    let stall = nodes.stall();
+    assert!(stall.contains("disk of node 1") && stall.contains("disk of node 2"));
+    assert!(nodes.nodes[&3].check().is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_loses_large_packets_gives_way_to_a_node_that_would_win_and_commit() {
+    let mut nodes = Nodes::new();
+    (nodes.lossy, nodes.last_index) = (vec![(1, 2), (1, 3), (3, 1), (3, 2)], 11);
+    assert_eq!(nodes.after(6).await, Some(2));
+    // Node 2 could replicate to node 1, which has the longer log and would not vote for it.
+    nodes.down = vec![3];
+    assert_eq!(nodes.after(6).await, None);
+    nodes.down.clear();
+    nodes.lossy.extend([(2, 1), (2, 3)]);
+    assert_eq!(nodes.after(6).await, None);
+    assert!(
+        nodes
+            .stall()
+            .contains("from node 1 do not arrive at node 2")
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn for_an_unexplained_stall_each_node_is_tried_once() {
+    let mut nodes = Nodes::new();
+    nodes.last_index = 11;
+    for stored in 1..=10 {
+        nodes.stored = stored;
+        assert_eq!(nodes.after(5).await, None, "replication advances");
+    }
+    for expected in [Some(3), Some(2), None] {
+        assert_eq!(nodes.after(12).await, expected);
+        nodes.nodes[&nodes.leader].gives_way();
+        nodes.leader = expected.unwrap_or(nodes.leader);
+    }
+    assert!(nodes.stall().contains("node 1 has stored 10 of 11"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_candidacy_is_delayed_longer_each_time_but_never_barred() {
+    let node = Liveness::new(1);
+    assert!(!node.delays_candidacy(SECOND));
+    for delay in [2, 4, 8, 8] {
+        node.gives_way();
+        node.led();
+        advance(delay * SECOND).await;
+        assert!(node.delays_candidacy(SECOND));
+        advance(SECOND).await;
+        assert!(!node.delays_candidacy(SECOND));
+    }
+}

@@ -1,0 +1,45 @@
+//! Sends a probe to another node.
+
+use super::calls::{Peers, Purpose, within};
+use super::handshake::{NodeName, addressed};
+use super::liveness::{LARGE_BYTES, LARGE_PROBE_EVERY, SMALL_PROBE_EVERY};
+use bytes::Bytes;
+use ordo_storage::Member;
+use ordo_wire::internal::v1::{ProbeRequest, ProbeResponse};
+use tonic::{Code, Status};
+
+/// Not zeros, which a tunnel might compress into a small packet.
+static PADDING: [u8; LARGE_BYTES] = {
+    let (mut padding, mut at, mut state) = ([0; LARGE_BYTES], 0, 1_u32);
+    while at < LARGE_BYTES {
+        state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+        padding[at] = (state >> 24) as u8;
+        at += 1;
+    }
+    padding
+};
+
+/// The member's account of itself; `None` from a version without probes.
+pub(crate) async fn probe(
+    peers: &Peers,
+    node_id: u64,
+    member: &Member,
+    is_large: bool,
+) -> Result<Option<ProbeResponse>, Status> {
+    let (purpose, limit, padding) = match is_large {
+        true => (Purpose::LargeProbe, LARGE_PROBE_EVERY, &PADDING[..]),
+        false => (Purpose::Heartbeat, SMALL_PROBE_EVERY, &[][..]),
+    };
+    let to = NodeName {
+        node_id,
+        storage_id: member.storage_id,
+    };
+    let padding = Bytes::from_static(padding);
+    let request = addressed(ProbeRequest { padding }, &peers.identity, to)?;
+    let mut client = peers.client(node_id, &member.peer, purpose)?;
+    match within(limit, client.probe(request)).await {
+        Ok(response) => Ok(Some(response.into_inner())),
+        Err(status) if status.code() == Code::Unimplemented => Ok(None),
+        Err(status) => Err(status),
+    }
+}

@@ -1,0 +1,80 @@
+//! Verifies the files of an open log in steps, as the next start would read them.
+
+use super::Log;
+use super::format::{BLOCK, BatchHeader, SegmentHeader, read_batch};
+use super::meta::MetaFile;
+use crate::disk::Disk;
+use crate::error::LogError;
+use std::sync::Arc;
+
+/// Bytes of one step, unless its first batch is longer.
+const STEP_BYTES: u64 = 1 << 20;
+
+/// Where the verification of a log continues. The default is its beginning.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LogCursor {
+    segment: u64,
+    offset: u64,
+}
+
+impl Log {
+    /// Verifies what follows `cursor`, and returns its length; `None` at the end. The files are opened by name in
+    /// `disk`, since an open one stays readable after it was deleted.
+    pub(crate) fn verify_step(
+        &self,
+        disk: &dyn Disk,
+        cursor: &mut LogCursor,
+    ) -> Result<Option<u64>, LogError> {
+        let state = self.shared.lock();
+        // The file is not reused while this holds its segment.
+        let segment = state.segments.iter().find(|it| it.number >= cursor.segment);
+        let (segment, written) = (segment.map(Arc::clone), state.written_end);
+        drop(state);
+        let Some(segment) = segment.filter(|it| it.number <= written.segment) else {
+            return MetaFile::read(disk).map(|_| None);
+        };
+        let (name, number) = (&segment.name, segment.number);
+        let offset = match number == cursor.segment {
+            true => cursor.offset,
+            false => 0,
+        };
+        let end = match number == written.segment {
+            true => written.offset,
+            false => segment.end(),
+        };
+        let file = disk.open(name).map_err(LogError::io("open", name))?;
+        let read = |bytes: u64| {
+            let mut data = vec![0; bytes.min(end - offset) as usize];
+            let read = file.read_at(&mut data, offset);
+            read.map(|()| data).map_err(LogError::io("read", name))
+        };
+        let damage = |at: usize, what| LogError::damage(name, offset + at as u64, what);
+        let mut at = 0;
+        if offset == 0 {
+            SegmentHeader::decode(&read(BLOCK)?).map_err(|what| damage(0, what))?;
+            if file.len().map_err(LogError::io("read", name))? != segment.length {
+                return Err(damage(0, "the file has the wrong length"));
+            }
+            at = BLOCK as usize;
+        } else {
+            let length = |data: &[u8]| BatchHeader::decode(data).map_or(0, |it| it.0.length);
+            let first = u64::from(length(&read(BLOCK)?)).next_multiple_of(BLOCK);
+            let data = read(first.max(STEP_BYTES))?;
+            // A batch that the step cuts off begins the next one.
+            while at == 0 || (at < data.len() && at + length(&data[at..]) as usize <= data.len()) {
+                at += read_batch(&data, at).map_err(|it| damage(at, it))?.padded;
+            }
+        }
+        *cursor = match offset + at as u64 {
+            offset if offset < end => LogCursor {
+                segment: number,
+                offset,
+            },
+            _ => LogCursor {
+                segment: number + 1,
+                offset: 0,
+            },
+        };
+        Ok(Some(at as u64))
+    }
+}

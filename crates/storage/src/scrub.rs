@@ -1,0 +1,113 @@
+//! Reads a running node's log, snapshot and list of table files in small steps, to find damage before a restart or
+//! another node needs them.
+
+use crate::disk::FileDisk;
+use crate::error::StoreError;
+use crate::log::{Log, LogCursor};
+use crate::snapshot::Kept;
+use crate::snapshot::manifest::{Manifest, SnapshotFile};
+use crate::store::StateStore;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+const STEP_BYTES: u64 = 1 << 20;
+
+/// One pass over the files. It keeps none of them open between two steps.
+pub struct Scrub {
+    log: Log,
+    log_files: FileDisk,
+    store: StateStore,
+    part: Part,
+}
+
+enum Part {
+    Tables,
+    Log(LogCursor),
+    /// The file that was read last. They are read in the order of their names, so that a pass continues in a newer
+    /// snapshot.
+    Snapshot(Option<FileCursor>),
+}
+
+struct FileCursor {
+    file: SnapshotFile,
+    offset: u64,
+    crc32c: u32,
+}
+
+impl Scrub {
+    /// Begins a pass. The files of `log` are in `log_directory`.
+    #[must_use]
+    pub fn new(log: Log, log_directory: PathBuf, store: StateStore) -> Self {
+        Self {
+            log,
+            log_files: FileDisk::to_read(log_directory),
+            store,
+            part: Part::Tables,
+        }
+    }
+
+    /// Verifies about a mebibyte, and returns the number of bytes; `None` at the end. It blocks.
+    ///
+    /// # Errors
+    /// What is wrong. The files change meanwhile, so it is damage only if the repeated step says the same.
+    pub fn step(&mut self) -> io::Result<Option<u64>> {
+        match &mut self.part {
+            Part::Tables => {
+                self.store.engine().engine().check_files()?;
+                self.part = Part::Log(LogCursor::default());
+            }
+            Part::Log(cursor) => match self.log.verify_step(&self.log_files, cursor)? {
+                None => self.part = Part::Snapshot(None),
+                read => return Ok(read),
+            },
+            Part::Snapshot(cursor) => {
+                let newest = self.store.snapshots().newest_kept();
+                return Ok(newest.map_or(Ok(None), |it| it.verify_step(cursor))?);
+            }
+        }
+        Ok(Some(0))
+    }
+}
+
+impl Kept {
+    fn verify_step(&self, cursor: &mut Option<FileCursor>) -> Result<Option<u64>, StoreError> {
+        let is_unfinished =
+            |it: &&FileCursor| it.offset < it.file.bytes && self.manifest.has(&it.file);
+        let (file, offset, crc32c) = match cursor.as_ref().filter(is_unfinished) {
+            Some(it) => (it.file.clone(), it.offset, it.crc32c),
+            None => {
+                let last = cursor.as_ref().map(|it| &it.file.name);
+                let later = self
+                    .manifest
+                    .files
+                    .iter()
+                    .filter(|it| Some(&it.name) > last);
+                match later.min_by_key(|it| &it.name) {
+                    Some(next) => (next.clone(), 0, 0),
+                    None => return Manifest::read(&self.path).map(|_| None),
+                }
+            }
+        };
+        let path = self.path.join(&file.name);
+        let mut data = vec![0; STEP_BYTES.min(file.bytes - offset) as usize];
+        let read = File::open(&path).and_then(|it| {
+            it.read_exact_at(&mut data, offset)?;
+            Ok(it.metadata()?.len())
+        });
+        let length = read.map_err(StoreError::io("read", &path))?;
+        let crc32c = crc32c::crc32c_append(crc32c, &data);
+        let offset = offset + data.len() as u64;
+        if offset == file.bytes && (length, crc32c) != (file.bytes, file.crc32c) {
+            let what = format!("the checksum of {} is wrong", file.name);
+            return Err(StoreError::snapshot(&self.path, what));
+        }
+        *cursor = Some(FileCursor {
+            file,
+            offset,
+            crc32c,
+        });
+        Ok(Some(data.len() as u64))
+    }
+}

@@ -1,0 +1,284 @@
+//! Decides which voters count, and so how many failures a cluster tolerates.
+//!
+//! `ordo status`, `ordo cluster can-stop`, the console and the leader's metrics all use [`assess`]. The leader's status
+//! is enough for it, since that passes on what the other nodes report. Their own answers are newer, and add what
+//! earlier versions report only about themselves.
+
+use crate::v1::{ClusterProblemKind as Kind, GetClusterStatusResponse as Status, Node, NodeRole};
+use ordo_core::FeatureLevel;
+use std::collections::BTreeMap;
+
+/// Committed entries that a node may lack, however recent they are.
+const LAG_ENTRIES_MAX: u64 = 1_000;
+/// Milliseconds for which a node may acknowledge nothing of the leader's.
+const SILENT_MS_MAX: u64 = 10_000;
+
+/// The nodes' own answers by their ids, or why a node has not answered, in words that follow `node N`. A node without
+/// an entry is judged by the leader's status alone.
+pub type Answers<'a> = BTreeMap<u64, Result<&'a Status, String>>;
+
+/// What a voter has to have shown since a check began. Without it, only a fault that has lasted some seconds counts.
+#[derive(Clone, Copy, Debug)]
+pub struct Proof {
+    /// It has stored and applied this log entry.
+    pub index: u64,
+    /// Its disk has completed a write, and it has responded to the other voters, at most this long ago.
+    pub age_ms: u64,
+}
+
+/// Which voters count.
+#[derive(Clone, Debug, Default)]
+pub struct Assessment {
+    /// The number of voters, healthy or not.
+    pub voters: usize,
+    /// The voters that are healthy, have caught up and reach each other.
+    pub healthy: Vec<u64>,
+    /// What is wrong with the other members, including learners.
+    pub flaws: Vec<Flaw>,
+    /// The number of failures that the cluster is set up to tolerate.
+    pub expected: usize,
+}
+
+/// Why a member does not count.
+#[derive(Clone, Debug)]
+pub struct Flaw {
+    /// The member.
+    pub node_id: u64,
+    /// The kind of flaw.
+    pub cause: Cause,
+    /// A sentence.
+    pub text: String,
+}
+
+/// A kind of [`Flaw`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// It has not answered the caller.
+    Absent,
+    /// It has a problem of this kind.
+    Fault(Kind),
+    /// It lacks entries, or has not shown yet that it takes part.
+    Behind,
+    /// Requests from one voter to another do not arrive.
+    Link,
+}
+
+impl Assessment {
+    /// The number of voters in a quorum.
+    #[must_use]
+    pub const fn quorum(&self) -> usize {
+        self.voters / 2 + 1
+    }
+
+    /// The number of healthy voters that may fail without stopping the cluster.
+    #[must_use]
+    pub const fn tolerated(&self) -> usize {
+        self.healthy.len().saturating_sub(self.quorum())
+    }
+}
+
+/// Examines all members but the one that is to be `without`.
+#[must_use]
+pub fn assess(
+    leader: &Status,
+    answers: &Answers<'_>,
+    without: Option<u64>,
+    proof: Option<Proof>,
+) -> Assessment {
+    let votes = |node: &Node| node.role() != NodeRole::Learner;
+    let voters = leader.nodes.iter().filter(|it| votes(it)).count();
+    let (mut healthy, mut flaws) = (Vec::new(), Vec::new());
+    for node in leader.nodes.iter().filter(|it| Some(it.node_id) != without) {
+        let node_id = node.node_id;
+        let own = answers.get(&node_id).cloned().transpose();
+        let member = own.map(|own| Member { node, own, proof });
+        let member = member.map_err(|why| (Cause::Absent, why));
+        match member.and_then(|it| it.check(leader).map(|()| it)) {
+            Ok(member) => healthy.extend(votes(node).then_some(member)),
+            Err((cause, why)) => flaws.push(Flaw {
+                node_id,
+                cause,
+                text: format!("node {node_id} {why}"),
+            }),
+        }
+    }
+    // Any of them may have to lead, so all that count must reach each other.
+    while let Some(flaw) = worst_connected(&healthy) {
+        healthy.retain(|it| it.node.node_id != flaw.node_id);
+        flaws.push(flaw);
+    }
+    Assessment {
+        voters,
+        healthy: healthy.iter().map(|it| it.node.node_id).collect(),
+        flaws,
+        expected: expected(leader, voters),
+    }
+}
+
+/// A cluster is meant to have the voters of its configuration. Two voters tolerate nothing, and a learner beside an
+/// even number of voters is one that has not been promoted.
+fn expected(leader: &Status, voters: usize) -> usize {
+    let members = leader.nodes.len();
+    let mut size = voters.max(leader.configured_voters as usize);
+    if size.is_multiple_of(2) && (size == 2 || members > voters) {
+        size += 1;
+    }
+    size.max(if members >= 3 { 3 } else { 1 }).saturating_sub(1) / 2
+}
+
+/// A member as the leader sees it, and its own answer.
+struct Member<'a> {
+    node: &'a Node,
+    own: Option<&'a Status>,
+    proof: Option<Proof>,
+}
+
+impl Member<'_> {
+    /// What the node says about itself, or else the leader.
+    fn itself(&self) -> &Node {
+        let own = self.own.and_then(|it| entry(it, self.node.node_id));
+        own.unwrap_or(self.node)
+    }
+
+    /// An error continues the words `node N`.
+    fn check(&self, leader: &Status) -> Result<(), (Cause, String)> {
+        if let Some((kind, why)) = self.fault() {
+            return Err((Cause::Fault(kind), why));
+        }
+        let (node, behind) = (self.node, |why| Err((Cause::Behind, why)));
+        let mut leaders_links = entry(leader, leader.node_id).into_iter();
+        let is_silent = match self.proof {
+            Some(proof) => is_silent(leader, node.node_id, proof),
+            None => node.silent_ms > Some(SILENT_MS_MAX),
+        };
+        // Where the leader's links are at fault, `worst_connected` finds that.
+        let is_unreached = leaders_links.any(|it| it.unreached_node_ids.contains(&node.node_id));
+        if node.node_id != leader.node_id && is_silent && (self.proof.is_some() || !is_unreached) {
+            return Err((Cause::Link, "does not respond to the leader".to_owned()));
+        }
+        // A new leader does not know yet what a node has.
+        let recent = leader.committed_index.saturating_sub(LAG_ENTRIES_MAX);
+        let due = match self.proof {
+            Some(proof) => proof.index,
+            None if is_unreached => 0,
+            None if node.matched_index == 0 => leader.due_index,
+            None => leader.due_index.max(recent),
+        };
+        if node.matched_index < due {
+            let (has, last) = (node.matched_index, leader.last_log_index.max(due));
+            return behind(format!(
+                "has not caught up: it has stored {has} of {last} log entries"
+            ));
+        }
+        let Some(own) = self.own else {
+            return Ok(());
+        };
+        let unapplied = |of: u64| {
+            let has = own.applied_index;
+            behind(format!(
+                "has not caught up: it has applied {has} of {of} log entries"
+            ))
+        };
+        let Some(proof) = self.proof else {
+            // With a hash, the applied index is that of the hash.
+            let lags = own.state_hash.is_empty()
+                && own.applied_index + LAG_ENTRIES_MAX < own.committed_index;
+            return if lags {
+                unapplied(own.committed_index)
+            } else {
+                Ok(())
+            };
+        };
+        if !own.not_ready.is_empty() {
+            behind(format!("is not ready: {}", own.not_ready))
+        } else if (own.leader_id, own.term) != (leader.node_id, leader.term) {
+            behind(format!("does not follow node {}", leader.node_id))
+        } else if own.applied_index < due {
+            unapplied(due)
+        } else if own.log_sync_age_ms > Some(proof.age_ms) {
+            behind("has not completed a write to its disk since the check began".to_owned())
+        } else {
+            Ok(())
+        }
+    }
+
+    fn fault(&self) -> Option<(Kind, String)> {
+        let (itself, problems) = (
+            self.itself(),
+            self.own.map_or(&[][..], |it| &it.typed_problems),
+        );
+        let room = itself.room.or(self.node.room).unwrap_or_default();
+        let known = [
+            (itself.diverged_index > 0).then_some(Kind::Diverged),
+            (room
+                .disk_free_bytes
+                .is_some_and(|it| it < room.disk_free_bytes_min))
+            .then_some(Kind::Disk),
+            (room.memory_bytes > Some(room.memory_bytes_max)).then_some(Kind::Memory),
+        ];
+        if let Some(kind) = known.into_iter().flatten().chain(itself.faults()).next() {
+            let why = match kind {
+                Kind::Diverged => "has diverged",
+                Kind::Disk => "lacks capacity: it is low on disk space",
+                Kind::Memory => "lacks capacity: it is low on memory",
+                Kind::StorageStalled => "has a disk that hangs or is very slow",
+                Kind::StorageDamaged => "has a damaged file",
+                Kind::CertificateExpired => "has a certificate that has expired",
+                Kind::NodeReplaced => "is being rebuilt",
+                _ => "reports a fault",
+            };
+            return Some((kind, why.to_owned()));
+        }
+        let serious = problems.iter().find(|it| match it.kind() {
+            Kind::PeerConnection => it.unreachable_node_id == 0,
+            kind => matches!(kind, Kind::CertificateExpired | Kind::NodeReplaced),
+        });
+        serious.map(|it| (it.kind(), format!("reports: {}", it.text)))
+    }
+
+    /// Says why requests from this node do not arrive at another.
+    fn link_failure(&self, to: u64) -> Option<String> {
+        let mut problems = self.own.iter().flat_map(|it| &it.typed_problems);
+        let reported = problems.find(|it| it.unreachable_node_id == to);
+        let is_unproven = self.own.zip(self.proof).is_some_and(|(own, proof)| {
+            // Every node asks every other one for its capacity once a second, and forgets old answers.
+            entry(own, to).is_none_or(|it| it.room.is_none()) || is_silent(own, to, proof)
+        });
+        let is_broken = is_unproven || self.itself().unreached_node_ids.contains(&to);
+        let text = || format!("node {} gets no response from node {to}", self.node.node_id);
+        reported.map(|it| it.text.clone()).or(is_broken.then(text))
+    }
+}
+
+/// The voter with the most broken links to the others, if any has one. Of two, the leader stays.
+fn worst_connected(voters: &[Member<'_>]) -> Option<Flaw> {
+    let failures = voters.iter().map(|one| {
+        let others = voters
+            .iter()
+            .filter(|it| it.node.node_id != one.node.node_id);
+        let failures = others.filter_map(|other| {
+            let inbound = other.link_failure(one.node.node_id);
+            inbound.or_else(|| one.link_failure(other.node.node_id))
+        });
+        (one.node, failures.collect::<Vec<_>>())
+    });
+    let worst = failures.max_by_key(|(node, all)| (all.len(), node.role() != NodeRole::Leader));
+    let (node, mut failures) = worst?;
+    Some(Flaw {
+        node_id: node.node_id,
+        cause: Cause::Link,
+        text: failures.pop()?,
+    })
+}
+
+/// Returns true if `from` has had no response from a node since the check began. Nodes before version 0.3 do not tell.
+fn is_silent(from: &Status, to: u64, proof: Proof) -> bool {
+    let silent_ms = entry(from, to).and_then(|it| it.silent_ms);
+    from.feature_level_max >= FeatureLevel::V4.0 && silent_ms.is_none_or(|ms| ms > proof.age_ms)
+}
+
+/// What a status says about a member.
+#[must_use]
+pub fn entry(status: &Status, node_id: u64) -> Option<&Node> {
+    status.nodes.iter().find(|it| it.node_id == node_id)
+}

@@ -1,0 +1,175 @@
+//! Partial faults that last, and the liveness that is required while they do.
+//!
+//! A majority of the nodes and the links between them stay healthy, as in TigerBeetle's simulator. Deliveries must then
+//! go on, after a bounded number of elections. Where every node has the fault, the leader must report it instead.
+
+use super::World;
+use crate::faults::Way;
+use crate::points::Down;
+use crate::sim_host::Degraded;
+use crate::workload::Workload;
+use rand::Rng;
+use rand::seq::SliceRandom;
+use std::collections::BTreeSet;
+
+/// Longest time from sending a message until its delivery, or until a problem is reported.
+const RESUMED_WITHIN_MS: u64 = 30_000;
+/// Duration of a fault.
+const LASTS_MS: u64 = RESUMED_WITHIN_MS + 5_000;
+/// Faults in a run. The second one meets the backoff from the first.
+const ROUNDS: usize = 2;
+/// Most new leaders during one fault.
+const ELECTIONS_MAX: usize = 3;
+/// Duration of a stall of all disks that must not cause an election.
+const SHARED_STALL_MS: u64 = 2_000;
+
+/// Events that a sweep must have seen.
+pub const COVERAGE: &[&str] = &[
+    "fault: hung disks",
+    "fault: very slow disks",
+    "fault: links that lose large packets",
+    "fault: one-way links",
+    "fault: nodes that stay down",
+    "faults of the leader",
+    "faults of all nodes",
+];
+
+#[derive(Clone, Copy, Debug)]
+enum Partial {
+    HungDisk,
+    /// Every write takes this many milliseconds.
+    SlowDisk(u64),
+    LargePacketsLost(Way),
+    OneWay(Way),
+    Down,
+}
+
+impl World<'_, Workload> {
+    /// Injects the faults, one after the other.
+    pub(super) fn inject_partial_faults(&mut self) -> Option<()> {
+        self.recover()?;
+        self.stall_all_disks()?;
+        for _ in 0..ROUNDS {
+            self.recover()?;
+            self.partial_fault()?;
+            self.heal();
+            self.members().into_iter().for_each(|at| self.switch_on(at));
+        }
+        Some(())
+    }
+
+    /// Runs until the cluster has converged, and has delivered a message that was sent from now on.
+    fn recover(&mut self) -> Option<()> {
+        let begun = self.now_ms();
+        self.run_until("everything_heals", RESUMED_WITHIN_MS, |world| {
+            world.workload.delivered_ms() > begun && world.has_converged()
+        })?;
+        self.step()
+    }
+
+    fn stall_all_disks(&mut self) -> Option<()> {
+        let (before, until_ms) = (self.leadership(), self.now_ms() + SHARED_STALL_MS);
+        self.notes.line("all disks stall");
+        for host in &self.hosts {
+            host.degrade(|it| it.disk_hung_until_ms = until_ms);
+        }
+        while self.now_ms() < until_ms + SHARED_STALL_MS {
+            self.step()?;
+        }
+        if self.leadership() != before {
+            self.notes
+                .violation("a_shared_stall_passes", self.why_not_converged());
+        }
+        self.step()
+    }
+
+    fn partial_fault(&mut self) -> Option<()> {
+        let (mut nodes, leader) = (self.members(), self.leader()?);
+        nodes.shuffle(&mut self.rng);
+        let is_everywhere = self.rng.random_ratio(1, 8);
+        let until_ms = self.now_ms() + LASTS_MS;
+        if is_everywhere {
+            self.notes.count("faults of all nodes");
+            let faults = [Partial::HungDisk, Partial::LargePacketsLost(Way::Out)];
+            let fault = faults[self.rng.random_range(0..faults.len())];
+            nodes.iter().for_each(|at| self.begin(*at, fault, until_ms));
+        } else {
+            if self.rng.random_ratio(2, 3) {
+                nodes.sort_by_key(|at| *at != leader);
+            }
+            nodes.truncate(nodes.len() / 2);
+            for at in nodes {
+                if at == leader {
+                    self.notes.count("faults of the leader");
+                }
+                let fault = self.draw_partial();
+                self.begin(at, fault, until_ms);
+            }
+        }
+        let mut leaders = BTreeSet::from([self.leadership()]);
+        while self.now_ms() < until_ms {
+            self.step()?;
+            leaders.extend(self.leadership().map(Some));
+            let waited_ms = self.now_ms() - self.workload.delivered_ms();
+            if leaders.len() > 1 + ELECTIONS_MAX {
+                self.notes
+                    .violation("elections_are_bounded", self.why_not_converged());
+            } else if waited_ms > RESUMED_WITHIN_MS && !is_everywhere {
+                self.notes
+                    .violation("a_healthy_quorum_delivers", self.why_not_converged());
+            } else if waited_ms > RESUMED_WITHIN_MS && self.hosts.iter().any(|it| it.is_ready()) {
+                self.notes
+                    .violation("a_standstill_is_reported", self.why_not_converged());
+            }
+        }
+        (1..leaders.len()).for_each(|_| self.notes.count("elections during faults"));
+        self.step()
+    }
+
+    fn draw_partial(&mut self) -> Partial {
+        let way = [Way::In, Way::Out, Way::Both][self.rng.random_range(0..3)];
+        match self.rng.random_range(0..9) {
+            0 | 1 => Partial::HungDisk,
+            2 => Partial::SlowDisk(self.rng.random_range(300..6_000)),
+            3..=5 => Partial::LargePacketsLost(way),
+            6 => Partial::OneWay(Way::In),
+            7 => Partial::OneWay(Way::Out),
+            _ => Partial::Down,
+        }
+    }
+
+    fn begin(&mut self, at: usize, fault: Partial, until_ms: u64) {
+        let (host, others) = (self.hosts[at].clone(), self.node_names());
+        self.notes
+            .line(format_args!("FAULT {fault:?} of {}", host.name));
+        let kind = match fault {
+            Partial::HungDisk => {
+                host.degrade(|it| it.disk_hung_until_ms = until_ms);
+                0
+            }
+            Partial::SlowDisk(ms) => {
+                host.degrade(|it| it.write_ms = ms);
+                1
+            }
+            Partial::LargePacketsLost(way) => {
+                if way != Way::In {
+                    host.degrade(|it| it.loses_large_to.extend(others));
+                }
+                let to_it = |it: &mut Degraded| it.loses_large_to.push(host.name.clone());
+                if way != Way::Out {
+                    self.hosts.iter().for_each(|other| other.degrade(to_it));
+                }
+                2
+            }
+            Partial::OneWay(way) => {
+                self.cut_off(at, way, false, LASTS_MS);
+                3
+            }
+            Partial::Down => {
+                self.switch_off(at, Down::PowerLost);
+                4
+            }
+        };
+        self.notes.count(COVERAGE[kind]);
+    }
+}
