@@ -2,9 +2,13 @@
 
 use super::certificates::{Mistake, renew};
 use super::hl7::Orders;
-use super::operate::PAUSABLE;
+use super::operate::{PAUSABLE, next_index};
 use super::site::Site;
+use super::status::{Restorable, Status};
 use super::{proofs, until};
+use crate::Node;
+use crate::file_damage::copy_directory;
+use crate::traffic::Traffic;
 use anyhow::{Result, ensure};
 use rand::Rng;
 use rand::rngs::StdRng;
@@ -54,6 +58,10 @@ pub enum Harm {
     InterfacePaused,
     /// The gateway's receiver stops answering.
     ReceiverDown,
+    /// A node's disk stops responding.
+    DiskHangs,
+    /// All machines go back to a snapshot. That loses acknowledged messages, so it follows the last round.
+    MachinesReverted,
 }
 
 /// How `ordo status` must show a harm.
@@ -77,6 +85,8 @@ impl Harm {
             Self::NoRecipients | Self::SettingDiffers => (&["settings_differ"], 10),
             Self::ClockDiffers => (&["clocks_differ"], 10),
             Self::NodeKilled | Self::NodeFrozen => (&["node_down"], 10),
+            Self::DiskHangs => (&["storage_stalled"], 10),
+            Self::MachinesReverted => (&["history_forked"], 30),
             Self::InterfacePaused => (&["sender_refused"], 10),
             Self::ReceiverDown => (&["destination_unreachable"], 10),
             _ => return None,
@@ -87,6 +97,30 @@ impl Harm {
             may_be_harmless: self == Self::ShareDrops
                 || self.damages_repository() && site.backs_up_often,
         })
+    }
+
+    /// The kinds of problems that it can cause besides that of its notice, while it lasts or just afterwards.
+    pub(super) const fn side_effects(self) -> &'static [&'static str] {
+        match self {
+            _ if self.damages_repository() => &["backup", "backup_not_restorable"],
+            Self::BadRenewal => &["configuration_file"],
+            Self::ClocksStep | Self::ClockDiffers => &["clocks_differ", "own_clock"],
+            Self::NoRecipients => &["backup", "peer_connection", "node_lagging"],
+            Self::SettingDiffers => &["backup", "peer_connection", "node_lagging"],
+            Self::NodeKilled | Self::NodeFrozen | Self::DiskHangs | Self::MachinesReverted => {
+                &["no_quorum", "peer_connection", "node_lagging"]
+            }
+            _ => &[],
+        }
+    }
+
+    /// The kind of problem that it can leave for longer than a run lasts.
+    pub(super) const fn lasting_effect(self) -> Option<&'static str> {
+        match self {
+            _ if self.damages_repository() => Some("backup_retention"),
+            Self::MachinesReverted => Some("history_forked"),
+            _ => None,
+        }
     }
 
     const fn damages_repository(self) -> bool {
@@ -159,13 +193,30 @@ impl Harm {
                 until(&line, async || site.ordo(&line).await?.ok()).await?;
             }
             Self::ReceiverDown => orders.set_lab_down(true),
+            Self::DiskHangs => {
+                if rng.random() {
+                    site.lead(place).await?;
+                }
+                return site.set_disk_hung(place, true).map(|()| node);
+            }
+            Self::MachinesReverted => unreachable!("it has no round"),
         }
         Ok(String::new())
     }
 
     /// Does what an operator would. Damage in the repository is left to the nodes.
-    pub(super) async fn repair(self, site: &mut Site, orders: &Orders, place: usize) -> Result<()> {
+    pub(super) async fn repair(
+        self,
+        site: &mut Site,
+        (traffic, orders): (&Traffic, &Orders),
+        place: usize,
+    ) -> Result<()> {
         match self {
+            Self::DiskHangs => {
+                proofs::messages_flow(traffic).await?;
+                proofs::no_other_can_stop(site, place).await?;
+                site.set_disk_hung(place, false)?;
+            }
             Self::ShareFails => site.repository.mount()?,
             Self::RenewalForServersOnly => {
                 (0..3).try_for_each(|it| renew(&site.nodes, it, None))?;
@@ -251,4 +302,29 @@ async fn step_clocks(site: &Site) -> Result<()> {
     (0..3).try_for_each(|place| site.set_clock(place, 3 * DAY_S))?;
     sleep(MOMENT).await;
     (0..3).try_for_each(|place| site.set_clock(place, 0))
+}
+
+/// Takes a snapshot of all machines, lets the archive get ahead of it, and goes back to it.
+pub(super) async fn revert_machines(site: &mut Site) -> Result<()> {
+    let copy = |node: &Node| node.data.with_extension("snapshot");
+    site.nodes.nodes.iter_mut().try_for_each(Node::kill)?;
+    for node in &site.nodes.nodes {
+        copy_directory(&node.data, &copy(node))?;
+    }
+    site.nodes.start_all()?;
+    write_and_archive(site).await?;
+    site.nodes.nodes.iter_mut().try_for_each(Node::kill)?;
+    for node in &site.nodes.nodes {
+        std::fs::remove_dir_all(&node.data)?;
+        std::fs::rename(copy(node), &node.data)?;
+    }
+    site.nodes.start_all()
+}
+
+/// Commits an entry, and waits until the repository is said to restore it.
+pub(super) async fn write_and_archive(site: &Site) -> Result<Restorable> {
+    let index = next_index(site).await?;
+    let line = format!("interface create written/{index}");
+    until(&line, async || site.ordo(&line).await?.ok()).await?;
+    Status::green(site, index).await
 }

@@ -2,13 +2,14 @@
 //!
 //! A round begins with a green `ordo status`. It harms the surroundings, and an operator acts while the status has its
 //! stated time to show the harm. After the repair the status must turn green again, and what that promises is tried: a
-//! restore, and a restart. The oracle judges the clients' history as in the other tests.
+//! restore, and a restart. No problem may be shown that the round has not caused. The oracle judges the clients'
+//! history as in the other tests.
 
 use super::actions::Action;
-use super::harms::{Harm, Notice};
+use super::harms::{Harm, Notice, revert_machines, write_and_archive};
 use super::hl7::Orders;
 use super::site::Site;
-use super::status::Status;
+use super::status::{Restorable, Status};
 use super::{POLL, proofs, until};
 use crate::traffic::{Traffic, Workload};
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -21,7 +22,7 @@ use rand::{Rng, SeedableRng};
 use std::fmt::Write as _;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 use tokio::time::{Instant, sleep};
 
 /// The interface of the oracle's clients.
@@ -34,6 +35,8 @@ const LIGHT: Workload = Workload {
 };
 /// Added to every stated time, for a machine that is busy with other tests.
 const ALLOWANCE: Duration = Duration::from_secs(30);
+/// The kinds of problems that the operator's actions and the clients cause on purpose.
+const OF_ACTIONS: &[&str] = &["dead_letters", "no_workers", "no_consumer"];
 /// Lines of each process's log in the report of a failure.
 const LOG_LINES: usize = 8;
 
@@ -44,7 +47,7 @@ pub struct Plan {
     #[arg(long, default_value_t = 2)]
     pub seed: u64,
     /// Number of rounds, each with one harm and two actions.
-    #[arg(long, default_value_t = 17)]
+    #[arg(long, default_value_t = 18)]
     pub rounds: u32,
     /// Begin no round after this many minutes.
     #[arg(long)]
@@ -113,8 +116,15 @@ async fn run(site: &mut Site, plan: &Plan) -> Result<()> {
     };
     let mut rng = StdRng::seed_from_u64(plan.seed);
     let (mut harms, mut actions) = (Deck::new(&plan.harms), Deck::new(&plan.actions));
+    let reverts = harms.choices.contains(&Harm::MachinesReverted);
+    harms.choices.retain(|it| *it != Harm::MachinesReverted);
+    let rounds = if harms.choices.is_empty() {
+        0
+    } else {
+        plan.rounds
+    };
     let has_time = || (plan.minutes).is_none_or(|it| began.elapsed().as_secs() < it * 60);
-    for number in (1..=plan.rounds).take_while(|_| has_time()) {
+    for number in (1..=rounds).take_while(|_| has_time()) {
         let harm = harms.draw(&mut rng);
         let actions = [actions.draw(&mut rng), actions.draw(&mut rng)];
         // What one round draws depends on what it finds, and must not change the next ones.
@@ -124,12 +134,28 @@ async fn run(site: &mut Site, plan: &Plan) -> Result<()> {
     }
     let (orders, messages) = (run.orders.finish().await?, run.traffic.finish().await?);
     run.site.nodes.agree().await;
+    if reverts {
+        revert(run.site).await?;
+    }
     proofs::encrypted(run.site)?;
     run.site.step(format!(
         "seed {} passed, with {messages} messages and {orders} HL7 orders",
         plan.seed
     ));
     Ok(())
+}
+
+/// After a revert the status is critical, and a restore has what was accepted since.
+async fn revert(site: &mut Site) -> Result<()> {
+    let harm = Harm::MachinesReverted;
+    site.step(format!("finally: {harm:?}"));
+    revert_machines(site).await?;
+    let time_ms = UNIX_EPOCH.elapsed()?.as_millis() as u64;
+    site.lasting.extend(harm.lasting_effect());
+    noticed(site, harm).await?;
+    // The abandoned history has the same indexes, but earlier times.
+    let index = write_and_archive(site).await?.index;
+    proofs::restore(site, Restorable { index, time_ms }).await
 }
 
 impl Run<'_> {
@@ -143,6 +169,8 @@ impl Run<'_> {
             action.run_alone(self.site, &mut of_actions).await?;
         }
         let backups = self.site.repository.manifests();
+        self.site.lasting.extend(harm.lasting_effect());
+        self.site.alarms.lock().clear();
         self.traffic.fault(format!("{harm:?}"));
         let details = (harm.inject(self.site, &self.orders, place, &mut of_harm)).await?;
         (self.site).step(format!("  the harm is done. {details}").trim_end());
@@ -160,11 +188,16 @@ impl Run<'_> {
             bail!("{error:#}{cost}");
         }
         acted?;
-        harm.repair(self.site, &self.orders, place).await?;
+        harm.repair(self.site, (&self.traffic, &self.orders), place)
+            .await?;
         self.site.step("  repaired");
         if harm.concerns_clocks() {
             backups_go_on(self.site, &backups).await?;
         }
+        Status::green(self.site, 0).await?;
+        let noticed = harm.notice(self.site).map_or(&[][..], |it| it.kinds);
+        let causes = [noticed, harm.side_effects(), &self.site.lasting, OF_ACTIONS];
+        self.site.alarms.have_a_cause(&causes.concat())?;
         self.prove_green(restarted).await?;
         Status::green(self.site, 0).await?;
         self.traffic.judge()
@@ -203,7 +236,7 @@ async fn noticed(site: &Site, harm: Harm) -> Result<()> {
                 site.step(format!("  shown after {asked:.1?}: {problem}"));
                 return Ok(());
             }
-            if let (true, Ok(reported)) = (may_be_harmless, status.green_through(index)) {
+            if let (true, Ok(reported)) = (may_be_harmless, status.green_through(site, index)) {
                 if proofs::restore(site, reported).await.is_ok() {
                     return Ok(());
                 }
@@ -221,7 +254,7 @@ async fn noticed(site: &Site, harm: Harm) -> Result<()> {
 }
 
 /// The index of an entry that is not committed yet.
-async fn next_index(site: &Site) -> Result<u64> {
+pub(super) async fn next_index(site: &Site) -> Result<u64> {
     until("a leader", async || {
         let status = site.cluster.admin().cluster_status().await?;
         ensure!(status.leader_confirmed, "there is none");

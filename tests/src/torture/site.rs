@@ -2,6 +2,7 @@
 
 use super::browser::Browser;
 use super::repository::Repository;
+use super::status::Alarms;
 use super::until;
 use crate::shim::{compile, preload};
 use crate::{Nodes, PATIENCE, free_addresses};
@@ -36,6 +37,10 @@ pub struct Site {
     pub browser: Browser,
     pub gateway: Server,
     pub web: Server,
+    /// What `ordo status` has shown since the round began.
+    pub alarms: Alarms,
+    /// Kinds of problems that an earlier harm has caused, and that outlast the run.
+    pub lasting: Vec<&'static str>,
     /// The nodes' correct configurations.
     configurations: Vec<String>,
     program: PathBuf,
@@ -75,6 +80,8 @@ impl Site {
             let clock = node.config.with_extension("clock");
             fs::write(&clock, 0_i64.to_ne_bytes())?;
             node.environment = preload(&library, "ORDO_SHIM_CLOCK", &clock);
+            let hang = node.config.with_extension("hang").display().to_string();
+            node.environment.push(("ORDO_SHIM_HANG".to_owned(), hang));
             node.program = Some(program.to_owned());
             node.start()?;
         }
@@ -84,6 +91,8 @@ impl Site {
             browser: Browser::new(&directory, web.address)?,
             gateway: Server::new(program, &directory, "gateway")?,
             web,
+            alarms: Alarms::default(),
+            lasting: Vec::new(),
             nodes,
             repository,
             backs_up_often,
@@ -189,6 +198,15 @@ impl Site {
         let clock = self.nodes.nodes[place].config.with_extension("clock");
         let file = File::options().write(true).open(clock)?;
         Ok(file.write_all_at(&ahead_s.to_ne_bytes(), 0)?)
+    }
+
+    /// Makes a node's syncs wait, or ends that.
+    pub fn set_disk_hung(&self, place: usize, is_hung: bool) -> Result<()> {
+        let file = self.nodes.nodes[place].config.with_extension("hang");
+        match is_hung {
+            true => Ok(fs::write(file, "")?),
+            false => Ok(fs::remove_file(file)?),
+        }
     }
 
     /// Stops a node as a service manager does.

@@ -5,6 +5,8 @@ use super::until_within;
 use crate::PATIENCE;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The JSON output of `ordo status`.
 pub struct Status(Value);
@@ -17,23 +19,50 @@ pub struct Restorable {
     pub time_ms: u64,
 }
 
+/// Descriptions of problems, which begin with their kind.
+#[derive(Default)]
+pub struct Alarms(Mutex<BTreeSet<String>>);
+
+impl Alarms {
+    pub fn lock(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Fails if one has none of these kinds.
+    pub fn have_a_cause(&self, kinds: &[&str]) -> Result<()> {
+        let is_caused = |alarm: &str| kinds.iter().any(|it| alarm.split(':').next() == Some(it));
+        let uncaused = self.lock().iter().find(|it| !is_caused(it)).cloned();
+        ensure!(uncaused.is_none(), "an alarm without a cause: {uncaused:?}");
+        Ok(())
+    }
+}
+
 impl Status {
     pub async fn read(site: &Site) -> Result<Self> {
         // Without a quorum it prints its problems and fails.
-        Ok(Self(site.ordo("status -o json").await?.json()?))
+        let status = Self(site.ordo("status -o json").await?.json()?);
+        site.alarms
+            .lock()
+            .extend(status.problems().iter().map(describe));
+        Ok(status)
     }
 
-    /// Waits until there is no problem, and the repository is said to restore the entry `index`.
+    /// Waits until there is no problem that can be repaired, and the repository is said to restore the entry `index`.
     pub async fn green(site: &Site, index: u64) -> Result<Restorable> {
         // The repository is checked once a minute, and a repair may need a check, a backup and another check.
         until_within(3 * PATIENCE, "`ordo status` to be green", async || {
-            Self::read(site).await?.green_through(index)
+            Self::read(site).await?.green_through(site, index)
         })
         .await
     }
 
-    pub fn green_through(&self, index: u64) -> Result<Restorable> {
-        ensure!(self.problems().is_empty(), "it shows {}", self.summary());
+    pub fn green_through(&self, site: &Site, index: u64) -> Result<Restorable> {
+        let has_lasted = |it: &Value| site.lasting.iter().any(|kind| it["kind"] == *kind);
+        ensure!(
+            self.problems().iter().all(has_lasted),
+            "it shows {}",
+            self.summary()
+        );
         let restorable = self.restorable().context("nothing is restorable")?;
         let through = restorable.index;
         ensure!(through >= index, "{through} is restorable, not {index}");
