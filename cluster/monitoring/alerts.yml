@@ -37,6 +37,40 @@ groups:
           summary: "The cluster held {{ $value }} elections in 15 minutes."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#no-leader
 
+      - alert: OrdoCommitsStalled
+        expr: ordo_raft_commit_wait_seconds > 15
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The leader at {{ $labels.instance }} has committed nothing for {{ $value | humanizeDuration }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#nothing-is-committed
+
+      - alert: OrdoLogSyncsSlow
+        expr: >-
+          ordo_log_sync_wait_seconds > 5
+          or rate(ordo_log_sync_seconds_sum[5m]) / rate(ordo_log_sync_seconds_count[5m]) > 0.25
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }} for a write."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-disk-hangs
+
+      - alert: OrdoToleratesFewerFailures
+        expr: ordo_tolerated_failures < ordo_tolerated_failures_expected
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster tolerates only {{ $value }} more failures. `ordo status` says why."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#too-few-voters
+
+      - alert: OrdoFileDamaged
+        expr: ordo_storage_damaged == 1
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has a damaged file."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-file-is-damaged
+
       - alert: OrdoNodeBehind
         expr: ordo_raft_applied_index < on (job) group_left max by (job) (ordo_raft_applied_index offset 5m)
         for: 5m
@@ -141,6 +175,30 @@ groups:
         annotations:
           summary: "The backup repository lost something in the last hour. Earlier points may not be restorable."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#backups-fail
+
+      - alert: OrdoBackupRetentionUnmet
+        expr: max by (job) (ordo_backup_retention_unmet) == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "The backups do not reach back as far as backup.keep_for_ms promises."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#backups-fail
+
+      - alert: OrdoBackupHasOtherKey
+        expr: max by (job) (ordo_backup_other_key) == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "No configured key opens the newest backup."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#backups-fail
+
+      - alert: OrdoNodesReverted
+        expr: max by (job) (ordo_backup_history_forked) == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "The nodes were reverted or cloned, and sequences may have been used twice."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#the-nodes-were-reverted-or-cloned
 
       - alert: OrdoBackupOld
         expr: min by (job) (ordo_backup_age_seconds) > 36 * 3600

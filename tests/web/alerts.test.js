@@ -22,6 +22,13 @@ const CASES = {
   OrdoProcessDown: [["up", "1x30", "0x30"]],
   OrdoNodeCutOff: [["ordo_raft_leader", "2x30", "0x30"]],
   OrdoFrequentElections: [["ordo_raft_term", "3x20 4x10", "3+1x30"]],
+  OrdoCommitsStalled: [["ordo_raft_commit_wait_seconds", "0.5x30", "60x30"]],
+  OrdoLogSyncsSlow: [
+    ["ordo_log_sync_wait_seconds", "0.5x30", "60x30"],
+    ["ordo_log_sync_seconds_sum", "0+1x30", "0+30x30"],
+  ],
+  OrdoToleratesFewerFailures: [["ordo_tolerated_failures", "1x30", "0x30"]],
+  OrdoFileDamaged: [flag("ordo_storage_damaged")],
   OrdoNodeBehind: [['ordo_raft_applied_index{instance="b"}', "0+1000x30", "1000x30"]],
   OrdoDiskLow: [["ordo_disk_free_bytes", "5000x30", "1500x30"]],
   OrdoNodeFull: [once('ordo_refusals_total{reason="NODE_FULL"}', 2)],
@@ -35,6 +42,9 @@ const CASES = {
   OrdoBackupsFail: ["ordo_backup_failing", "ordo_archive_failing", "ordo_backup_check_failing"].map(flag),
   OrdoBackupNotRestorable: [flag("ordo_backup_unrestorable")],
   OrdoBackupWasDamaged: [["ordo_backup_damage_total", "0x30", "0x10 1x20"]],
+  OrdoBackupRetentionUnmet: [flag("ordo_backup_retention_unmet")],
+  OrdoBackupHasOtherKey: [flag("ordo_backup_other_key")],
+  OrdoNodesReverted: [flag("ordo_backup_history_forked")],
   OrdoBackupOld: [["ordo_backup_age_seconds", "86000x30", "140000x30"]],
   OrdoQuarantine: [kind("quarantined")],
   OrdoReceiverUnreachable: [kind("destination_unreachable")],
@@ -65,6 +75,8 @@ const OTHERS = [
   ['ordo_raft_applied_index{instance="a"}', "50+1000x30"],
   ['ordo_incarnation{instance="a"}', "9x30"],
   ["ordo_disk_free_bytes_min", "1000x30"],
+  ["ordo_log_sync_seconds_count", "0+60x30"],
+  ["ordo_tolerated_failures_expected", "1x30"],
   ['ordo_problem_interfaces{kind="operator_hold"}', "500x30"],
 ];
 
@@ -109,5 +121,7 @@ test("each alert links to a section of the troubleshooting page", () => {
 
 test("the rules name only metrics that exist", () => {
   const reference = read("docs/reference/metrics.md");
-  for (const name of read(RULES).match(/ordo_\w+/g)) assert.ok(reference.includes(`| \`${name}\` |`), name);
+  for (const name of read(RULES).match(/ordo_\w+/g)) {
+    assert.ok(reference.includes(`| \`${name.replace(/_seconds_(sum|count)$/, "_seconds")}\` |`), name);
+  }
 });
