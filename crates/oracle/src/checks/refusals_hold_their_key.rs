@@ -1,4 +1,4 @@
-//! Where a refusal holds the key, the destination takes no further message of that key before an operator has decided.
+//! Where a refusal holds the key, the destination takes no later message of that key before an operator has decided.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use super::{Seen, ensure};
 use crate::history::{OperatorAction, SkipCause};
 use crate::interface_history::InterfaceHistory;
 
-pub(super) const SENTENCE: &str = "Where a refusal holds the key, the destination takes no further message of that key before an operator has decided.";
+pub(super) const SENTENCE: &str = "Where a refusal holds the key, the destination takes no later message of that key before an operator has decided.";
 pub(super) const HEALED_ONLY: bool = false;
 
 pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
@@ -24,6 +24,11 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         let (None, Some(&failed)) = (skipped, refused.get(&(destination, key))) else {
             continue;
         };
+        // A resend of an earlier message overtakes nothing, and passes the hold.
+        let origins = history.origin(sequence).zip(history.origin(failed));
+        if origins.is_some_and(|(own, held)| own < held) {
+            continue;
+        }
         let mut deliveries = history.delivered.iter().rev();
         let delivery =
             deliveries.find(|it| (it.destination, it.sequence) == (destination, sequence));
