@@ -58,6 +58,9 @@ impl Action {
 
     /// Does an action that needs the site for itself.
     pub(super) async fn run_alone(self, site: &mut Site, rng: &mut StdRng) -> Result<()> {
+        if self == Self::BackUpAndPrune {
+            site.lasting.push("backup_retention");
+        }
         if self != Self::RestartServers {
             return self.run(site, rng).await;
         }

@@ -103,10 +103,11 @@ impl Harm {
     pub(super) const fn side_effects(self) -> &'static [&'static str] {
         match self {
             _ if self.damages_repository() => &["backup", "backup_not_restorable"],
-            Self::BadRenewal => &["configuration_file"],
+            Self::RenewalForServersOnly | Self::BadRenewal => &["configuration_file"],
             Self::ClocksStep | Self::ClockDiffers => &["clocks_differ", "own_clock"],
-            Self::NoRecipients => &["backup", "peer_connection", "node_lagging"],
-            Self::SettingDiffers => &["backup", "peer_connection", "node_lagging"],
+            Self::NoRecipients | Self::SettingDiffers => {
+                &["backup", "peer_connection", "node_lagging"]
+            }
             Self::NodeKilled | Self::NodeFrozen | Self::DiskHangs | Self::MachinesReverted => {
                 &["no_quorum", "peer_connection", "node_lagging"]
             }

@@ -73,6 +73,7 @@ struct Run<'a> {
     site: &'a mut Site,
     traffic: Traffic,
     orders: Orders,
+    false_alarms: u32,
 }
 
 /// Carries out a plan, and prints its steps.
@@ -113,6 +114,7 @@ async fn run(site: &mut Site, plan: &Plan) -> Result<()> {
         site,
         traffic,
         orders,
+        false_alarms: 0,
     };
     let mut rng = StdRng::seed_from_u64(plan.seed);
     let (mut harms, mut actions) = (Deck::new(&plan.harms), Deck::new(&plan.actions));
@@ -132,6 +134,10 @@ async fn run(site: &mut Site, plan: &Plan) -> Result<()> {
         run.site.step(format!("round {number}: {harm:?}"));
         run.round(harm, actions, seed).await?;
     }
+    ensure!(
+        run.false_alarms == 0,
+        "the steps show alarms without a cause"
+    );
     let (orders, messages) = (run.orders.finish().await?, run.traffic.finish().await?);
     run.site.nodes.agree().await;
     if reverts {
@@ -197,7 +203,11 @@ impl Run<'_> {
         Status::green(self.site, 0).await?;
         let noticed = harm.notice(self.site).map_or(&[][..], |it| it.kinds);
         let causes = [noticed, harm.side_effects(), &self.site.lasting, OF_ACTIONS];
-        self.site.alarms.have_a_cause(&causes.concat())?;
+        for alarm in self.site.alarms.other_than(&causes.concat()) {
+            self.site
+                .step(format!("  an alarm without a cause: {alarm}"));
+            self.false_alarms += 1;
+        }
         self.prove_green(restarted).await?;
         Status::green(self.site, 0).await?;
         self.traffic.judge()

@@ -28,12 +28,10 @@ impl Alarms {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Fails if one has none of these kinds.
-    pub fn have_a_cause(&self, kinds: &[&str]) -> Result<()> {
+    /// Those that have none of these kinds.
+    pub fn other_than(&self, kinds: &[&str]) -> Vec<String> {
         let is_caused = |alarm: &str| kinds.iter().any(|it| alarm.split(':').next() == Some(it));
-        let uncaused = self.lock().iter().find(|it| !is_caused(it)).cloned();
-        ensure!(uncaused.is_none(), "an alarm without a cause: {uncaused:?}");
-        Ok(())
+        Vec::from_iter(self.lock().iter().filter(|it| !is_caused(it)).cloned())
     }
 }
 
