@@ -25,7 +25,6 @@ use openraft::type_config::TypeConfigExt;
 use ordo_storage::{Snapshot, StateStore, TypeConfig};
 use ordo_wire::internal::v1 as proto;
 use ordo_wire::status::Failure;
-use ordo_wire::v1::TransferLeadershipResponse;
 use prost::Message;
 use proto::install_snapshot_request::Part;
 use proto::peer_service_server::PeerServiceServer;
@@ -446,7 +445,7 @@ impl proto::peer_service_server::PeerService for PeerService {
     async fn hand_over(
         &self,
         request: Request<proto::HandOverRequest>,
-    ) -> Result<Response<TransferLeadershipResponse>, Status> {
+    ) -> Result<Response<proto::HandOverResponse>, Status> {
         let from = self.check(&request)?;
         let proto::HandOverRequest { audit, node_id } = request.into_inner();
         self.forwarder
@@ -454,7 +453,7 @@ impl proto::peer_service_server::PeerService for PeerService {
             .await?;
         let transferred = (self.hand_over)((node_id != 0).then_some(node_id)).await;
         let leader_id = transferred.map_err(|failure| failure.to_status())?;
-        Ok(Response::new(TransferLeadershipResponse { leader_id }))
+        Ok(Response::new(proto::HandOverResponse { leader_id }))
     }
 
     async fn probe(
