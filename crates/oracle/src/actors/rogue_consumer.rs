@@ -297,11 +297,12 @@ impl Life<'_> {
                     (0, ack(epoch - 1, last), wrong(6, text))
                 }
                 2 => {
+                    // The next epoch may be its own by now, since an operator's action begins one.
                     let text = format!(
                         "an ack under epoch {} was recorded, and the grant's is {epoch}",
-                        epoch + 1
+                        epoch + FAR
                     );
-                    (1, ack(epoch + 1, last), wrong(6, text))
+                    (1, ack(epoch + FAR, last), wrong(6, text))
                 }
                 _ => {
                     let text = format!("a retry of {last} was recorded after it was acknowledged");
