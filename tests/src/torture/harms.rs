@@ -104,6 +104,7 @@ impl Harm {
         match self {
             _ if self.damages_repository() => &["backup", "backup_not_restorable"],
             Self::RenewalForServersOnly | Self::BadRenewal => &["configuration_file"],
+            Self::InterfacePaused => &["paused"],
             Self::ClocksStep | Self::ClockDiffers => &["clocks_differ", "own_clock"],
             Self::NoRecipients | Self::SettingDiffers => {
                 &["backup", "peer_connection", "node_lagging"]
