@@ -9,7 +9,8 @@
 //! other, and only the escape sequences matter, not the characters.
 
 use encoding_rs::{BIG5, DecoderResult, EUC_KR, Encoding, GB18030, GBK, ISO_2022_JP, SHIFT_JIS};
-use encoding_rs::{REPLACEMENT, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{REPLACEMENT, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use std::borrow::Cow;
 
 /// UTF-8's byte order mark, which some senders put before their messages.
 pub const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
@@ -109,6 +110,25 @@ impl Charset {
             .encoding?
             .decode_without_bom_handling_and_without_replacement(text);
         decoded.map(String::from)
+    }
+
+    /// Reads text that is said to be in this set. Senders often name the wrong one, or none, so where every byte is a
+    /// character, valid UTF-8 is taken as that, and what the set does not explain as Windows-1252. `None` if it cannot be
+    /// read.
+    #[must_use]
+    pub fn read(self, text: &[u8]) -> Option<Cow<'_, str>> {
+        let utf_8 = str::from_utf8(text).ok().map(Cow::Borrowed);
+        let strictly = |encoding: &'static Encoding| {
+            encoding.decode_without_bom_handling_and_without_replacement(text)
+        };
+        let declared = || strictly(self.encoding?);
+        match self.reading {
+            Reading::Bytes => utf_8.or_else(declared).or_else(|| strictly(WINDOWS_1252)),
+            Reading::Iso2022 if text.contains(&ESCAPE) || text.contains(&SHIFT_OUT) => {
+                strictly(ISO_2022_JP)
+            }
+            Reading::Iso2022 | Reading::Decoded(_) => declared().or(utf_8),
+        }
     }
 
     /// Encodes a character in this set; `None` if the set does not have it. Never empty, and never a control byte.

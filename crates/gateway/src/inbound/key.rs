@@ -33,7 +33,9 @@ pub(super) fn headers_of(names: &[KeyField], message: &Message<'_>) -> Vec<Heade
     let values = values.filter(|(_, value)| (1..=KEY_BYTES_MAX).contains(&value.len()));
     let headers = values.map(|(name, value)| Header {
         name: name.to_string(),
-        value: String::from_utf8_lossy(value).into_owned(),
+        value: (message.msh().charset().read(value))
+            .unwrap_or_else(|| String::from_utf8_lossy(value))
+            .into_owned(),
     });
     headers.collect()
 }
@@ -106,6 +108,27 @@ mod tests {
             headers.collect::<Vec<_>>(),
             [("MSH-10", "7"), ("ORC-2.1", "A")]
         );
+    }
+
+    #[test]
+    fn a_header_is_decoded_and_the_key_is_not() {
+        let name = KeyField::parse("PID-5").unwrap();
+        for (charset, bytes, text) in [
+            ("8859/1", &b"M\xdcLLER"[..], "MÜLLER"),
+            ("8859/2", b"\xa3ukasz", "Łukasz"),
+            ("", b"M\xdcLLER", "MÜLLER"),
+            ("8859/1", "MÜLLER".as_bytes(), "MÜLLER"),
+            ("~ISO IR87", b"\x1b$B;3ED\x1b(B", "山田"),
+        ] {
+            let head = format!("MSH|^~\\&|HIS||||||ORM|7|P|2.5||||||{charset}\rPID|1||||");
+            let order = [head.as_bytes(), bytes].concat();
+            let message = Message::read(&order).unwrap();
+            assert_eq!(
+                headers_of(std::slice::from_ref(&name), &message)[0].value,
+                text
+            );
+            assert_eq!(key_of(&name, &message).unwrap(), bytes);
+        }
     }
 
     #[test]
