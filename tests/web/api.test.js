@@ -271,6 +271,8 @@ test("messages are listed, searched, exported and downloaded, and a viewer gets 
   const cut = await exported({ limit: 1 });
   assert.match(cut.text, /"C2".*\r\n"This file is cut off: older/);
   assert.match((await exported({ cursor: cut.headers["ordo-older-cursor"] })).text, /"'=C1"/);
+  const workbook = await admin.call("POST", "messages/export-xlsx", { json: { interface: "listed" } });
+  assert.ok(workbook.bytes.includes("xl/worksheets/sheet1.xml"));
 
   const query = { interface: "listed", sequence: 1 };
   const file = await admin.call("GET", "message/payload", { query });

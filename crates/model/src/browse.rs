@@ -6,7 +6,7 @@ mod row;
 #[cfg(test)]
 mod tests;
 
-use ordo_client::proto::{BrowseMessagesRequest, BrowseMessagesResponse};
+use ordo_client::proto::{BrowseMessagesRequest, BrowseMessagesResponse, PayloadFilter};
 use ordo_client::{Admin, CallError};
 use ordo_format::grid;
 use ordo_wire::status::Failure;
@@ -17,14 +17,14 @@ use utoipa::ToSchema;
 pub use self::filter::{Filter, OUTCOMES, field_filter, outcome, payload_filter, text_filter};
 pub use self::gaps::{Gap, GapKind, INDEX_BEGINS};
 pub use self::row::{Column, ListedMessage, ReceiverAnswer};
-use crate::spreadsheet::Sheet;
+use crate::spreadsheet::Format;
 use crate::{iso_time, refused, time};
 
 /// Rows of a page whose limit is 0.
 pub const ROWS_DEFAULT: u32 = 100;
 /// Rows that a node returns in one call.
 pub const ROWS_PER_CALL_MAX: u32 = 1_000;
-/// Rows of a CSV file that the web server builds.
+/// Rows of a file that the web server builds.
 pub const EXPORT_ROWS_MAX: u32 = 10_000;
 
 /// Explains an empty cell in the column of a header.
@@ -34,6 +34,9 @@ pub const COLUMN_BEGINS: &str = "A header's column is empty for messages that la
 /// Applies to a search by a header and an outcome.
 const COPIES_NOT_INDEXED: &str = "Redrives and resends are not found by a header. Leave out the outcome: the \
                                   original's row shows what became of them.";
+/// Applies to a text that looks like a condition, and is found nowhere.
+const TEXT_IS_LITERAL: &str = "The payloads were searched for this very text. A condition on an HL7 field is written \
+                               like PID-3.1=12345 or OBR-4~CBC.";
 /// Columns of a page, as in one response of a node.
 const COLUMNS_MAX: usize = 16;
 /// Stands in a cell for contents that the caller did not get.
@@ -51,6 +54,8 @@ pub struct Paging {
     pub limit: u32,
     /// Also count the matches of all pages.
     pub count: bool,
+    /// The page becomes a file, which the audit trail tells apart.
+    pub is_export: bool,
 }
 
 /// A page of the messages that match a filter.
@@ -114,6 +119,7 @@ impl Listing {
                 cursor: cursor.to_owned(),
                 limit: limit.min(ROWS_PER_CALL_MAX),
                 count: paging.count,
+                is_export: paging.is_export,
                 ..filter.request()
             },
             limit: limit as usize,
@@ -175,6 +181,11 @@ impl Listing {
         }
         if request.header.is_some() && request.outcome != 0 {
             page.notes.push(COPIES_NOT_INDEXED.to_owned());
+        }
+        let is_like_condition =
+            |it: &PayloadFilter| it.field.is_empty() && it.value.contains(['=', '~']);
+        if page.messages.is_empty() && request.payload.as_ref().is_some_and(is_like_condition) {
+            page.notes.push(TEXT_IS_LITERAL.to_owned());
         }
 
         let rows = page.messages.len();
@@ -264,28 +275,23 @@ impl Page {
         grid(&pick(&headings), rows.iter().map(pick))
     }
 
-    /// Formats the page as a CSV file. Its last rows, which have only one cell, say what it leaves out.
-    pub fn csv(&self) -> Vec<u8> {
+    /// Formats the page as a file. Its last rows, which have only one cell, say what it leaves out.
+    pub fn file(&self, format: Format) -> Vec<u8> {
         let titles = self.columns.iter().map(|it| it.title.as_str());
         let mut headings = vec!["Interface", "Sequence", "Accepted", "Outcome"];
         headings.extend(titles.chain(["Key", "Answer", "Message id", "Payload bytes"]));
-        let mut sheet = Sheet::new(&headings);
-        for message in &self.messages {
+        let rows = self.messages.iter().map(|message| {
             let mut cells = self.cells(message, iso_time);
             cells.push(message.message_id.clone());
             cells.push(message.payload_bytes.to_string());
-            sheet.row(&cells);
-        }
-        for (cursor, which) in [(&self.newer_cursor, "newer"), (&self.older_cursor, "older")] {
-            if !cursor.is_empty() {
-                let note = format!("This file is cut off: {which} messages may match as well.");
-                sheet.row(&[note]);
-            }
-        }
-        for note in &self.notes {
-            sheet.row(&[note]);
-        }
-        sheet.into_bytes()
+            cells
+        });
+        let cut = [(&self.newer_cursor, "newer"), (&self.older_cursor, "older")].into_iter();
+        let cut = cut.filter(|(cursor, _)| !cursor.is_empty());
+        let cut = cut
+            .map(|(_, which)| format!("This file is cut off: {which} messages may match as well."));
+        let notes = cut.chain(self.notes.iter().cloned()).map(|note| vec![note]);
+        format.file(&headings, rows.chain(notes))
     }
 
     /// The cells that a table and a file share.

@@ -20,6 +20,8 @@ pub struct Outcome {
     pub text: String,
     /// The outcome for each destination that the message is meant for.
     pub destinations: Vec<DestinationOutcome>,
+    /// For each destination that has accepted the message, the newest later copy for it, with that copy's own status.
+    pub resends: Vec<DestinationOutcome>,
     /// The newest copy that was made directly from this sequence; 0 for none.
     pub continued_as: u64,
 }
@@ -40,18 +42,19 @@ pub struct DestinationOutcome {
 impl Outcome {
     /// The outcome of a message as a node has described it.
     pub fn of(message: &proto::Message) -> Self {
-        let destinations = message.outcomes.iter().map(|it| DestinationOutcome {
+        let of = |it: &proto::MessageOutcome| DestinationOutcome {
             destination: it.destination.clone(),
             status: status_word(it.status()),
             sequence: it.sequence,
             corrected: it.corrected,
-        });
+        };
         let continued_as = continued_as(message);
         let (status, text) = summary(message, continued_as);
         Self {
             status,
             text,
-            destinations: destinations.collect(),
+            destinations: message.outcomes.iter().map(of).collect(),
+            resends: message.resends.iter().map(of).collect(),
             continued_as,
         }
     }

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use ordo_client::proto::{self, InterfaceSort, ListProblemsRequest, QueryInterfacesRequest};
 use ordo_client::{Admin, CallError, Reason};
 use ordo_format::Row;
+pub use ordo_wire::request::no_such_prefix;
 use ordo_wire::status::Failure;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -222,11 +223,6 @@ pub(crate) async fn statuses_of_problem(
 /// The error text for a problem that [`of_problem`] does not find.
 pub fn no_such_problem(id: &str) -> String {
     format!("there is no problem {id:?}; it may be resolved already, see `ordo status`")
-}
-
-/// Says that no interface has a prefix.
-pub fn no_such_prefix(prefix: &str) -> String {
-    format!("no interface name starts with {prefix:?}")
 }
 
 /// Fails if no interface has a prefix, which is then probably mistyped. An empty prefix stands for all.

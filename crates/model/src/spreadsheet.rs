@@ -1,10 +1,70 @@
-//! CSV files, in which no cell is a formula to a spreadsheet, or has control or bidirectional characters.
+//! CSV and XLSX files, in which no cell is a formula to a spreadsheet, or has control or bidirectional characters.
 
 use csv::{QuoteStyle, Terminator, Writer, WriterBuilder};
 use ordo_format::escape::one_line;
+use rust_xlsxwriter::{Workbook, XlsxError};
 
 /// Tells spreadsheets that the file is UTF-8.
 const BYTE_ORDER_MARK: &str = "\u{feff}";
+
+/// Characters that a spreadsheet allows in a cell.
+const CELL_CHARACTERS_MAX: usize = 32_767;
+
+/// The format of an export.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// A spreadsheet guesses the type of each cell, and so changes values that look like numbers.
+    Csv,
+    /// All cells are text.
+    Xlsx,
+}
+
+impl Format {
+    /// The extension of a file's name.
+    pub const fn extension(self) -> &'static str {
+        match self {
+            Self::Csv => "csv",
+            Self::Xlsx => "xlsx",
+        }
+    }
+
+    /// The media type.
+    pub const fn media_type(self) -> &'static str {
+        match self {
+            Self::Csv => "text/csv; charset=utf-8",
+            Self::Xlsx => "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
+        }
+    }
+
+    /// Builds a file in memory. The caller bounds its rows and columns, far below the limits of a spreadsheet.
+    pub fn file(self, headings: &[&str], rows: impl Iterator<Item = Vec<String>>) -> Vec<u8> {
+        if self == Self::Xlsx {
+            return workbook(headings, rows).expect("the cells fit, and are written to memory");
+        }
+        let mut sheet = Sheet::new(headings);
+        rows.for_each(|row| sheet.row(&row));
+        sheet.into_bytes()
+    }
+}
+
+fn workbook(
+    headings: &[&str],
+    rows: impl Iterator<Item = Vec<String>>,
+) -> Result<Vec<u8>, XlsxError> {
+    let mut workbook = Workbook::new();
+    let sheet = workbook.add_worksheet();
+    // With this format a cell also stays text when someone edits it.
+    let text = rust_xlsxwriter::Format::new().set_num_format("@");
+    sheet.write_row_with_format(0, 0, headings.iter().copied(), &text.clone().set_bold())?;
+    for (row, cells) in (1..).zip(rows) {
+        for (column, cell) in (0..).zip(&cells) {
+            let cell = String::from_iter(one_line(cell).chars().take(CELL_CHARACTERS_MAX));
+            sheet.write_string_with_format(row, column, cell, &text)?;
+        }
+    }
+    sheet.set_freeze_panes(1, 0)?.autofit();
+    workbook.save_to_buffer()
+}
 
 /// A CSV file, built in memory. The caller bounds its rows.
 #[derive(Debug)]
@@ -68,6 +128,32 @@ mod tests {
         ] {
             assert_eq!(defused(cell), safe);
         }
+    }
+
+    #[test]
+    fn a_workbook_has_only_text_cells() {
+        let cells = ["0000563", "20261230031500123456", "=1+1"];
+        let file = Format::Xlsx.file(&["a"], [cells.map(str::to_owned).into()].into_iter());
+        let mut parts = zip::ZipArchive::new(std::io::Cursor::new(file)).expect("it is an archive");
+        let mut read =
+            |name| std::io::read_to_string(parts.by_name(name).expect(name)).expect(name);
+        let (sheet, texts) = (
+            read("xl/worksheets/sheet1.xml"),
+            read("xl/sharedStrings.xml"),
+        );
+        assert_eq!(
+            (
+                sheet.matches("<c ").count(),
+                sheet.matches("t=\"s\"").count()
+            ),
+            (4, 4)
+        );
+        assert!(
+            cells
+                .iter()
+                .all(|it| texts.contains(&format!("<t>{it}</t>"))),
+            "{texts}"
+        );
     }
 
     #[test]

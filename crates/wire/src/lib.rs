@@ -1,6 +1,7 @@
 //! Ordo's protocol: the generated code and its conversions to and from the state machine's types.
 
 pub mod access;
+pub mod audit;
 pub mod codec;
 pub mod config_errors;
 pub mod convert;

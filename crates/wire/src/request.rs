@@ -64,6 +64,12 @@ pub fn quoted(name: &str) -> String {
     format!("{:?}", &name[..end])
 }
 
+/// Says that no interface has a prefix.
+#[must_use]
+pub fn no_such_prefix(prefix: &str) -> String {
+    format!("no interface name starts with {prefix:?}")
+}
+
 /// Checks the name of a worker, consumer or producer, or one that is only looked up.
 ///
 /// # Errors

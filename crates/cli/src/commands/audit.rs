@@ -6,6 +6,7 @@ mod verify;
 use anyhow::{Result, bail};
 use ordo_client::Admin;
 use ordo_client::proto::{ListAuditRowsRequest, ListAuditRowsResponse};
+use ordo_wire::audit::{EXPORT, LIST, READ, SEARCH, SESSIONS, concerns};
 use serde_json::json;
 
 use crate::args::{self, Global};
@@ -40,9 +41,14 @@ pub struct Retention {
 
 #[derive(Debug, clap::Args)]
 pub struct List {
-    /// List only actions on interfaces whose names start with this prefix.
+    /// List only actions on interfaces whose names start with this prefix, including lists, searches and exports
+    /// across interfaces that may have had them.
     #[arg(default_value = "")]
     prefix: String,
+    /// List only who may have seen contents: reads, lists, searches and exports, and the sessions of all workers and
+    /// consumers.
+    #[arg(long)]
+    contents: bool,
     /// List only rows after this row number.
     #[arg(long, value_name = "NUMBER", default_value_t = 0)]
     after: u64,
@@ -66,7 +72,17 @@ async fn rows(admin: &Admin, list: List) -> Result<Vec<AuditRow>> {
     loop {
         let page = pages.next(admin).await?;
         let wanted = page.rows.into_iter();
-        let wanted = wanted.filter(|row| row.interface.starts_with(&list.prefix));
+        let wanted = wanted.filter(|row| {
+            let action = row.action.as_str();
+            let is_its = concerns(&row.interface, action, &row.detail, &list.prefix);
+            match list.contents {
+                true => {
+                    is_its && [READ, LIST, SEARCH, EXPORT].contains(&action)
+                        || SESSIONS.contains(&action)
+                }
+                false => is_its,
+            }
+        });
         rows.extend(wanted.map(AuditRow::from));
         if !page.more {
             return Ok(rows);

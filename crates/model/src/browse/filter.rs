@@ -92,7 +92,7 @@ pub fn field_filter(text: &str) -> Result<PayloadFilter, String> {
         "expected an HL7 field with = (equals) or ~ (contains) and a value, such as PID-3.1=12345 or OBR-4~CBC",
     )?;
     Ok(PayloadFilter {
-        field: field.to_ascii_uppercase(),
+        field,
         exact,
         ..text_filter(value)?
     })
@@ -106,16 +106,22 @@ pub fn payload_filter(text: &str) -> Result<PayloadFilter, String> {
     }
 }
 
-/// Splits a text that starts like `PID-3.1=` into the field, whether it has to be equal, and the value. The node checks
-/// the field's numbers.
-fn condition(text: &str) -> Option<(&str, bool, &str)> {
+/// Splits a text that starts like `PID-3.1=`, or like `PID.3.1=` as in Mirth, into the field, whether it has to be
+/// equal, and the value. The node checks the field's numbers.
+fn condition(text: &str) -> Option<(String, bool, &str)> {
     let (field, value) = text.split_once(['=', '~'])?;
     let exact = text[field.len()..].starts_with('=');
-    let (segment, numbers) = field.trim().split_once('-')?;
+    let (segment, numbers) = field.trim().split_once(['-', '.'])?;
     let is_number = |it: &str| !it.is_empty() && it.bytes().all(|it| it.is_ascii_digit());
     let is_field = segment.len() == 3
         && segment.starts_with(|it: char| it.is_ascii_alphabetic())
         && segment.bytes().all(|it| it.is_ascii_alphanumeric())
         && numbers.split('.').all(is_number);
-    is_field.then(|| (field.trim(), exact, value.trim()))
+    is_field.then(|| {
+        (
+            format!("{}-{numbers}", segment.to_ascii_uppercase()),
+            exact,
+            value.trim(),
+        )
+    })
 }

@@ -9,8 +9,8 @@ use utoipa::ToSchema;
 const EXAMPLES_MAX: usize = 5;
 
 /// Applies to every search by a header. No node knows since when a header is indexed.
-pub const INDEX_BEGINS: &str =
-    "A header is found only in messages that were accepted after the interface began to index it.";
+pub const INDEX_BEGINS: &str = "A header is found only in messages that were accepted after the interface began to index it, and an \
+     edit of the payload does not change it.";
 
 /// Messages that a search could not examine.
 #[derive(Debug, Serialize, ToSchema)]
@@ -22,7 +22,7 @@ pub struct Gap {
     pub interfaces: u64,
     /// At most five of those.
     pub examples: Vec<String>,
-    /// For `payloads_not_kept` and `not_hl7`, the number of messages that were passed over; otherwise 0.
+    /// For the kinds about payloads, the number of messages that were passed over; otherwise 0.
     pub messages: u64,
 }
 
@@ -39,6 +39,8 @@ pub enum GapKind {
     PayloadsNotKept,
     /// The filter names an HL7 field, and the payloads are not HL7 v2 messages.
     NotHl7,
+    /// The payloads have text in a character set that they do not name, or that cannot be decoded.
+    UnknownCharset,
     /// A reason that only a newer version knows.
     Unknown,
 }
@@ -56,6 +58,7 @@ impl Gap {
                 SearchGapKind::RecordsExpired => GapKind::RecordsExpired,
                 SearchGapKind::PayloadsNotKept => GapKind::PayloadsNotKept,
                 SearchGapKind::NotHl7 => GapKind::NotHl7,
+                SearchGapKind::UnknownCharset => GapKind::UnknownCharset,
                 SearchGapKind::Unspecified => GapKind::Unknown,
             };
             let Some(gap) = gaps.iter_mut().find(|it| it.kind == kind) else {
@@ -101,6 +104,10 @@ impl Gap {
             GapKind::NotHl7 => format!(
                 "{messages} of {place} could not be searched for a field: the payload is not HL7 v2. Search for a \
                  text instead."
+            ),
+            GapKind::UnknownCharset => format!(
+                "{messages} of {place} could not be searched for this text: MSH-18 names no character set that Ordo can \
+                 decode. Search for a part without special characters."
             ),
             GapKind::Unknown => format!("Some messages of {place} could not be searched."),
         }

@@ -230,16 +230,30 @@ fn state(message: &proto::Message, status: &str) -> (String, String) {
     (state.to_owned(), detail)
 }
 
-/// Says after a space whether it is a copy, and which destinations got other contents than the row shows.
+/// Says after a space whether it is a copy, whether it was edited, and what became of its resends.
 fn remarks(message: &proto::Message, copy_of: u64) -> String {
     let mut text = match copy_of {
         0 => String::new(),
         _ => format!(" (copy of #{copy_of})"),
     };
-    for name in message.outcomes.iter().map(|it| &it.destination) {
-        if is_edited_for(message, name) {
-            text += &format!(" (edited for {name})");
-        }
+    let names = message.outcomes.iter().map(|it| &it.destination);
+    let edited_for = Vec::from_iter(names.filter(|name| is_edited_for(message, name)));
+    for name in &edited_for {
+        text += &format!(" (edited for {name})");
+    }
+    // An edit of the payload leaves the headers, and so the columns, as they were.
+    let has_edit = (message.events.iter()).any(|it| it.kind() == MessageEventKind::Edited);
+    if edited_for.is_empty() && (message.edits > 0 || has_edit) {
+        text += " (edited)";
+    }
+    for resend in &message.resends {
+        let result = match resend.status() {
+            MessageStatus::Delivered => "delivered",
+            MessageStatus::Pending | MessageStatus::Ready => "waiting",
+            _ => "not delivered",
+        };
+        let (name, sequence) = (&resend.destination, resend.sequence);
+        text += &format!(" (resent to {name} as #{sequence}: {result})");
     }
     text
 }

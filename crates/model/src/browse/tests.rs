@@ -9,6 +9,7 @@ fn listing(cursor: &str, limit: u32) -> Listing {
         cursor: cursor.to_owned(),
         limit,
         count: true,
+        is_export: false,
     };
     Listing::new(&Filter::default(), &paging).unwrap()
 }
@@ -89,7 +90,7 @@ fn a_file_has_no_formula_and_says_what_it_leaves_out() {
         listing.add(response);
     }
     let page = listing.into_page();
-    let file = String::from_utf8(page.csv()).unwrap();
+    let file = String::from_utf8(page.file(Format::Csv)).unwrap();
     let lines: Vec<_> = file.lines().collect();
     assert!(lines[0].contains(r#""Outcome","Patient","Key""#), "{file}");
     assert!(lines[1].contains(r#""delivered","'=1+1","","accepted""#));
@@ -187,6 +188,27 @@ fn a_resend_is_not_delivered_because_its_original_is() {
 }
 
 #[test]
+fn a_row_says_that_it_was_edited_and_what_became_of_its_resend() {
+    let message = proto::Message {
+        sequence: 2,
+        edits: 1,
+        status: MessageStatus::Delivered.into(),
+        resends: vec![proto::MessageOutcome {
+            destination: "lab".into(),
+            status: MessageStatus::Skipped.into(),
+            sequence: 3,
+            corrected: false,
+        }],
+        ..Default::default()
+    };
+    let row = ListedMessage::new(message, false, "");
+    assert_eq!(
+        row.standing,
+        "delivered (edited) (resent to lab as #3: not delivered)"
+    );
+}
+
+#[test]
 fn a_destination_has_not_accepted_what_was_parked_for_it() {
     let outcomes = [
         ("lab", MessageStatus::Delivered, 5),
@@ -212,6 +234,7 @@ fn a_destination_has_not_accepted_what_was_parked_for_it() {
 fn a_payload_is_searched_by_field_or_by_text() {
     for (text, field, value, exact) in [
         ("PID-3.1=12345", "PID-3.1", "12345", true),
+        ("PID.3.1=12345", "PID-3.1", "12345", true),
         ("obr-4 ~ CBC", "OBR-4", "CBC", false),
         ("PV1-3=a~b=c", "PV1-3", "a~b=c", true),
         ("dose=5 µg", "", "dose=5 µg", false),

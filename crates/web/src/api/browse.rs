@@ -1,11 +1,11 @@
-//! Lists of messages, as JSON and as CSV.
+//! Lists of messages, as JSON, CSV and XLSX.
 
 use axum::http::HeaderValue;
-use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use ordo_client::Header;
 use ordo_client::proto::OutcomeFilter;
 use ordo_model::browse::{self, EXPORT_ROWS_MAX, Filter, Page, Paging, ROWS_PER_CALL_MAX};
+use ordo_model::spreadsheet::Format;
 use serde::Deserialize;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
@@ -17,6 +17,7 @@ use super::messages::HeaderMatch;
 use super::values::CALLS_PER_PAGE;
 use super::{Answer, values};
 use crate::app::App;
+use crate::console::csv::attachment;
 use crate::places;
 use crate::problem::Problem;
 
@@ -27,6 +28,7 @@ pub(super) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::default()
         .routes(routes!(list_messages))
         .routes(routes!(export_messages))
+        .routes(routes!(export_messages_xlsx))
 }
 
 words! {
@@ -58,7 +60,7 @@ struct ListMessages {
     /// Needs the role `reader`.
     key: Option<String>,
     header: Option<HeaderMatch>,
-    /// The kept payload contains this text, in UTF-8 or Windows-1252. Needs the role `reader`.
+    /// The kept payload contains this text. Needs the role `reader`.
     #[schema(min_length = 1)]
     payload_text: Option<String>,
     /// An HL7 field of the kept payload equals (`PID-3.1=12345`) or contains (`OBR-4~CBC`) a value. Needs the role
@@ -112,6 +114,7 @@ impl ListMessages {
             cursor: self.cursor,
             limit: self.limit,
             count: self.count,
+            is_export: false,
         };
         Ok((filter, paging))
     }
@@ -139,18 +142,32 @@ async fn export_messages(
     caller: Caller,
     Json(body): Json<ListMessages>,
 ) -> Result<Response, Problem> {
+    export(&caller, body, Format::Csv).await
+}
+
+/// Export a list of messages as XLSX
+///
+/// It has the rows of the CSV file. All cells are text, so a spreadsheet keeps leading zeros and long numbers.
+#[utoipa::path(post, path = "/api/v1/messages/export-xlsx", tag = "messages", request_body = ListMessages,
+    responses((status = 200, description = "The file.", body = String,
+        content_type = "application/vnd.openxmlformats-officedocument.spreadsheetml.sheet",
+        headers(("Ordo-Older-Cursor" = String, description = "If older messages may match: the `cursor` for them.")))))]
+async fn export_messages_xlsx(
+    caller: Caller,
+    Json(body): Json<ListMessages>,
+) -> Result<Response, Problem> {
+    export(&caller, body, Format::Xlsx).await
+}
+
+async fn export(caller: &Caller, body: ListMessages, format: Format) -> Result<Response, Problem> {
     let (filter, mut paging) = body.parse(EXPORT_ROWS_MAX)?;
-    paging.count = false;
+    (paging.count, paging.is_export) = (false, true);
     if paging.limit == 0 {
         paging.limit = EXPORT_ROWS_MAX;
     }
     let _place = places::take()?;
     let page = Page::fetch(&caller.admin(), &filter, &paging, CALLS_PER_EXPORT).await?;
-    let headers = [
-        (CONTENT_TYPE, "text/csv; charset=utf-8"),
-        (CONTENT_DISPOSITION, "attachment; filename=\"messages.csv\""),
-    ];
-    let mut response = (headers, page.csv()).into_response();
+    let mut response = attachment("messages", format, page.file(format));
     if !page.older_cursor.is_empty()
         && let Ok(cursor) = HeaderValue::from_str(&page.older_cursor)
     {

@@ -3,7 +3,7 @@
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
 pub(crate) use ordo_model::iso_time as time;
-use ordo_model::spreadsheet::Sheet;
+use ordo_model::spreadsheet::{Format, Sheet};
 
 use super::{Failure, respond};
 use crate::session::Visitor;
@@ -28,15 +28,15 @@ impl Csv {
 
 impl IntoResponse for Csv {
     fn into_response(self) -> Response {
-        attachment(self.name, self.sheet.into_bytes())
+        attachment(self.name, Format::Csv, self.sheet.into_bytes())
     }
 }
 
-/// Sends the file `NAME.csv`.
-pub(crate) fn attachment(name: &str, bytes: Vec<u8>) -> Response {
-    let disposition = format!("attachment; filename=\"{name}.csv\"");
+/// Sends a file whose name has the format's extension.
+pub(crate) fn attachment(name: &str, format: Format, bytes: Vec<u8>) -> Response {
+    let disposition = format!("attachment; filename=\"{name}.{}\"", format.extension());
     let headers = [
-        (CONTENT_TYPE, "text/csv; charset=utf-8".to_owned()),
+        (CONTENT_TYPE, format.media_type().to_owned()),
         (CONTENT_DISPOSITION, disposition),
     ];
     (headers, bytes).into_response()

@@ -15,6 +15,7 @@ use axum::routing::{get, post};
 use ordo_client::proto::{Role, RoleGrant};
 use ordo_client::{Admin, CallError};
 use ordo_model::browse::{self, EXPORT_ROWS_MAX, Listing, Paging};
+use ordo_model::spreadsheet::Format;
 use serde::Deserialize;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -39,7 +40,14 @@ const EXPORT_CALLS_MAX: usize = 100;
 pub(super) fn routes() -> Router<App> {
     Router::new()
         .route(PATH, get(show).post(start))
-        .route("/messages.csv", get(export))
+        .route(
+            "/messages.csv",
+            get(|visitor, uri| export(visitor, uri, Format::Csv)),
+        )
+        .route(
+            "/messages.xlsx",
+            get(|visitor, uri| export(visitor, uri, Format::Xlsx)),
+        )
         .route("/messages/download", post(download::download))
 }
 
@@ -117,6 +125,7 @@ async fn list(visitor: &Visitor, view: &mut View, more: bool) -> Result<Response
         cursor: query.cursor.clone(),
         limit: PAGE_ROWS,
         count: true,
+        is_export: false,
     };
     let mut listing = Listing::new(&filter, &paging)?;
     // One call that reads payloads may take seconds, so the page that can cancel it comes first. Without the role, the
@@ -168,9 +177,9 @@ fn explained(failure: Failure) -> Failure {
     }
 }
 
-async fn export(visitor: Visitor, uri: Uri) -> Response {
+async fn export(visitor: Visitor, uri: Uri, format: Format) -> Response {
     match exported(&visitor, &uri).await {
-        Ok(list) => csv::attachment("messages", list.csv()),
+        Ok(list) => csv::attachment("messages", format, list.file(format)),
         Err(failure) => respond(&visitor, Err(explained(failure).no_retry())),
     }
 }
@@ -181,6 +190,7 @@ async fn exported(visitor: &Visitor, uri: &Uri) -> Result<browse::Page, Failure>
     let _place = places::take()?;
     let paging = Paging {
         limit: EXPORT_ROWS_MAX,
+        is_export: true,
         ..Paging::default()
     };
     Ok(browse::Page::fetch(&visitor.admin(), &filter, &paging, EXPORT_CALLS_MAX).await?)

@@ -1,6 +1,6 @@
 //! `ordo message list`.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
@@ -10,6 +10,7 @@ use ordo_client::proto::{Header, OutcomeFilter, PayloadFilter};
 use ordo_client::{Admin, Bytes};
 use ordo_model::browse::{self, EXPORT_ROWS_MAX, Filter, Listing, Page, Paging, ROWS_DEFAULT};
 use ordo_model::command::option;
+use ordo_model::spreadsheet::Format;
 use ordo_model::{iso_time, parse_time};
 
 use crate::commands::shutdown::Signals;
@@ -62,8 +63,7 @@ pub struct List {
     /// Match this header value. The interface must index the header (--index-header).
     #[arg(long, value_name = "NAME=VALUE", value_parser = args::header)]
     header: Option<Header>,
-    /// Match payloads that contain this text, in UTF-8 or Windows-1252. A finished message's payload must be kept
-    /// (--keep-payload).
+    /// Match payloads that contain this text. A finished message's payload must be kept (--keep-payload).
     #[arg(long, value_name = "TEXT", value_parser = browse::text_filter, conflicts_with = "field")]
     contains: Option<PayloadFilter>,
     /// Match HL7 payloads in which a field equals a value (PID-3.1=12345) or contains it (OBR-4~CBC).
@@ -72,13 +72,17 @@ pub struct List {
     /// Show older or newer messages, or continue a search. Repeat the filters of the command that printed the cursor.
     #[arg(long, value_parser = args::not_blank)]
     cursor: Option<String>,
-    /// Maximum number of messages to list, up to 100,000. Default: 100, or 10,000 with --csv.
+    /// Maximum number of messages to list, up to 100,000. Default: 100, or 10,000 with --csv or --xlsx.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     limit: Option<u32>,
     /// Print CSV for a spreadsheet. If the list is cut off, or some messages could not be examined, the last rows say
     /// so.
     #[arg(long)]
     csv: bool,
+    /// Print the same as an XLSX workbook with text cells, in which a spreadsheet keeps 0000563 as it is. Redirect it
+    /// to a file.
+    #[arg(long, conflicts_with = "csv")]
+    xlsx: bool,
 }
 
 fn outcomes() -> impl TypedValueParser<Value = OutcomeFilter> {
@@ -95,25 +99,33 @@ fn timestamp(text: &str) -> Result<u64, &'static str> {
 
 impl List {
     pub async fn run(&self, admin: &Admin, output: Output) -> Result<()> {
-        if self.csv && output.is_json() {
+        if let Some(format) = self.format().filter(|_| output.is_json()) {
+            bail!(UsageError(format!(
+                "give only one of --{} and --output json",
+                format.extension()
+            )));
+        }
+        if self.xlsx && io::stdout().is_terminal() {
             bail!(UsageError(
-                "give only one of --csv and --output json".to_owned()
+                "--xlsx prints a binary file; redirect it, as in >messages.xlsx".to_owned()
             ));
         }
         let filter = self.filter()?;
         let paging = Paging {
             cursor: self.cursor.clone().unwrap_or_default(),
-            limit: self.limit.unwrap_or(match self.csv {
+            limit: self.limit.unwrap_or(match self.format().is_some() {
                 true => EXPORT_ROWS_MAX,
                 false => ROWS_DEFAULT,
             }),
             count: true,
+            is_export: self.format().is_some(),
         };
         let mut listing = Listing::new(&filter, &paging)?;
         let filled = fill(&mut listing, admin).await;
         let Some(page) = listing.page() else {
             return filled;
         };
+        // Nodes before version 0.4 do not refuse such a prefix.
         if filled.is_ok() && page.messages_total == 0 && filter.interface.is_empty() {
             require_interfaces(admin, &filter.prefix).await?;
         }
@@ -132,6 +144,10 @@ impl List {
             }
         }
         Ok(())
+    }
+
+    fn format(&self) -> Option<Format> {
+        (self.csv.then_some(Format::Csv)).or(self.xlsx.then_some(Format::Xlsx))
     }
 
     fn filter(&self) -> Result<Filter> {
@@ -159,9 +175,9 @@ impl List {
     }
 
     fn print(&self, page: &Page, output: Output) -> Result<()> {
-        if self.csv {
+        if let Some(format) = self.format() {
             let mut out = io::stdout().lock();
-            out.write_all(&page.csv())?;
+            out.write_all(&page.file(format))?;
             out.flush()?;
         } else if output.is_json() {
             output.done("", page)?;

@@ -4,6 +4,7 @@ use crate::access::Caller;
 use crate::context::Context;
 use ordo_core::limits::{ACTOR_BYTES_MAX, REASON_BYTES_MAX};
 use ordo_core::{Command, Operate, RecordAction};
+pub(super) use ordo_wire::audit::{EXPORT, LIST, READ, SEARCH};
 use ordo_wire::request::check_bytes;
 use ordo_wire::status::Failure;
 use tonic::Request;
@@ -11,13 +12,6 @@ use tonic::Request;
 /// Metadata of a call: who asks for it, and why.
 const ACTOR: &str = "ordo-actor-bin";
 const WHY: &str = "ordo-why-bin";
-
-/// The action of a search's row. Its detail may quote keys and header values.
-pub(super) const SEARCH: &str = "search";
-/// The action of a row about the contents of one message or order.
-pub(super) const READ: &str = "read";
-/// The action of a row about a list with keys.
-pub(super) const LIST: &str = "list";
 
 /// The actor and the reason for the audit rows of a call.
 #[derive(Clone, Debug)]

@@ -64,7 +64,7 @@ classify! {
     Message {
         interface sequence message_id status stage turn attempts losses payload_bytes released redrive_of retry_in_ms
         worker events worked_on_ms lease_extensions waiting corrects origin edits resend_of timeouts deferrals
-        deadline_in_ms outages instance outcomes outcomes_incomplete [headers key]
+        deadline_in_ms outages instance outcomes outcomes_incomplete resends [headers key]
     }
     MessageOutcome { destination status sequence corrected }
     DeadLetter {

@@ -75,6 +75,7 @@ pub(super) fn browse_parameters(request: &v1::BrowseMessagesRequest) -> String {
         limit: _,
         cursor: _,
         count: _,
+        is_export: _,
     } = request;
     let by_field = payload.as_ref().map(|it| !it.field.is_empty());
     let kinds = [

@@ -2,7 +2,7 @@
 //! withholds or audits contents; the queries only read.
 
 use super::arguments::limit_of;
-use super::audit::{LIST, READ, SEARCH};
+use super::audit::{EXPORT, LIST, READ, SEARCH};
 use super::contents::{Answer, Contents, respond};
 use super::disclosure::{Disclosure, summary};
 use super::parameters::{browse_parameters, dead_letter_parameters, search_parameters};
@@ -15,6 +15,7 @@ use crate::access::Caller;
 use crate::context::Context;
 use crate::services::unary::methods;
 use ordo_core::access::Role;
+use ordo_wire::audit::with_scope;
 use ordo_wire::request::quoted;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
@@ -101,10 +102,9 @@ impl Call {
 
     /// Leaves the call's one audit row.
     async fn record(&self, action: &str, detail: String) -> Result<(), Failure> {
-        let detail = match (self.interface.as_str(), self.prefix.as_str()) {
-            ("", "") => format!("all interfaces: {detail}"),
-            ("", prefix) => format!("prefix {}: {detail}", quoted(prefix)),
-            _ => detail,
+        let detail = match self.interface.is_empty() {
+            true => with_scope(&self.prefix, &detail),
+            false => detail,
         };
         self.disclosure
             .record(action, &self.interface, detail)
@@ -214,7 +214,11 @@ impl Searches {
         let shown = call.disclosure.shown();
         let response = self.browser.browse(&mut call.walk, asked, &shown).await?;
         if is_by_contents || response.has_contents() {
-            let action = if is_by_contents { SEARCH } else { LIST };
+            let action = match (asked.is_export, is_by_contents) {
+                (true, _) => EXPORT,
+                (false, true) => SEARCH,
+                (false, false) => LIST,
+            };
             let detail = format!(
                 "{}: {}",
                 browse_parameters(asked),

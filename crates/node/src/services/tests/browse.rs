@@ -766,5 +766,37 @@ async fn only_a_reader_sees_or_selects_by_contents_and_each_such_call_leaves_one
     };
     let refused = failure(client(&viewer).browse_messages(request).await);
     assert_eq!(refused.reason, Reason::UnknownDestination);
+    for (prefix, destination, reason) in [
+        ("lab/", "nowhere", Reason::UnknownDestination),
+        ("lba/", "", Reason::UnknownInterface),
+    ] {
+        let request = Request {
+            prefix: prefix.into(),
+            destination: destination.into(),
+            ..Default::default()
+        };
+        assert_eq!(
+            failure(client(&viewer).browse_messages(request).await).reason,
+            reason
+        );
+    }
+
+    // The trail of one interface has an export by prefix, also for a viewer of that interface alone.
+    let export = Request {
+        prefix: "lab/".into(),
+        is_export: true,
+        ..Default::default()
+    };
+    client(&half).browse_messages(export).await.unwrap();
+    let officer = secure.user("officer", &[grant(Viewer, "lab/b")]).await;
+    let request = v1::SearchAuditRowsRequest {
+        action: "export".into(),
+        interface_prefix: "lab/b".into(),
+        ..Default::default()
+    };
+    let page = client(&officer).search_audit_rows(request).await.unwrap();
+    let rows = page.into_inner().page.unwrap().rows;
+    let rows = Vec::from_iter(rows.iter().map(|it| (&*it.actor, &*it.detail)));
+    assert_eq!(rows, [("token:half", "prefix \"lab/\": (withheld)")]);
     secure.stop().await;
 }

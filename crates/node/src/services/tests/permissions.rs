@@ -4,6 +4,7 @@ use super::secure::{SecureNode, User, failure, grant};
 use super::*;
 use crate::access::permissions::TABLE;
 use bytes::Bytes;
+use ordo_wire::request::no_such_prefix;
 use ordo_wire::unary::BytesCodec;
 use prost::Message as _;
 use prost_types::{DescriptorProto, FileDescriptorSet};
@@ -210,6 +211,11 @@ async fn no_role_reaches_or_learns_of_an_interface_outside_its_scope() {
                 let call = format!("{} on {interface} as {role:?}", method.name);
                 let response = match method.call(&user, method.request_for(interface)).await {
                     Ok(response) => response,
+                    // A prefix outside the scope has no interfaces, whether or not there are some.
+                    Err(failure) if failure.text == no_such_prefix(interface) => {
+                        assert_eq!(method.name, "BrowseMessages");
+                        continue;
+                    }
                     Err(failure) => {
                         assert_eq!(failure.reason, Reason::PermissionDenied, "{call}");
                         continue;
@@ -230,7 +236,6 @@ async fn no_role_reaches_or_learns_of_an_interface_outside_its_scope() {
                     "SummarizeDeadLetters"
                     | "SearchDeadLetters"
                     | "SearchMessages"
-                    | "BrowseMessages"
                     | "AccountForInterfaces" => response.len(),
                     // It names only the caller's own grants.
                     "GetCaller" => 0,

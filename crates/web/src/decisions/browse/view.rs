@@ -47,6 +47,7 @@ impl View {
             "newer": at(&list.newer_cursor),
             "older": at(&list.older_cursor),
             "export": query.at("").link("/messages.csv"),
+            "workbook": query.at("").link("/messages.xlsx"),
             "export_max": EXPORT_ROWS_MAX,
             "download": query.link("/messages/download"),
             "resend": query.link("/actions/resend-selected"),

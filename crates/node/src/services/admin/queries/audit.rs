@@ -5,6 +5,7 @@ use crate::access::Caller;
 use crate::leader::LeaderView;
 use crate::services::admin::arguments::{LIST_MAX, limit_of};
 use crate::services::admin::audit::SEARCH;
+use crate::services::admin::scope::Scope;
 use crate::services::cursors;
 use crate::services::response_size::ResponseSize;
 use bytes::Bytes;
@@ -12,12 +13,14 @@ use ordo_core::access::Role;
 use ordo_core::limits::{ACTOR_BYTES_MAX, INTERFACE_NAME_BYTES_MAX, NAME_BYTES_MAX};
 use ordo_core::{AuditRow, Incarnation, RestorePoint, State};
 use ordo_storage::{StateStore, StoreError};
+use ordo_wire::audit::{concerns, scope_of, with_scope};
 use ordo_wire::request::check_bytes;
 use ordo_wire::status::Failure;
 use ordo_wire::v1;
 
 /// Rows that are read at once for a caller who sees only some of them.
 const EXAMINED_AT_ONCE: usize = 1_000;
+const WITHHELD: &str = "(withheld)";
 
 impl Reader {
     pub(crate) async fn audit_rows(
@@ -49,12 +52,17 @@ impl Reader {
         let mut unread = Unread::of(&request, anchor_number, chain.last);
         let actor = request.actor.to_lowercase();
         let is_wanted = |row: &AuditRow| {
-            row.interface.starts_with(&request.interface_prefix)
-                && (request.action.is_empty() || row.action == request.action)
+            concerns(
+                &row.interface,
+                &row.action,
+                &row.detail,
+                &request.interface_prefix,
+            ) && (request.action.is_empty() || row.action == request.action)
                 && (actor.is_empty() || row.actor.to_lowercase().contains(&actor))
         };
         let filters = [&request.actor, &request.action, &request.interface_prefix];
         let takes_all = caller.may(Role::Viewer, "") && filters.iter().all(|it| it.is_empty());
+        let seen = Scope::seen_by(caller, "");
         let (mut rows, mut examined) = (Vec::new(), 0);
         while !unread.is_empty() && rows.len() < limit && examined < LIST_MAX as usize {
             let count = match takes_all {
@@ -72,10 +80,18 @@ impl Reader {
                     break;
                 }
                 unread.pass(number);
-                if row.action == SEARCH && !caller.may(Role::Reader, &row.interface) {
-                    "(withheld)".clone_into(&mut row.detail);
+                let scope = scope_of(&row.interface, &row.action, &row.detail).map(str::to_owned);
+                let is_in_scope = caller.may(Role::Viewer, &row.interface);
+                // Whoever answers for some interfaces learns of a list that may have had them, but not what else it had.
+                let overlaps = scope.as_ref().is_some_and(|it| seen.overlaps(it));
+                if !is_in_scope || row.action == SEARCH && !caller.may(Role::Reader, &row.interface)
+                {
+                    row.detail = match scope.filter(|it| !it.is_empty()) {
+                        Some(prefix) => with_scope(&prefix, WITHHELD),
+                        None => WITHHELD.to_owned(),
+                    };
                 }
-                if caller.may(Role::Viewer, &row.interface) && is_wanted(&row) {
+                if (is_in_scope || overlaps) && is_wanted(&row) {
                     rows.push(row_to_proto(number, hash(&row.hash), row));
                 }
             }

@@ -76,6 +76,12 @@ impl Reader {
         for message in messages {
             let family = families.get(&Sequence(message.origin)).unwrap_or(&alone);
             message.outcomes = outcomes(Sequence(message.sequence), family, &standings);
+            message.resends = resends(
+                Sequence(message.sequence),
+                &message.outcomes,
+                family,
+                &standings,
+            );
             message.outcomes_incomplete = family.is_incomplete;
         }
         Ok(())
@@ -273,6 +279,29 @@ fn outcomes(
     found.into_values().map(|(outcome, _)| outcome).collect()
 }
 
+/// The newest copies after a sequence that its `outcomes` hide, because a delivery is final there.
+fn resends(
+    sequence: Sequence,
+    outcomes: &[v1::MessageOutcome],
+    family: &Family,
+    standings: &BTreeMap<Sequence, Standing>,
+) -> Vec<v1::MessageOutcome> {
+    let newest = |outcome: &v1::MessageOutcome| {
+        let later = family
+            .members
+            .range(sequence.max(Sequence(outcome.sequence)).next()..);
+        later.rev().find_map(|(at, corrected)| {
+            Some(v1::MessageOutcome {
+                destination: outcome.destination.clone(),
+                status: (*standings.get(at)?.statuses.get(&outcome.destination)?).into(),
+                sequence: at.0,
+                corrected: *corrected,
+            })
+        })
+    };
+    outcomes.iter().filter_map(newest).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -295,9 +324,12 @@ mod tests {
                 },
             );
         }
-        let outcomes = outcomes(Sequence(sequence), &family, &standings).into_iter();
-        let texts =
-            outcomes.map(|it| format!("{} {:?} {}", it.destination, it.status(), it.sequence));
+        let outcomes = outcomes(Sequence(sequence), &family, &standings);
+        let resends = resends(Sequence(sequence), &outcomes, &family, &standings);
+        let texts = outcomes
+            .iter()
+            .chain(&resends)
+            .map(|it| format!("{} {:?} {}", it.destination, it.status(), it.sequence));
         texts.collect::<Vec<_>>().join(", ")
     }
 
@@ -310,7 +342,7 @@ mod tests {
             (true, &[("a", Skipped)]),
         ];
         assert_eq!(of(1, &members[..2]), "a Delivered 1, b Skipped 2");
-        assert_eq!(of(1, &members), "a Delivered 1, b Delivered 3");
+        assert_eq!(of(1, &members), "a Delivered 1, b Delivered 3, a Skipped 4");
         assert_eq!(of(2, &members), "b Delivered 3");
         assert_eq!(of(4, &members), "a Delivered 1");
     }

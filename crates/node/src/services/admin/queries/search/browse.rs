@@ -13,7 +13,7 @@ mod scan;
 mod source;
 
 use super::gaps;
-use super::walk::Walk;
+use super::walk::{Position, Visitor, Walk};
 use crate::services::admin::arguments::page_of;
 use crate::services::admin::contents::Contents;
 use crate::services::admin::queries::Reader;
@@ -24,8 +24,9 @@ use criteria::Criteria;
 use futures_util::future::try_join_all;
 use merge::{Merge, Plan};
 use ordo_core::Sequence;
+use ordo_wire::request::{no_such_prefix, quoted};
 use ordo_wire::status::Failure;
-use ordo_wire::v1::{self, SearchGapKind};
+use ordo_wire::v1::{self, Reason, SearchGapKind};
 use place::{Direction, Rank, length, overlap, read_cursor};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -118,6 +119,10 @@ impl Browser {
         };
         let merge = Merge::begin(walk, plan).await?.search(reader).await?;
 
+        if merge.found.is_empty() && walk.only.is_none() {
+            check_names(walk, request).await?;
+        }
+
         let head = merge.head();
         let known = merge
             .found
@@ -187,6 +192,36 @@ impl Browser {
     }
 }
 
+/// Refuses a prefix that no interface has, and a destination that none of them has.
+async fn check_names(walk: &mut Walk, request: &v1::BrowseMessagesRequest) -> Result<(), Failure> {
+    let visit: Visitor<(String, bool, bool)> = |(name, has_interface, has_destination),
+                                                interface,
+                                                _| {
+        *has_interface = true;
+        *has_destination |= name.is_empty() || interface.config.destination_number(name).is_some();
+        None
+    };
+    let mut found = (request.destination.clone(), false, false);
+    walk.next = Some(Position::default());
+    while walk.next.is_some() && !found.2 {
+        found = walk.slice(found, visit).await?;
+    }
+    match found {
+        (_, false, _) if !request.prefix.is_empty() => Err(Failure::new(
+            Reason::UnknownInterface,
+            no_such_prefix(&request.prefix),
+        )),
+        (name, _, false) if !name.is_empty() => {
+            let text = format!(
+                "none of these interfaces has a destination {}",
+                quoted(&name)
+            );
+            Err(Failure::new(Reason::UnknownDestination, text))
+        }
+        _ => Ok(()),
+    }
+}
+
 /// Reads the messages of a page, each with its place and its stream. Those that are gone by now are left out.
 async fn describe(
     reader: &Reader,
@@ -233,7 +268,11 @@ fn add_progress(merge: &Merge, response: &mut v1::BrowseMessagesResponse) {
         if source.expired.is_some() {
             add(SearchGapKind::RecordsExpired, 0);
         }
-        for kind in [SearchGapKind::PayloadsNotKept, SearchGapKind::NotHl7] {
+        for kind in [
+            SearchGapKind::PayloadsNotKept,
+            SearchGapKind::NotHl7,
+            SearchGapKind::UnknownCharset,
+        ] {
             let all = stream.scan.iter().flat_map(|scan| &scan.gaps);
             let ranges = all.filter(|(its, _)| *its == kind);
             match ranges

@@ -131,7 +131,11 @@ impl Criteria {
                 None if sequence <= there.checkpoint => Outcome::Delivered,
                 None => Outcome::Waiting,
             };
-            slot.destinations.contains(number) && self.outcome.is_none_or(|it| it == outcome)
+            // A refusal that holds its destination has failed, and waits.
+            let is_refused = there.refused.is_some() && sequence == there.checkpoint.next();
+            let is_wanted =
+                |it| it == outcome || is_refused && it == Outcome::Undelivered(Undelivered::Failed);
+            slot.destinations.contains(number) && self.outcome.is_none_or(is_wanted)
         };
         self.admits_key(slot.key(), true)
             && (self.outcome.is_none() && self.destination.is_none()

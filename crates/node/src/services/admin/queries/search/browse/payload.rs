@@ -5,8 +5,7 @@ use ordo_hl7::charset::Charset;
 use ordo_hl7::message::Message;
 use ordo_wire::request::check_bytes;
 use ordo_wire::status::Failure;
-use ordo_wire::v1;
-use std::borrow::Cow;
+use ordo_wire::v1::{self, SearchGapKind};
 
 const VALUE_BYTES_MAX: usize = 1_024;
 
@@ -18,7 +17,6 @@ pub(super) struct Pattern {
     is_exact: bool,
     /// Finds the value in a payload whose ASCII letters are in lower case. `None` if it may be written otherwise there.
     ascii: Option<Finder<'static>>,
-    windows_1252: Charset,
 }
 
 /// A field such as `PID-3`, or a part of it such as `PID-3.4.1`.
@@ -58,29 +56,51 @@ impl Pattern {
                 false => lower,
             },
             is_exact: filter.exact,
-            windows_1252: Charset::named(b"windows-1252").expect("this is a label of the web"),
         })
     }
 
-    /// `None` if the pattern names a field, and the payload is no HL7 v2 message.
-    pub(super) fn matches(&self, payload: &[u8]) -> Option<bool> {
+    /// An error says why the payload could not be examined.
+    pub(super) fn matches(&self, payload: &[u8]) -> Result<bool, SearchGapKind> {
+        let message = || Message::read(payload).map_err(|_| SearchGapKind::NotHl7);
         let finder = self.ascii.as_ref();
-        let has_ascii = || finder.map(|it| it.find(&payload.to_ascii_lowercase()).is_some());
-        let Some(path) = &self.field else {
-            return Some(has_ascii().unwrap_or_else(|| self.is_in_text(payload)));
+        let has_ascii = finder.map(|it| it.find(&payload.to_ascii_lowercase()).is_some());
+        match (&self.field, has_ascii) {
+            (Some(_), Some(false)) => message().map(|_| false),
+            (Some(path), _) => self.is_in_field(&message()?, path),
+            (None, Some(has_ascii)) => Ok(has_ascii),
+            (None, None) => {
+                let charset = message().map_or(Charset::ASCII, |it| it.msh().charset());
+                // A few bytes that are not UTF-8 must not hide a text that is.
+                let found = self.examine(payload, charset, |text| self.fits(text));
+                match found != Ok(true) && self.fits(&String::from_utf8_lossy(payload)) {
+                    true => Ok(true),
+                    false => found,
+                }
+            }
+        }
+    }
+
+    /// Tries `fits` on the text of these bytes.
+    fn examine(
+        &self,
+        bytes: &[u8],
+        charset: Charset,
+        fits: impl Fn(&str) -> bool,
+    ) -> Result<bool, SearchGapKind> {
+        let text = charset.read(bytes).ok_or(SearchGapKind::UnknownCharset)?;
+        // The Latin sets agree on most letters of Latin-1, and on no others.
+        let is_guess = || {
+            str::from_utf8(bytes).is_err()
+                && charset.decode(bytes).is_none()
+                && self.value.chars().any(|it| it > '\u{ff}')
         };
-        let message = Message::read(payload).ok()?;
-        Some(has_ascii() != Some(false) && self.is_in_field(&message, path))
+        match fits(&text) {
+            false if is_guess() => Err(SearchGapKind::UnknownCharset),
+            fits => Ok(fits),
+        }
     }
 
-    /// Looks for a value that is not ASCII.
-    fn is_in_text(&self, payload: &[u8]) -> bool {
-        !payload.is_ascii()
-            && (self.fits(&String::from_utf8_lossy(payload))
-                || (self.windows_1252.decode(payload)).is_some_and(|text| self.fits(&text)))
-    }
-
-    fn is_in_field(&self, message: &Message<'_>, path: &FieldPath) -> bool {
+    fn is_in_field(&self, message: &Message<'_>, path: &FieldPath) -> Result<bool, SearchGapKind> {
         let msh = message.msh();
         let encoding = msh.encoding_characters();
         let escapes = [
@@ -94,34 +114,31 @@ impl Pattern {
         let number = path.numbers[0] - usize::from(path.segment == "MSH");
         let segments = message.segments();
         let named = segments.filter(|segment| segment.name() == path.segment.as_bytes());
-        let mut repetitions = named.flat_map(|segment| segment.field(number).repetitions());
-        repetitions.any(|repetition| {
-            let bytes = match path.numbers.get(1) {
-                Some(component) => repetition.component(*component),
-                None => repetition.raw(),
-            };
-            let text = self.decoded(bytes, msh.charset());
-            let text = match path.numbers.get(2) {
-                Some(number) => text
-                    .split(char::from(encoding.subcomponent))
-                    .nth(number - 1),
-                None => Some(&*text),
-            };
-            let escape = char::from(encoding.escape);
-            text.is_some_and(|text| {
-                self.fits(text)
-                    || text.contains(escape) && self.fits(&unescaped(text, escape, escapes))
-            })
-        })
-    }
-
-    /// Decodes in the set that MSH-18 names; else as UTF-8, or as Windows-1252 if it is not that.
-    fn decoded<'a>(&self, bytes: &'a [u8], declared: Charset) -> Cow<'a, str> {
-        match (declared.decode(bytes), str::from_utf8(bytes)) {
-            (Some(text), _) => text.into(),
-            (None, Ok(text)) => text.into(),
-            (None, Err(_)) => self.windows_1252.decode(bytes).unwrap_or_default().into(),
+        let (escape, subcomponent) = (
+            char::from(encoding.escape),
+            char::from(encoding.subcomponent),
+        );
+        let fits = |text: &str| {
+            self.fits(text) || text.contains(escape) && self.fits(&unescaped(text, escape, escapes))
+        };
+        let has_value = |text: &str| match path.numbers.get(2) {
+            Some(number) => text.split(subcomponent).nth(number - 1).is_some_and(fits),
+            None => fits(text) || text.split(subcomponent).next().is_some_and(fits),
+        };
+        let mut result = Ok(false);
+        for repetition in named.flat_map(|segment| segment.field(number).repetitions()) {
+            // In HL7 a value stands for the first part of a field that has several.
+            let whole = path.numbers.get(1).is_none().then(|| repetition.raw());
+            let component = repetition.component(path.numbers.get(1).copied().unwrap_or(1));
+            for bytes in whole.into_iter().chain([component]) {
+                match self.examine(bytes, msh.charset(), has_value) {
+                    Ok(true) => return Ok(true),
+                    Ok(false) => {}
+                    unread => result = unread,
+                }
+            }
         }
+        result
     }
 
     fn fits(&self, text: &str) -> bool {
@@ -194,6 +211,9 @@ mod tests {
             ("PID-3.1", "1234", true, false),
             ("PID-3.1", "234", false, true),
             ("PID-3", "12345^^^MR", true, true),
+            ("PID-3", "12345", true, true),
+            ("PID-3", "MR", true, false),
+            ("PID-3.4", "H", true, true),
             ("PID-3.4.2", "1.2", true, true),
             ("PID-3.4.3", "1.2", false, false),
             ("PID-5", "12345", false, false),
@@ -207,13 +227,36 @@ mod tests {
             ("", "Möller", false, false),
         ] {
             let found = pattern(field, value, exact).unwrap().matches(ORDER);
-            assert_eq!(found, Some(expected), "{field} {value}");
+            assert_eq!(found, Ok(expected), "{field} {value}");
         }
         let json = "{\"name\": \"Özgür\"}".as_bytes();
         let found = |field| pattern(field, "özgür", false).unwrap().matches(json);
-        assert_eq!((found(""), found("PID-5")), (Some(true), None));
+        assert_eq!(
+            (found(""), found("PID-5")),
+            (Ok(true), Err(SearchGapKind::NotHl7))
+        );
         let greek = pattern("", "ΚΩΣ", false).unwrap();
-        assert_eq!(greek.matches("ΚΩΣΤΑΣ".as_bytes()), Some(true));
+        assert_eq!(greek.matches("ΚΩΣΤΑΣ".as_bytes()), Ok(true));
+    }
+
+    #[test]
+    fn text_in_another_character_set_is_found_or_reported() {
+        let unknown = Err(SearchGapKind::UnknownCharset);
+        for (charset, bytes, value, expected) in [
+            ("8859/2", &b"\xa3ukasz"[..], "łukasz", Ok(true)),
+            ("8859/2", b"\xa3ukasz", "Šukasz", Ok(false)),
+            ("", b"\xa3ukasz", "Łukasz", unknown),
+            ("GB 18030-2000", b"\xd5\xc5", "张", Ok(true)),
+            ("~ISO IR87", b"\x1b$B;3ED\x1b(B", "山田", Ok(true)),
+            ("KS X 1001", b"\x1b$)C\x0e1h\x0f", "김", unknown),
+        ] {
+            let head = format!("MSH|^~\\&|HIS||||||ORM|7|P|2.5||||||{charset}\rPID|1||||");
+            let order = [head.as_bytes(), bytes].concat();
+            for field in ["", "PID-5"] {
+                let found = pattern(field, value, false).unwrap().matches(&order);
+                assert_eq!(found, expected, "{charset} {field} {value}");
+            }
+        }
     }
 
     #[test]

@@ -324,7 +324,7 @@ impl Scan {
         let bodies = Vec::from_iter(candidates.iter().map(body_of));
         let mut results = vec![Err(SearchGapKind::PayloadsNotKept); bodies.len()];
         store.each_payload(source.id, &bodies, |at, payload| {
-            results[at] = pattern.matches(payload).ok_or(SearchGapKind::NotHl7);
+            results[at] = pattern.matches(payload);
             self.work += 1 + payload.len() / BYTES_PER_WORK;
         })?;
         let mut matches = Vec::new();
