@@ -71,6 +71,14 @@ groups:
           summary: "{{ $labels.instance }} has a damaged file."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-file-is-damaged
 
+      - alert: OrdoErasureOverdue
+        expr: ordo_erasure_overdue == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} keeps dropped contents for longer than storage.erase_within_ms."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#erasure-is-overdue
+
       - alert: OrdoNodeBehind
         expr: ordo_raft_applied_index < on (job) group_left max by (job) (ordo_raft_applied_index offset 5m)
         for: 5m
@@ -305,6 +313,14 @@ groups:
         annotations:
           summary: "Interfaces with dead letters: {{ $value }}."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#dead-letters
+
+      - alert: OrdoRejectedAfterDelivery
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="rejected_late"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Interfaces with messages that a receiver rejected after their delivery: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-message-was-rejected-after-its-delivery
 
       - alert: OrdoInterfaceSilent
         expr: max by (job, kind) (ordo_problem_interfaces{kind="silent"}) > 0

@@ -1,5 +1,5 @@
 //! Faults that a running node does not notice until it restarts or another node leads: settings and clocks that differ
-//! between the nodes, and a configuration with which it would not start.
+//! between the nodes, a configuration with which it would not start, and an erasure that is overdue.
 //!
 //! `serve/checks.rs` reads the files, and `serve/resource_exchange.rs` brings the other nodes' answers.
 
@@ -27,6 +27,8 @@ struct State {
     startup: Option<String>,
     configured_peers: Option<Vec<u64>>,
     log_ahead_ms: Option<u64>,
+    /// When the contents that wait for an erasure must be gone, and what the erasure waits for.
+    erasure: Option<(Instant, String)>,
     others: BTreeMap<u64, Answer>,
 }
 
@@ -65,6 +67,23 @@ impl Checks {
     /// Takes the time by which new entries are recorded too late, on a leader below feature level 4.
     pub(crate) fn set_log_ahead(&self, ahead_ms: Option<u64>) {
         self.lock().log_ahead_ms = ahead_ms;
+    }
+
+    /// Takes the deadline of the next erasure and what that waits for; `None` if there is nothing to erase.
+    pub(crate) fn set_erasure(&self, erasure: Option<(Instant, String)>) {
+        self.lock().erasure = erasure;
+    }
+
+    /// A sentence if the deadline of an erasure has passed.
+    pub(crate) fn overdue_erasure(&self) -> Option<String> {
+        let state = self.lock();
+        let (deadline, cause) = state.erasure.as_ref()?;
+        (Instant::now() > *deadline).then(|| {
+            format!(
+                "node {} has not erased dropped contents within storage.erase_within_ms: {cause}",
+                self.node_id
+            )
+        })
     }
 
     /// Takes an answer, with this node's wall clock before the question and after the answer.
@@ -112,6 +131,8 @@ impl Checks {
     pub(crate) fn problems(&self) -> Vec<ClusterProblem> {
         let differences = self.differences().into_iter();
         let mut problems = Vec::from_iter(differences.map(|it| Kind::SettingsDiffer.problem(it)));
+        let overdue = self.overdue_erasure();
+        problems.extend(overdue.map(|it| Kind::ErasureOverdue.problem(it)));
         let state = self.lock();
         let startup = state.startup.iter();
         problems.extend(startup.map(|it| Kind::ConfigurationFile.problem(it)));

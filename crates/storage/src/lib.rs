@@ -49,7 +49,7 @@ pub use store::meta::Applied;
 pub use store::queries::TermLookup;
 pub use store::rocks::wait_until_closed;
 pub use store::rows::RowError;
-pub use store::space::StoreUsage;
+pub use store::space::{StoreUsage, TableFile};
 pub use store::warm::BodyLocation;
 pub use store::{StateStore, StoreOptions, StoreStats};
 pub use types::{

@@ -41,6 +41,7 @@ pub use segment::{SpareJob, SpareMade};
 use shared::{Op, SharedLog};
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 pub use thread::LogThread;
 pub(crate) use verify::LogCursor;
@@ -371,6 +372,22 @@ impl Log {
     /// Removes the files that are kept for reuse, except one. The disk follows in order.
     pub fn remove_spares(&self) {
         self.shared.enqueue_or_fail(Op::RemoveSpares);
+    }
+
+    /// Removes all spare files, and goes on in a new one. The segments written so far are removed when their records
+    /// are purged, and never reused, so that none of their bytes stay. The disk follows in order.
+    pub fn seal(&self) {
+        self.shared.enqueue_or_fail(Op::Seal);
+    }
+
+    /// Removes the sealed segments that hold only purged records and are no longer read. The disk follows in order.
+    pub fn remove_sealed(&self) {
+        self.shared.enqueue_or_fail(Op::RemoveSealed);
+    }
+
+    /// Returns true if the file of a segment that was sealed since the log was opened still exists.
+    pub fn has_sealed(&self) -> bool {
+        self.shared.has_sealed.load(Ordering::Relaxed)
     }
 
     /// How often records were written and synced since the log was opened. Syncs of a new file's bytes and of the meta

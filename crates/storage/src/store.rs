@@ -115,6 +115,7 @@ struct Inner {
     /// The last entry of which the store has everything, and will be flushed with.
     saved: Mutex<Applied>,
     flushed_index: AtomicU64,
+    changed_index: AtomicU64,
     failure: OnceLock<StoreError>,
     on_failure: Mutex<Option<OnFailure>>,
     readers: Semaphore,
@@ -170,6 +171,7 @@ impl StateStore {
                 engine: RwLock::new(engine),
                 cache: Mutex::new(BodyCache::new(options.cache_bytes_max)),
                 flushed_index: AtomicU64::new(applied.index()),
+                changed_index: AtomicU64::new(applied.index()),
                 saved: Mutex::new(applied.clone()),
                 applied: Mutex::new(applied),
                 failure: OnceLock::new(),
@@ -200,6 +202,17 @@ impl StateStore {
     #[must_use]
     pub fn flushed_index(&self) -> u64 {
         self.inner.flushed_index.load(Ordering::Acquire)
+    }
+
+    /// An index after which no applied entry has brought or dropped any contents. Elections, changes of membership and
+    /// requests for a hash do not raise it. It is raised before [`Self::applied`].
+    #[must_use]
+    pub fn changed_index(&self) -> u64 {
+        self.inner.changed_index.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn changed_at(&self, index: u64) {
+        self.inner.changed_index.store(index, Ordering::Release);
     }
 
     /// Checks at the start that the log reaches back to the stored state.

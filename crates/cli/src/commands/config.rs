@@ -54,6 +54,7 @@ struct Checked {
     peers: Vec<Peer>,
     limits: Limits,
     raft: Raft,
+    storage: Storage,
     tls: TlsSettings,
     access: AccessSettings,
     backup: Option<BackupSettings>,
@@ -88,6 +89,11 @@ struct Raft {
     keep_entries: u64,
     compare_interval_ms: u64,
     batch_delay_ms: u64,
+}
+
+#[derive(Serialize)]
+struct Storage {
+    erase_within_ms: Option<u64>,
 }
 
 impl From<Config> for Checked {
@@ -131,6 +137,9 @@ impl From<Config> for Checked {
                 keep_entries: raft.keep_entries,
                 compare_interval_ms: raft.compare_interval_ms,
                 batch_delay_ms: raft.batch_delay_ms,
+            },
+            storage: Storage {
+                erase_within_ms: config.storage.erase_within_ms,
             },
         }
     }
@@ -194,6 +203,10 @@ impl Card for Checked {
                 ),
             ),
         ];
+        if let Some(ms) = self.storage.erase_within_ms {
+            let text = format!("dropped contents erased within {}", crate::views::span(ms));
+            properties.push(("storage", text));
+        }
         properties.extend(self.tls.properties());
         properties.push(("access", self.access.text()));
         properties.extend(self.backup.iter().map(|it| ("backup", it.text())));

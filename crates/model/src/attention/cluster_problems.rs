@@ -87,6 +87,11 @@ const fn describe(kind: Kind) -> (Severity, &'static str, &'static str) {
             "the nodes were reverted to an earlier state or cloned, so sequences may have been used twice",
             "the-nodes-were-reverted-or-cloned",
         ),
+        Kind::ErasureOverdue => (
+            Warning,
+            "a node keeps dropped contents for longer than configured",
+            "erasure-is-overdue",
+        ),
         Kind::Unspecified => (Warning, "the nodes report a problem", "troubleshooting"),
     }
 }

@@ -51,6 +51,8 @@ pub struct Config {
     pub limits: Limits,
     /// Consensus timing and log compaction.
     pub raft: RaftTiming,
+    /// How long the files keep what the state has dropped.
+    pub storage: StorageConfig,
     /// TLS on the three ports.
     pub tls: TlsConfig,
     /// Access control on the client port.
@@ -126,6 +128,28 @@ pub struct RaftTiming {
     /// Time for which a leader gathers entries for a follower that the quorum does not need, in milliseconds; 0 if every
     /// follower gets each entry at once.
     pub batch_delay_ms: u64,
+}
+
+/// How long the files keep what the state has dropped.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StorageConfig {
+    /// Time within which dropped contents leave the log, the table files and the snapshots, in milliseconds. Without it
+    /// they stay until their space is needed.
+    pub erase_within_ms: Option<u64>,
+}
+
+impl StorageConfig {
+    /// A follower cannot have the log archived, so it has to be able to wait for the leader's next upload.
+    fn check(&self, backup: &BackupConfig, problems: &mut Vec<Problem>) {
+        let interval = backup.archive_interval_ms;
+        if let Some(ms) = self.erase_within_ms.filter(|ms| *ms < 4 * interval) {
+            problems.push(Problem::new(
+                "storage.erase_within_ms",
+                ms.to_string(),
+                format!("at least 4 times backup.archive_interval_ms ({interval})"),
+            ));
+        }
+    }
 }
 
 /// The default cap of dead letters: at under 90 bytes each they take at most a third of the memory.
@@ -273,6 +297,7 @@ impl Config {
             peers: Vec::new(),
             limits: Limits::default(),
             raft: RaftTiming::default(),
+            storage: StorageConfig::default(),
             tls: TlsConfig::default(),
             access: AccessConfig::default(),
             backup: None,
@@ -293,6 +318,7 @@ impl Config {
         self.access.check(&mut problems);
         if let Some(backup) = &self.backup {
             backup.check(&self.data_dir, &mut problems);
+            self.storage.check(backup, &mut problems);
         }
         if problems.is_empty() {
             Ok(())

@@ -2,7 +2,7 @@
 
 use super::{
     AccessConfig, BackupConfig, Config, Limits, MEMORY_BYTES_MIN, MIB, PeerConfig, RaftTiming,
-    TlsConfig, dead_letters_for,
+    StorageConfig, TlsConfig, dead_letters_for,
 };
 use ordo_server::config::{Table, render};
 use serde::Deserialize;
@@ -21,6 +21,7 @@ pub(super) fn config(mut root: Table<'_>, default_limits: &Limits) -> Option<Con
     let (peers, certificate_names) = peers(&mut root);
     let limits = limits(root.table("limits"), default_limits);
     let raft = raft(root.table("raft"));
+    let storage = storage(root.table("storage"));
     let tls = TlsConfig::read(root.table("tls"), certificate_names);
     let access = AccessConfig::read(root.table("access"));
     let backup = BackupConfig::read(&mut root);
@@ -35,6 +36,7 @@ pub(super) fn config(mut root: Table<'_>, default_limits: &Limits) -> Option<Con
         peers,
         limits,
         raft,
+        storage,
         tls,
         access,
         backup,
@@ -143,6 +145,12 @@ fn raft(mut table: Table<'_>) -> RaftTiming {
         compare_interval_ms: compare_interval_ms.unwrap_or(default.compare_interval_ms),
         batch_delay_ms: batch_delay_ms.unwrap_or(default.batch_delay_ms),
     }
+}
+
+fn storage(mut table: Table<'_>) -> StorageConfig {
+    let erase_within_ms = table.duration("erase_within_ms", 5_000..=365 * 24 * 3_600_000);
+    table.finish();
+    StorageConfig { erase_within_ms }
 }
 
 fn is_address(text: &str) -> bool {

@@ -227,6 +227,14 @@ fn each_wrong_value_is_named_with_its_place_and_what_is_allowed() {
             "raft.batch_delay_ms is 101 (node.toml); allowed: a number of milliseconds from 0 to 100",
         ),
         (
+            "storage.erase_within_ms = 24",
+            "storage.erase_within_ms is 24 (node.toml); allowed: a number of milliseconds from 5000",
+        ),
+        (
+            "storage.erase_within_ms = '30s'\nbackup.to = '/b'",
+            "storage.erase_within_ms is 30000; allowed: at least 4 times backup.archive_interval_ms (10000)",
+        ),
+        (
             "raft.compare_interval_ms = 60",
             "raft.compare_interval_ms is 60; allowed: at least 1000, or 0 to turn comparisons off",
         ),

@@ -1,7 +1,8 @@
-//! Metrics of the checks of settings, clocks and the configuration file.
+//! Metrics of the checks of settings, clocks and the configuration file, and of erasures.
 
 use super::gauge_of;
 use crate::checks::Checks;
+use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use std::sync::atomic::AtomicU64;
@@ -12,6 +13,10 @@ pub(crate) struct CheckMetrics {
     settings_differing: Gauge,
     configuration_unusable: Gauge,
     clock_difference_seconds: Gauge<f64, AtomicU64>,
+    erasure_overdue: Gauge,
+    /// Like the next, it is updated by the task that erases.
+    pub(crate) erased_index: Gauge,
+    pub(crate) erasures: Counter,
 }
 
 impl CheckMetrics {
@@ -22,6 +27,8 @@ impl CheckMetrics {
             .set(i64::from(checks.would_not_start()));
         self.clock_difference_seconds
             .set(checks.clock_difference_ms() as f64 / 1_000.0);
+        self.erasure_overdue
+            .set(i64::from(checks.overdue_erasure().is_some()));
     }
 
     pub(super) fn register(&self, r: &mut Registry) {
@@ -40,6 +47,21 @@ impl CheckMetrics {
             "Greatest difference between this node's wall clock and another node's that the round trip does not \
              explain, in seconds. On a leader below feature level 4, at least the time by which the log is ahead",
             self.clock_difference_seconds.clone(),
+        );
+        r.register(
+            "erasure_overdue",
+            "1 if this node's files have held dropped contents for longer than storage.erase_within_ms, otherwise 0",
+            self.erasure_overdue.clone(),
+        );
+        r.register(
+            "erased_index",
+            "Log index through which all dropped contents are erased from this node's files; 0 without storage.erase_within_ms",
+            self.erased_index.clone(),
+        );
+        r.register(
+            "erasures",
+            "Number of completed erasures of dropped contents",
+            self.erasures.clone(),
         );
     }
 }

@@ -3,11 +3,15 @@
 //! The task estimates which ranges of keys are worth compacting, compacts them in steps, and renews the snapshot after
 //! each step. A range is rewritten only to free a good part of it, so a state that does not change is not rewritten,
 //! and one that drains is rewritten a bounded number of times. Unless space is short, the task rests in
-//! proportion to its work. `compact.rs` truncates the log.
+//! proportion to its work. `compact.rs` truncates the log. The same task [erases](erase) dropped contents, whatever that
+//! frees and without a rest.
+
+mod erase;
 
 use super::compact::{purge_limit, retained};
 use crate::context::Context;
 use crate::resources::disk_space::{Reclaimed, Space};
+use erase::Eraser;
 use openraft::async_runtime::WatchReceiver;
 use ordo_storage::log::Log;
 use ordo_storage::{Driver, RangeEstimate, StateStore, StoreError};
@@ -56,6 +60,10 @@ pub(super) async fn run(context: Arc<Context>, log: Log, stop: CancellationToken
         rest_until: Instant::now(),
     };
     let work = async {
+        let mut eraser = match looks {
+            true => Eraser::open(&reclaimer.context).await,
+            false => None,
+        };
         loop {
             tokio::select! {
                 biased;
@@ -64,6 +72,9 @@ pub(super) async fn run(context: Arc<Context>, log: Log, stop: CancellationToken
                     let _ = answer.send(reclaimer.reclaim_all().await);
                 }
                 () = sleep(EVERY), if looks => {
+                    if let Some(eraser) = &mut eraser {
+                        eraser.look(&mut reclaimer).await;
+                    }
                     // The store reports its own failures, and anything else is tried again.
                     if let Err(failure) = reclaimer.look_if_rested().await {
                         tracing::debug!("no disk space was reclaimed: {}", failure.text);

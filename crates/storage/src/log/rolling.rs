@@ -3,6 +3,8 @@
 //! Syncing an overwrite is cheaper than syncing a file that grows, so purged segments are kept as spares and reused.
 //! Each use has a new salt, which invalidates the old contents without erasing them. A segment gets its name only after
 //! its header is synced, so recovery never finds one without a header.
+//!
+//! To get rid of old contents, the log is sealed: it goes on in a new file, and none of its earlier files is reused.
 
 use super::format::{BLOCK, Position, SegmentHeader};
 use super::meta::MetaFile;
@@ -11,6 +13,7 @@ use super::writer::LogWriter;
 use crate::disk::{Disk, DiskFile};
 use crate::error::LogError;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 impl LogWriter {
     /// Describes a spare file to create ahead of its use, if one will be needed. Ask after each step; the answer comes
@@ -91,6 +94,15 @@ impl LogWriter {
         Ok(())
     }
 
+    /// See [`Log::seal`](super::Log::seal).
+    pub(super) fn seal(&mut self) -> Result<(), LogError> {
+        self.sealed_below = self.active.number + 1;
+        self.remove_spares(0)?;
+        self.roll(0)?;
+        self.marker_due = true;
+        Ok(())
+    }
+
     /// Removes the segments below `first` from the log. Readers may still hold them.
     pub(super) fn retire_segments(&mut self, first: u64) {
         let mut state = self.shared.lock();
@@ -116,7 +128,8 @@ impl LogWriter {
                 }
             };
             changed = true;
-            if segment.length == self.options.segment_bytes
+            if segment.number >= self.sealed_below
+                && segment.length == self.options.segment_bytes
                 && self.spares.len() < self.options.spare_files_max
             {
                 self.next_spare += 1;
@@ -148,12 +161,12 @@ impl LogWriter {
         Ok(())
     }
 
-    /// Removes the unused files, except one for the next segment.
-    pub(super) fn remove_spares(&mut self) -> Result<(), LogError> {
+    /// Removes the unused files, except `kept` for the next segments.
+    pub(super) fn remove_spares(&mut self, kept: usize) -> Result<(), LogError> {
         self.recycle()?;
         let mut removed = Vec::new();
         // Not synced: one that a crash brings back is a spare again.
-        for spare in self.spares.split_off(self.spares.len().min(1)) {
+        for spare in self.spares.split_off(self.spares.len().min(kept)) {
             self.disk
                 .remove(&spare.name)
                 .map_err(LogError::io("remove", &spare.name))?;
@@ -176,13 +189,12 @@ impl LogWriter {
     }
 
     pub(super) fn count_bytes(&self) {
-        let segments: u64 = self
-            .shared
-            .lock()
-            .segments
-            .iter()
-            .map(|segment| segment.length)
-            .sum();
+        let state = self.shared.lock();
+        let segments: u64 = state.segments.iter().map(|segment| segment.length).sum();
+        let mut oldest = self.retired.iter().chain(state.segments.front());
+        let has_sealed = oldest.any(|segment| segment.number < self.sealed_below);
+        drop(state);
+        self.shared.has_sealed.store(has_sealed, Ordering::Relaxed);
         let spares: u64 = self.spares.iter().map(|spare| spare.length).sum();
         let retired: u64 = self.retired.iter().map(|segment| segment.length).sum();
         let files = segments + spares + retired;

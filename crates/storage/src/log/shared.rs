@@ -10,7 +10,7 @@ use super::segment::Segment;
 use super::{Done, LogBounds, PurgePoint, RECORD_BYTES_MAX, Record, Vote};
 use crate::error::LogError;
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// An operation for the writer. Operations are carried out in the order in which they were queued.
@@ -37,6 +37,8 @@ pub(crate) enum Op {
         done: Done,
     },
     RemoveSpares,
+    Seal,
+    RemoveSealed,
 }
 
 impl Op {
@@ -53,7 +55,11 @@ impl Op {
             Self::Append { done, .. } | Self::Vote { done, .. } | Self::Flush { done } => {
                 Some(done)
             }
-            Self::Truncate { .. } | Self::Purge { .. } | Self::RemoveSpares => None,
+            Self::Truncate { .. }
+            | Self::Purge { .. }
+            | Self::RemoveSpares
+            | Self::Seal
+            | Self::RemoveSealed => None,
         }
     }
 }
@@ -356,6 +362,7 @@ pub(crate) struct SharedLog {
     reclaimable_bytes: AtomicU64,
     syncs: AtomicU64,
     written_bytes: AtomicU64,
+    pub has_sealed: AtomicBool,
     pub stopwatch: Stopwatch,
 }
 
@@ -368,6 +375,7 @@ impl SharedLog {
             reclaimable_bytes: AtomicU64::new(0),
             syncs: AtomicU64::new(0),
             written_bytes: AtomicU64::new(0),
+            has_sealed: AtomicBool::new(false),
             stopwatch: Stopwatch::default(),
         }
     }

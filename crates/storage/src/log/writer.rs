@@ -49,6 +49,8 @@ pub struct LogWriter {
     pub(super) spares: Vec<Spare>,
     /// Segments whose records are all purged, but which may still have readers.
     pub(super) retired: Vec<Arc<Segment>>,
+    /// Segments with lower numbers are sealed: their files are removed, never reused.
+    pub(super) sealed_below: u64,
     pub(super) next_spare: u64,
     pub(super) active: Arc<Segment>,
     pub(super) active_salt: u64,
@@ -113,6 +115,7 @@ impl LogWriter {
             meta,
             spares: Vec::new(),
             retired: Vec::new(),
+            sealed_below: 0,
             next_spare: 0,
             synced: Position {
                 segment: active.number,
@@ -245,7 +248,14 @@ impl LogWriter {
                     self.notify_waiting();
                 }
                 Op::Flush { done } => self.waiting.push(done),
-                Op::RemoveSpares => self.remove_spares()?,
+                Op::RemoveSpares => self.remove_spares(1)?,
+                Op::Seal => self.seal()?,
+                Op::RemoveSealed => {
+                    // A purge that came before the seal has kept the segment that was active then.
+                    if let Some(point) = self.meta.meta.purge {
+                        self.purge(point, false)?;
+                    }
+                }
             }
         }
         self.flush()

@@ -348,6 +348,10 @@ impl<O: Observer> MachineLoop<O> {
                         what: error.to_string(),
                     })?;
                 self.note_hash_request(&entry.commands);
+                let mut commands = entry.commands.iter();
+                if commands.any(|it| !matches!(it, Command::HashState(_))) {
+                    self.store.changed_at(index);
+                }
                 Ok(self
                     .state
                     .apply_with(&self.store, self.options.rules, index, entry, effects))

@@ -23,7 +23,7 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 
 /// Beginning of the directories' names.
-pub(super) const PINNED: &str = "pinned-";
+pub(crate) const PINNED: &str = "pinned-";
 /// Niceness of the thread that computes the checksums.
 const NICENESS: i32 = 10;
 

@@ -26,7 +26,7 @@ use std::thread;
 use std::time::Duration;
 
 /// Name of a table file in the making. RocksDB gives it another one when it takes it.
-const NEW_TABLE: &str = "new.sst";
+pub(super) const NEW_TABLE: &str = "new.sst";
 /// Size of the cache for blocks, including the index and filter blocks of all files.
 const BLOCK_CACHE_BYTES: usize = 64 << 20;
 const BLOCK_BYTES: usize = 16 << 10;

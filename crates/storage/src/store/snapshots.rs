@@ -137,6 +137,7 @@ impl StateStore {
             old.retire();
             lock(&self.inner.cache).clear();
             self.flushed_through(applied.index());
+            self.changed_at(applied.index());
             *lock(&self.inner.saved) = applied.clone();
             *lock(&self.inner.applied) = applied;
             Ok((state, ReplacedStore { _engine: old }))

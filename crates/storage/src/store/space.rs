@@ -5,14 +5,16 @@
 
 use super::StateStore;
 use super::backend::Backend;
-use super::directory::is_table;
+use super::directory::{is_table, list};
 use super::engine::{CompactionPause, RangeEstimate};
+use super::rocks::NEW_TABLE;
 use super::write_buffer::WriteBuffer;
 use crate::error::StoreError;
+use crate::snapshot::pinned::PINNED;
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Disk space of the state and its snapshots, in bytes. A file that they share counts once.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -42,6 +44,15 @@ impl StoreUsage {
         let live = self.live_bytes.unwrap_or(self.table_bytes);
         self.table_bytes.saturating_sub(live) + self.pinned_bytes
     }
+}
+
+/// One name of a table file, in the state or in a snapshot.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct TableFile {
+    /// Where it is.
+    pub path: PathBuf,
+    /// True if it is in the snapshot of a backup.
+    pub is_for_backup: bool,
 }
 
 /// The totals of an estimate, in bytes.
@@ -86,6 +97,35 @@ impl StateStore {
             live_bytes: estimated.map(|it| now(it, it.live)),
             compaction_bytes: buffer.engine().compaction_bytes(output),
         }
+    }
+
+    /// Lists the table files of the state and of all snapshots. Blocks while the disk does.
+    ///
+    /// # Errors
+    /// A disk that refuses.
+    pub fn table_files(&self) -> Result<Vec<TableFile>, StoreError> {
+        let Backend::Directory(state) = self.backend() else {
+            return Ok(Vec::new());
+        };
+        let mut files = Vec::new();
+        for parent in [state.path(), self.snapshots().path()] {
+            for name in list(parent)? {
+                let directory = parent.join(&name);
+                let names = match list(&directory) {
+                    // It may have been removed meanwhile.
+                    Err(_) if !directory.is_dir() => continue,
+                    names => names?,
+                };
+                let all = names.iter().map(|file| TableFile {
+                    path: directory.join(file),
+                    is_for_backup: name.starts_with(PINNED),
+                });
+                // RocksDB numbers its files. The one in the making has the same name each time.
+                let is_numbered = |it: &Path| !it.ends_with(NEW_TABLE);
+                files.extend(all.filter(|it| is_table(&it.path) && is_numbered(&it.path)));
+            }
+        }
+        Ok(files)
     }
 
     /// Estimates, for ranges of keys in order, what a flush and a compaction would leave of them. Reads a sample on a

@@ -114,7 +114,7 @@ impl Run {
     }
 
     fn operation(&mut self, log: &Log, writer: &mut LogWriter) {
-        match self.random.below(20) {
+        match self.random.below(22) {
             0..8 => self.append(log),
             8 => self.truncate(log),
             9 => self.purge(log),
@@ -145,6 +145,8 @@ impl Run {
             15 => {
                 drain(writer);
             }
+            16 => log.seal(),
+            17 => log.remove_sealed(),
             _ => drop(writer.step()),
         }
         self.see_outcomes();

@@ -106,6 +106,39 @@ fn a_purged_log_shrinks_to_one_segment_and_one_spare() {
 }
 
 #[test]
+fn no_byte_of_a_sealed_log_stays_after_its_purge() {
+    const MARKER: &[u8] = b"a patient's name";
+    let has_marker = |disk: &MemDisk| {
+        let files = segments(disk).into_iter().chain(spares(disk));
+        let mut files = files.map(|name| disk.bytes(&name).unwrap());
+        files.any(|bytes| bytes.windows(MARKER.len()).any(|it| it == MARKER))
+    };
+    // With 199 nothing is left to purge after the seal.
+    for purged in [100, 199] {
+        let disk = MemDisk::new();
+        let (log, mut writer) = open(&disk, 1).unwrap();
+        let marked = |index| Record {
+            body: MARKER.repeat(60).into(),
+            ..record(index, 0, 0)
+        };
+        append(&log, (0..200).map(marked).collect());
+        log.purge(point(purged)).unwrap();
+        log.seal();
+        assert!(drain(&mut writer));
+        assert!(log.has_sealed() && has_marker(&disk));
+
+        log.purge(point(199)).unwrap();
+        // These would go into the purged files.
+        fill(&log, &mut writer, 200..220, 900);
+        log.remove_sealed();
+        assert!(drain(&mut writer));
+        assert!(!log.has_sealed() && !has_marker(&disk));
+        let (log, _writer) = open(&disk.process_ends(), 2).unwrap();
+        assert_eq!(read_all(&log), expected(200..220, 900));
+    }
+}
+
+#[test]
 fn reading_while_segments_are_purged_and_used_again_never_meets_foreign_bytes() {
     let disk = MemDisk::new();
     let (log, mut writer) = open(&disk, 1).unwrap();

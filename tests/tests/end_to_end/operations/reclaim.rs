@@ -1,10 +1,14 @@
-//! Nodes that fill their own disks: they keep running, and the space comes back without an operator.
+//! Nodes that fill their own disks: they keep running, and the space comes back without an operator. Also the
+//! erasure of dropped contents.
 
 use bytes::Bytes;
+use ordo_client::proto::ClusterProblemKind;
 use ordo_client::{Message, OnRefusal, Outcome};
 use ordo_tests::clients::{consume, create};
 use ordo_tests::small_disk::SmallDisk;
 use ordo_tests::{Nodes, eventually, eventually_within, within};
+use std::path::Path;
+use std::process::Command;
 use std::time::Duration;
 
 const MIB: u64 = 1 << 20;
@@ -193,4 +197,107 @@ async fn an_operator_reclaims_the_space_of_delivered_messages_at_once() {
 
     let stranger = ["cluster", "reclaim", "--node", "9"];
     assert_eq!(nodes.ordo(&stranger).await.unwrap().status.code(), Some(3));
+}
+
+const ERASE: &str = "[storage]\nerase_within_ms = '5s'\n";
+/// No four bytes of it repeat, so compression leaves it as it is.
+const MARKER: &str = "Zq7xK2vW9jB4mT6yHc8L";
+
+/// Returns true if a file below `directory` holds the marker; `None` if one was removed during the search.
+fn has_marker(directory: &Path) -> Option<bool> {
+    let mut grep = Command::new("grep");
+    let status = grep.args(["-rqsF", MARKER]).arg(directory).status();
+    let code = status.unwrap().code().filter(|code| *code < 2)?;
+    Some(code == 0)
+}
+
+async fn assert_marker(nodes: &Nodes, directory: &str, is_there: bool) {
+    for node in &nodes.nodes {
+        let directory = node.data.join(directory);
+        let found = eventually("a complete search", async || has_marker(&directory)).await;
+        assert_eq!(found, is_there, "{}", directory.display());
+    }
+}
+
+/// Creates "lab", and sends it the marker.
+async fn send_marker(nodes: &Nodes) {
+    let cluster = nodes.cluster().unwrap();
+    create(&cluster, "lab", &[]).await;
+    let producer = cluster.producer().start().unwrap();
+    producer.send("lab", Message::new(MARKER)).await.unwrap();
+}
+
+/// Waits until all nodes have erased what the leader has dropped so far.
+async fn erased(nodes: &mut Nodes) {
+    let leader = nodes.leader().await;
+    let index = nodes.wait_status(leader).await.last_log_index as f64;
+    for node in &nodes.nodes {
+        let is_done = async || (node.metric("ordo_erased_index").await >= index).then_some(());
+        eventually("an erasure", is_done).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delivered_payload_is_erased_from_all_files_of_all_nodes_and_an_idle_node_rests() {
+    let settings = format!("{ERASE}[raft]\ncompare_interval_ms = '1s'\n");
+    let mut nodes = Nodes::running(3, &settings).await.unwrap();
+    send_marker(&nodes).await;
+    erased(&mut nodes).await;
+    assert_marker(&nodes, "state", true).await;
+    assert_marker(&nodes, "snapshots", true).await;
+
+    deliver(&nodes, 1).await;
+    erased(&mut nodes).await;
+    assert_marker(&nodes, "", false).await;
+
+    // The comparisons of the replicas go on writing entries.
+    let node = &nodes.nodes[0];
+    eventually("entries that cause no erasure", async || {
+        let erasures = node.metric("ordo_erasures_total").await;
+        let index = node.metric("ordo_erased_index").await;
+        let has_grown = async || (node.metric("ordo_erased_index").await > index).then_some(());
+        eventually("another entry", has_grown).await;
+        (node.metric("ordo_erasures_total").await <= erasures).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erasure_that_waits_for_the_archive_is_reported_also_after_a_restart() {
+    let mut nodes = Nodes::configure(1, ERASE).unwrap();
+    let share = nodes.directory().join("share");
+    let backup = format!(
+        "[backup]\nto = {:?}\narchive_interval_ms = 100\n",
+        share.join("backups")
+    );
+    nodes.nodes[0].configure_more(&backup).unwrap();
+    nodes.form().await.unwrap();
+    send_marker(&nodes).await;
+    deliver(&nodes, 1).await;
+    let warning = async |nodes: &Nodes| {
+        let mut problems = nodes.wait_status(0).await.typed_problems.into_iter();
+        problems.find(|it| it.kind() == ClusterProblemKind::ErasureOverdue)
+    };
+    let names_the_archive = async || {
+        warning(&nodes)
+            .await
+            .filter(|it| it.text.contains("archive"))
+    };
+    eventually("the warning", names_the_archive).await;
+    assert!(nodes.nodes[0].metric("ordo_erasure_overdue").await > 0.0);
+    let (_, status) = nodes.run("status").await;
+    assert!(status.contains("keeps dropped contents"), "{status}");
+    assert_marker(&nodes, "log", true).await;
+
+    nodes.nodes[0].kill().unwrap();
+    let record = nodes.nodes[0].data.join("ERASURE");
+    let before = std::fs::read_to_string(&record).unwrap();
+    nodes.start(0).await;
+    eventually("the warning", async || warning(&nodes).await).await;
+    assert_eq!(std::fs::read_to_string(&record).unwrap(), before);
+
+    std::fs::create_dir(share).unwrap();
+    erased(&mut nodes).await;
+    assert_marker(&nodes, "", false).await;
+    assert_eq!(warning(&nodes).await, None);
 }

@@ -192,10 +192,11 @@ fn every_key_is_compared_or_may_differ() {
         tls.peer.key tls.http.certificate tls.http.key backup.archive_bytes backup.rate_bytes backup.s3.credentials_file \
         backup.s3.ca backup.s3.allow_http";
     // `[tls]` only has defaults for its subtables.
-    const TABLES: [&str; 10] = [
+    const TABLES: [&str; 11] = [
         "",
         "limits.",
         "raft.",
+        "storage.",
         "tls.public.",
         "tls.peer.",
         "tls.http.",

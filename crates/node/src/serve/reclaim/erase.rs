@@ -1,0 +1,302 @@
+//! Removes dropped contents from this node's files within `storage.erase_within_ms`.
+//!
+//! The task does not know what was dropped, only that commands were applied. About half the time after the first of them
+//! it seals the log, compacts the whole state, and purges what it has sealed. The erasure ends when none of the files
+//! that existed at its beginning is left, so a file that anybody keeps, for whatever reason, makes it overdue.
+
+use super::{EVERY, Reclaimer, everything, failed, until};
+use crate::context::Context;
+use crate::identity::markers::Marker;
+use crate::serve::compact::{purge_limit, retained};
+use openraft::async_runtime::WatchReceiver;
+use ordo_storage::{StateStore, StoreError, TableFile};
+use ordo_wire::status::Failure;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::spawn_blocking;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+/// Percent of the time after which an erasure begins, by node id: all nodes should not compact at once.
+const BEGINS_PERCENT: [u64; 3] = [50, 45, 40];
+/// Percent of the time after which a leader no longer keeps entries for a follower, which then gets a snapshot.
+const FOLLOWERS_PERCENT: u64 = 75;
+/// Percent of the time that passes before a failed compaction is tried again.
+const RETRY_PERCENT: u64 = 1;
+const RUNNING: &str = "the erasure is still running";
+
+/// What a restart must not forget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Record {
+    storage_id: Uuid,
+    /// What the entries through this index have dropped is in no file.
+    index: u64,
+    /// A wall time before the first later command, if there was one.
+    since_ms: Option<u64>,
+}
+
+impl Marker for Record {
+    const FILE: &'static str = "ERASURE";
+}
+
+/// An erasure that has begun.
+struct Erasure {
+    /// The applied index at its beginning.
+    index: u64,
+    began_ms: u64,
+    /// The last index that may be in a sealed segment.
+    sealed_index: u64,
+    /// The table files that have to go.
+    tables: Vec<TableFile>,
+    /// The applied index and the time at which its last complete compaction began.
+    compacted: Option<(u64, u64)>,
+    /// The time for the next attempt after a compaction has failed, and why it did.
+    retry: Option<(u64, String)>,
+}
+
+pub(super) struct Eraser {
+    context: Arc<Context>,
+    within_ms: u64,
+    /// The wall time at the start. The monotonic clock counts from there, so that a step of the other changes nothing.
+    started: (u64, Instant),
+    record: Record,
+    written: Option<Record>,
+    /// A time through which everything that was dropped is erased.
+    clean_ms: u64,
+    erasure: Option<Erasure>,
+}
+
+impl Eraser {
+    /// `None` on a node without the setting.
+    pub(super) async fn open(context: &Arc<Context>) -> Option<Self> {
+        let within_ms = context.config.storage.erase_within_ms?;
+        let (now_ms, storage_id) = ((context.wall)(), context.identity.storage_id());
+        let directory = context.config.data_dir.clone();
+        let read = spawn_blocking(move || Record::read(&directory))
+            .await
+            .ok()?;
+        let read = read.inspect_err(|error| tracing::warn!(%error, "the last erasure is unknown"));
+        let written = read.ok().flatten().filter(|it| it.storage_id == storage_id);
+        let record = Record {
+            storage_id,
+            index: written.map_or(0, |it| it.index),
+            since_ms: written.and_then(|it| it.since_ms).map(|ms| ms.min(now_ms)),
+        };
+        let mut eraser = Self {
+            context: Arc::clone(context),
+            within_ms,
+            started: (now_ms, Instant::now()),
+            record,
+            written,
+            // Changes that the record does not know are of an unknown age, so they are due at once.
+            clean_ms: now_ms.saturating_sub(within_ms / 2),
+            erasure: None,
+        };
+        eraser.update(RUNNING).await;
+        Some(eraser)
+    }
+
+    /// Notes changes, and begins or continues an erasure that is due.
+    pub(super) async fn look(&mut self, reclaimer: &mut Reclaimer) {
+        if self.record.since_ms.is_none() {
+            self.update(RUNNING).await;
+        }
+        if self.has_waited(self.begins_percent()) {
+            let began = Instant::now();
+            let cause = self.erase(reclaimer).await.unwrap_or_else(|it| it.text);
+            let seconds = &self.context.metrics.storage.disk_reclaim_seconds;
+            seconds.inc_by(began.elapsed().as_secs_f64());
+            self.update(&cause).await;
+        }
+    }
+
+    /// Brings the record up to date, and publishes its deadline with the `cause` of a delay.
+    async fn update(&mut self, cause: &str) {
+        let (context, now_ms) = (Arc::clone(&self.context), self.now_ms());
+        // In this order, so that no change up to the applied index is missed.
+        let applied = context.store.applied().index();
+        if context.store.changed_index() > self.record.index {
+            self.record.since_ms.get_or_insert(self.clean_ms);
+        } else if self.record.since_ms.is_none() {
+            (self.record.index, self.clean_ms) = (applied.max(self.record.index), now_ms);
+        }
+        let record = self.record;
+        context.peers.checks.set_erasure(record.since_ms.map(|ms| {
+            let left_ms = (ms + self.within_ms).saturating_sub(self.started.0);
+            let deadline = self.started.1 + Duration::from_millis(left_ms);
+            (deadline, cause.to_owned())
+        }));
+        let erased_index = &context.metrics.checks.erased_index;
+        erased_index.set(record.index.cast_signed());
+        if self.written.replace(record) != Some(record) {
+            let write = move || record.write(&context.config.data_dir);
+            if let Ok(Err(error)) = spawn_blocking(write).await {
+                tracing::warn!(%error, "a restart will forget when the next erasure is due");
+            }
+        }
+    }
+
+    /// Takes the erasure as far as it can go now. Returns what the next look waits for.
+    async fn erase(&mut self, reclaimer: &mut Reclaimer) -> Result<String, Failure> {
+        let mut erasure = match self.erasure.take() {
+            Some(erasure) => erasure,
+            None => self.begin(reclaimer).await?,
+        };
+        let waits_for = self.advance(&mut erasure, reclaimer).await;
+        if let Some(cause) = waits_for.transpose() {
+            self.erasure = Some(erasure);
+            return cause;
+        }
+        (self.record.index, self.record.since_ms) = (erasure.index.max(self.record.index), None);
+        self.clean_ms = erasure.began_ms;
+        self.context.metrics.checks.erasures.inc();
+        let seconds = (self.now_ms() - erasure.began_ms) as f32 / 1_000.0;
+        tracing::info!(
+            index = erasure.index,
+            seconds,
+            "dropped contents were erased"
+        );
+        Ok(RUNNING.to_owned())
+    }
+
+    async fn begin(&self, reclaimer: &Reclaimer) -> Result<Erasure, Failure> {
+        reclaimer.check_flush().await?;
+        let (began_ms, index) = (self.now_ms(), reclaimer.applied_index());
+        let tables = table_files(reclaimer).await?;
+        reclaimer.log.seal();
+        reclaimer.flush_log().await?;
+        Ok(Erasure {
+            index,
+            began_ms,
+            sealed_index: reclaimer.log.bounds().next.saturating_sub(1),
+            tables,
+            compacted: None,
+            retry: None,
+        })
+    }
+
+    /// Returns what the erasure waits for; `None` at its end.
+    async fn advance(
+        &self,
+        erasure: &mut Erasure,
+        reclaimer: &mut Reclaimer,
+    ) -> Result<Option<String>, Failure> {
+        let (now_ms, index) = (self.now_ms(), reclaimer.applied_index());
+        // What is dropped later still leaves the tables in time while an erasure waits for something else.
+        let is_due = erasure.compacted.is_none_or(|(index, at_ms)| {
+            self.context.store.changed_index() > index
+                && now_ms >= at_ms + self.share_ms(self.begins_percent())
+        });
+        if is_due && erasure.retry.as_ref().is_none_or(|it| now_ms >= it.0) {
+            erasure.retry = match compact(erasure, reclaimer).await {
+                Ok(()) => {
+                    erasure.compacted = Some((index, now_ms));
+                    None
+                }
+                Err(failure) => Some((self.now_ms() + self.share_ms(RETRY_PERCENT), failure.text)),
+            };
+        }
+        let log_waits_for = self.purge(erasure.sealed_index, reclaimer).await?;
+        if let (None, Some((_, cause))) = (erasure.compacted, &erasure.retry) {
+            return Ok(Some(cause.clone()));
+        }
+        let left = table_files(reclaimer).await?;
+        erasure.tables.retain(|it| left.binary_search(it).is_ok());
+        let tables_wait_for = erasure.tables.first().map(|it| match it.is_for_backup {
+            true => "a backup still reads old table files",
+            false => "old table files are still in use",
+        });
+        Ok(log_waits_for.or(tables_wait_for).map(str::to_owned))
+    }
+
+    /// Purges the sealed segments. Returns what that waits for; `None` if they are gone.
+    async fn purge(
+        &self,
+        sealed_index: u64,
+        reclaimer: &Reclaimer,
+    ) -> Result<Option<&'static str>, Failure> {
+        let (context, log) = (&self.context, &reclaimer.log);
+        if !log.has_sealed() {
+            return Ok(None);
+        }
+        // A new leader may have truncated the log since.
+        let last = sealed_index.min(log.bounds().next.saturating_sub(1));
+        let (raft, metrics) = (&context.raft, context.raft.metrics());
+        if let Some(backups) = &context.backups {
+            backups.want_archived(Some(last));
+        }
+        if reclaimer.applied_index() < last {
+            return Ok(Some("its log has entries that it has not applied"));
+        }
+        let has_snapshot = || metrics.borrow_watched().snapshot.map(|id| id.index) >= Some(last);
+        if !has_snapshot() {
+            reclaimer.check_flush().await?;
+            raft.trigger().snapshot().await.map_err(failed)?;
+            if !until(EVERY, has_snapshot).await {
+                return Ok(Some(RUNNING));
+            }
+        }
+        let is_purged = || log.bounds().first > last;
+        if !is_purged() {
+            if purge_limit(retained(context, log)) < Some(last) {
+                return Ok(Some("its log has entries that are not in the archive yet"));
+            }
+            let followers = metrics.borrow_watched().replication.clone();
+            let mut matched = followers.iter().flat_map(|it| it.values());
+            let is_needed = matched.any(|id| id.map(|id| id.index) < Some(last));
+            let for_follower = Ok(Some("a follower still needs entries of its log"));
+            if is_needed {
+                if !self.has_waited(FOLLOWERS_PERCENT) {
+                    return for_follower;
+                }
+                context.peers.cut.through(last);
+            }
+            raft.trigger().purge_log(last).await.map_err(failed)?;
+            if !until(EVERY, is_purged).await {
+                return for_follower;
+            }
+        }
+        log.remove_sealed();
+        reclaimer.flush_log().await?;
+        Ok(log.has_sealed().then_some("old log files are still read"))
+    }
+
+    fn begins_percent(&self) -> u64 {
+        BEGINS_PERCENT[(self.context.config.node_id % 3) as usize]
+    }
+
+    /// Returns true if contents have waited for an erasure for this part of the time.
+    fn has_waited(&self, percent: u64) -> bool {
+        let since_ms = self.record.since_ms;
+        since_ms.is_some_and(|ms| self.now_ms() >= ms + self.share_ms(percent))
+    }
+
+    const fn share_ms(&self, percent: u64) -> u64 {
+        self.within_ms * percent / 100
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.started.0 + self.started.1.elapsed().as_millis() as u64
+    }
+}
+
+async fn compact(erasure: &mut Erasure, reclaimer: &mut Reclaimer) -> Result<(), Failure> {
+    reclaimer.compact(vec![everything()]).await?;
+    if erasure.compacted.is_none() {
+        // A backup that began meanwhile has files from before the last step.
+        let tables = table_files(reclaimer).await?.into_iter();
+        erasure.tables.extend(tables.filter(|it| it.is_for_backup));
+    }
+    Ok(())
+}
+
+/// All table files, in order.
+async fn table_files(reclaimer: &Reclaimer) -> Result<Vec<TableFile>, Failure> {
+    let context = &reclaimer.context;
+    let files = context.read_store_as(&reclaimer.reader, StateStore::table_files);
+    let files = files.await.ok_or_else(|| failed(StoreError::Stopped))?;
+    let mut files = files.map_err(failed)?;
+    files.sort_unstable();
+    Ok(files)
+}
