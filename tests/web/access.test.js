@@ -101,7 +101,7 @@ describe("roles", () => {
   async function assertCannotChange(user, token, name) {
     const target = `interface=${name}&sequence=1`;
     const actions = ["redrive", "discard", "retry", "skip", "cancel", "edit", "pause", "resume-delivery"];
-    actions.push("hold-delivery", "end-hold");
+    actions.push("hold-delivery", "end-hold", "redrive-original", "reprocess", "dismiss");
     for (const address of [...actions.map((it) => `${it}?${target}`), `discard?interface=${name}`]) {
       assert.equal((await user.page.request.get(`/actions/${address}`)).status(), 403, address);
     }

@@ -253,7 +253,7 @@ test("a caller has its own roles, and the audit trail names it", async () => {
 });
 
 test("messages are listed, searched, exported and downloaded, and a viewer gets no contents", async () => {
-  const settings = { kept_headers: ["MSH-10"], keep_payload_hours: 1 };
+  const settings = { kept_headers: ["MSH-10"], keep_payload_hours: 1, keep_original: true };
   assert.deepEqual((await create("listed", settings)).kept_headers, ["MSH-10"]);
   const payload = (name) => Buffer.from(`MSH|^~\\&|A|B|C|D|||ORM^O01|1|P|2.5||||||8859/1\rPID|||7||${name}\r`, "latin1");
   await producer.send("listed", payload("Müller"), { "Ordo-Headers": "MSH-10=%3DC1" });
@@ -277,6 +277,7 @@ test("messages are listed, searched, exported and downloaded, and a viewer gets 
   const query = { interface: "listed", sequence: 1 };
   const file = await admin.call("GET", "message/payload", { query });
   assert.deepEqual(file.bytes, payload("Müller"));
+  assert.equal((await admin.get("message/contents", { ...query, part: "original" })).headers["MSH-10"], "=C1");
 
   const masked = await list(viewer);
   assert.deepEqual(pluck(masked.messages, "withheld"), [true, true]);
@@ -439,8 +440,11 @@ test("deliveries are resumed, skipped, canceled and repeated", async () => {
   const { epoch } = (await show("lab")).destinations[0];
   await admin.post("delivery/note", { ...of, sequence: 4, epoch, code: "AE", text: "a late reply" });
   assert.match(JSON.stringify(await admin.get("message", { interface: "lab", sequence: 4 })), /a late reply/);
+  assert.deepEqual(await admin.post("delivery/dismiss", of), { dismissed: 1, left: 0 });
   await admin.post("messages/resend", { ...of, from_sequence: 4, through_sequence: 4 });
-  assert.deepEqual(await consume("lab", 1), ["d"]);
+  const again = { interface: "lab", destinations: [of.destination], sequences: [4] };
+  assert.deepEqual((await admin.post("messages/reprocess", again)).already_delivered, [1]);
+  assert.deepEqual(await consume("lab", 2), ["d", "d"]);
 });
 
 test("an interface starts held at a sequence, and is switched back and over", async () => {

@@ -6,7 +6,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 
 import { Api } from "./support/api.js";
-import { launch, User } from "./support/browser.js";
+import { launch, User, withoutIds } from "./support/browser.js";
 import { Cluster, STABLE_LEADER } from "./support/cluster.js";
 import { laboratory, order, send } from "./support/hl7.js";
 import { freeAddress, HANG_MS, until } from "./support/processes.js";
@@ -21,7 +21,7 @@ const LATIN_BYTES = Buffer.from(order(controlId(LATIN), { patient: "MÜLLER^JÖR
 const CONTENTS = /ICU\d+X|ER\dX|ORM|MÜLLER/;
 
 const cluster = new Cluster();
-let browser, lab, analyst;
+let browser, lab, analyst, api;
 
 const rows = () => analyst.main.locator("tbody tr");
 const sequences = async () => (await rows().locator("a").allInnerTexts()).join(" ");
@@ -63,7 +63,13 @@ before(async () => {
      template = "lab"
      [[interface]]
      name = "lab/er"
-     destinations = ["lis"]`,
+     destinations = ["lis"]
+     [[interface]]
+     name = "lab/map"
+     stages = ["map"]
+     destinations = ["lis"]
+     keep_payload = "1d"
+     keep_original = true`,
   );
   await cluster.ordo("apply", "interfaces.toml");
   await cluster.token("gateway", ["producer", "consumer"]);
@@ -82,11 +88,13 @@ before(async () => {
   lab = await laboratory(labAddress, {
     [controlId(NOTED)]: ["AA", "sample is hemolyzed"],
     [controlId(REFUSED)]: ["AR", "unknown test code"],
+    SILENT: [],
+    LATE: [["CA"], ["AR", "cannot be filed\rERR|||207|E||||the real reason"]],
   });
   cluster.background("gateway", "gateway", "--config=gateway.toml");
   cluster.background("worker", "work", "--stage=validate");
   const url = await cluster.web();
-  const api = new Api(url, await cluster.token("sender", ["producer"]));
+  api = new Api(url, await cluster.token("sender", ["producer"]));
   await until("the gateway", async () => (await fetch(`http://${http}/readyz`)).ok);
   assert.match(await send(gateway, order("ER1X", { ward: "er" })), /MSA\|AA\|/);
   for (let number = 1; number <= ORDERS; number++) {
@@ -144,6 +152,9 @@ test("what did we get from this ward yesterday, and what did the laboratory answ
   const lines = readFileSync((await download("link", "Export CSV")).path, "utf8").trim().split("\r\n");
   assert.equal(lines.length, 3);
   assert.match(lines[2], /"lab\/icu","2",.*"ICU2X","ORM\^O01","PICU2X".*unknown test code/);
+  const workbook = await download("link", "Export XLSX");
+  assert.match(workbook.name, /^messages.*\.xlsx$/);
+  assert.ok(readFileSync(workbook.path).includes("xl/worksheets/sheet1.xml"));
 });
 
 test("a reader searches by contents, and is told what could not be searched", async () => {
@@ -165,7 +176,7 @@ test("a reader searches by contents, and is told what could not be searched", as
   await field("Payload").fill("PID-0=PICU8X");
   await analyst.press("Search");
   await analyst.main.getByRole("alert").getByText("not an HL7 field").waitFor();
-  for (const address of analyst.requested) assert.doesNotMatch(decodeURIComponent(address), CONTENTS);
+  for (const address of analyst.requested) assert.doesNotMatch(decodeURIComponent(withoutIds(address)), CONTENTS);
 });
 
 test("a search of payloads can be canceled and continued, and Back does not repeat it", async () => {
@@ -196,6 +207,9 @@ test("a selection is downloaded byte for byte, and each payload is audited", asy
   const { name, path } = await download("button", "Download selected");
   assert.equal(name, "messages-only-2-of-3.zip");
   assert.equal(await auditRows(), audited + 2);
+  const seen = await cluster.json("audit", "list", "lab/icu", "--contents");
+  const actions = new Set(seen.map((row) => row.action).filter((action) => !action.endsWith("-session")));
+  assert.deepEqual([...actions].sort(), ["export", "list", "read", "search"]);
   const { status, stderr } = await cluster.run("python3", ["-m", "zipfile", "-e", path, "unpacked"]);
   assert.equal(status, 0, stderr);
   assert.deepEqual(readdirSync(cluster.path("unpacked")), ["001-lab_icu-3.hl7", "002-lab_icu-4.hl7", "index.csv"]);
@@ -233,13 +247,71 @@ test("a page from before an interface was created again selects nothing", async 
   assert.match(await analyst.text(), /That page is out of date/);
 });
 
+test("which messages got no acknowledgment, and which were rejected?", async () => {
+  const asking = (id, acknowledgments) => order(id).replace("|2.5", `|2.5|||${acknowledgments}`);
+  for (const message of [asking("SILENT", "NE|NE"), asking("LATE", "AL|AL")]) await api.send("lab/er", message);
+  await until("the rejection", async () => (await cluster.json("interface", "show", "lab/er")).destinations[0].late_rejections);
+  const choose = async (label) => {
+    await analyst.main.getByRole("combobox", { name: "Outcome" }).selectOption({ label });
+    await analyst.press("Search");
+  };
+  await analyst.open("/messages?prefix=lab/");
+  await choose("No acknowledgment");
+  assert.match(await rows().innerText(), /lab\/er #1.*Delivered.*lis did not answer/s);
+  await choose("Rejected");
+  assert.equal(await sequences(), "lab/er #2 lab/icu #2");
+  assert.match(await rows().first().innerText(), /Rejected.*after its delivery.*AR.*cannot be filed/s);
+
+  // On a phone, the first screen has a message.
+  await analyst.page.setViewportSize({ width: 390, height: 844 });
+  await analyst.check();
+  const { y, height } = await rows().first().boundingBox();
+  assert.ok(y + height < 844, `the first message ends at ${y + height}`);
+  await analyst.main.getByRole("button", { name: "Change the filters" }).click();
+  assert.ok(await field("Key").isVisible());
+  await analyst.page.setViewportSize({ width: 1440, height: 900 });
+
+  await analyst.follow("lab/er #2");
+  await analyst.press("Reveal the reply of lis");
+  assert.match(await analyst.text(), /Reply of lis.*the real reason/s);
+  await analyst.follow("Dismiss");
+  assert.match(await analyst.confirm("Dismiss the rejection of #2", "ordered by phone"), /Still open: 0/);
+});
+
+test("a wrong mapping is found and repaired", async () => {
+  const mapping = (code) => cluster.background(code, "work", "--stage=map", `--name=${code}`, `--exec=sed s/CBC/${code}/`);
+  const wrong = mapping("WRONG");
+  for (const id of ["M1", "M2"]) await api.send("lab/map", order(id));
+  await untilDelivered();
+  await cluster.kill(wrong);
+  await until("the worker's end", async () => !JSON.stringify(await cluster.json("clients", "--workers")).includes("WRONG"));
+  mapping("RIGHT");
+
+  await analyst.open("/message?interface=lab/map&sequence=1");
+  await analyst.press("Reveal contents");
+  assert.deepEqual(await analyst.main.locator("del, ins").allInnerTexts(), ["CBC", "WRONG"]);
+  assert.equal(readFileSync((await download("button", "Download the original")).path, "utf8"), order("M1"));
+  await analyst.open("/messages?interface=lab/map");
+  await analyst.main.getByRole("combobox", { name: "Search in" }).selectOption("original");
+  await searchPayloads("OBR-4=CBC");
+  await analyst.press("Resend all matches");
+  assert.match(await analyst.text(), /Resend 2 messages/);
+  await analyst.navigate(() => analyst.page.goBack());
+  await analyst.main.getByText("Reprocess from the originals").click();
+  await analyst.press("Reprocess all matches");
+  assert.match(await analyst.text(), /lis already has 2 of these.*side effects happen again/s);
+  assert.match(await analyst.confirm("Reprocess 2 messages", "mapping fixed"), /Done.*from #3 on/s);
+  await untilDelivered();
+  assert.deepEqual(lab.received.slice(-2), ["M1", "M2"].map((id) => order(id).replace("CBC", "RIGHT")));
+});
+
 test("a viewer can neither see contents nor infer them from filters and counts", async () => {
   const viewer = analyst;
   await viewer.page.context().clearCookies();
   await viewer.open("/messages?interface=lab/icu");
   await viewer.logIn(await cluster.token("viewer", ["viewer"]));
   assert.match(await viewer.text(), /61 messages.*need the role reader/s);
-  assert.doesNotMatch(await viewer.page.content(), CONTENTS);
+  assert.doesNotMatch(withoutIds(await viewer.page.content()), CONTENTS);
   assert.equal(await viewer.main.locator("[type=checkbox], [name=payload]").count(), 0);
   assert.doesNotMatch(readFileSync((await download("link", "Export CSV")).path, "utf8"), CONTENTS);
 
@@ -266,7 +338,8 @@ test("a viewer can neither see contents nor infer them from filters and counts",
   const get = (address) => viewer.page.request.get(address);
   assert.equal((await get(analyst.requested.find((address) => address.includes("&scan=")))).status(), 410);
   assert.match(await (await get("/messages?interface=lab/icu&key=PICU7X&payload=MÜLLER")).text(), /61 messages/);
-  for (const address of ["/messages/download", "/actions/resend-selected"]) {
-    assert.equal((await viewer.post(address, { csrf, message: "lab/icu:1:" })).status, 403);
+  const actions = ["resend-selected", "resend-matching", "reprocess-selected", "reprocess-matching"];
+  for (const address of ["/messages/download", ...actions.map((it) => `/actions/${it}`)]) {
+    assert.equal((await viewer.post(address, { csrf, message: "lab/icu:1:", to: "lis" })).status, 403);
   }
 });

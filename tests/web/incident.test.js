@@ -7,7 +7,7 @@ import { mkdirSync, rmSync, symlinkSync } from "node:fs";
 import { delimiter, resolve } from "node:path";
 import { after, before, test } from "node:test";
 
-import { launch, PAGES, User } from "./support/browser.js";
+import { launch, PAGES, User, withoutIds } from "./support/browser.js";
 import { Cluster } from "./support/cluster.js";
 import { laboratory, order, send } from "./support/hl7.js";
 import { freeAddress, ORDO, until } from "./support/processes.js";
@@ -308,7 +308,7 @@ test("no patient value was in a URL or in the web server's log", async () => {
   const log = cluster.log(`web-${new URL(url).port}`);
   assert.match(log, /served a request.*\/search/);
   assert.ok(user.requested.some((address) => address.includes("/search?")));
-  for (const line of [...user.requested, ...log.split("\n")]) assert.doesNotMatch(line, /QUIXOTE|CTL\d/);
+  for (const line of [...user.requested, ...log.split("\n")]) assert.doesNotMatch(withoutIds(line), /QUIXOTE|CTL\d/);
 });
 
 test("ordo status groups the same incident, and its commands fix it as they are printed", async () => {

@@ -96,7 +96,7 @@ pub enum Command {
     Resolve(resolve::Args),
     /// Cancel a message: for all destinations before its release, or for one destination after it.
     Cancel(cancel::Args),
-    /// Send delivered messages to a destination again.
+    /// Send delivered messages to a destination again, or their originals through the stages.
     Resend(resend::Args),
     /// List, show, redrive, edit, discard and export dead letters.
     #[command(subcommand)]

@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 
 pub use self::filter::{Filter, OUTCOMES, field_filter, outcome, payload_filter, text_filter};
 pub use self::gaps::{Gap, GapKind, INDEX_BEGINS};
-pub use self::row::{Column, ListedMessage, ReceiverAnswer};
+pub use self::row::{Column, ListedMessage};
 use crate::spreadsheet::Format;
 use crate::{iso_time, refused, time};
 
@@ -299,7 +299,7 @@ impl Page {
         let mut cells = vec![
             message.interface.clone(),
             message.sequence.to_string(),
-            time(message.accepted_at_ms),
+            time(message.listed_at_ms()),
             message.standing.clone(),
         ];
         let values = self.columns.iter().map(|it| message.value(it));

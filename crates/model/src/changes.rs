@@ -405,6 +405,9 @@ impl Plan {
         if before.kept_headers.is_some() {
             config.kept_headers.get_or_insert_default();
         }
+        if before.keep_original() {
+            config.keep_original.get_or_insert(false);
+        }
         if before.stages.iter().any(|stage| stage.chained()) {
             for stage in &mut config.stages {
                 stage.chained.get_or_insert(false);

@@ -26,6 +26,14 @@ const READ_FOR_REASONS_MAX: u64 = 5_000;
 /// Exact reasons that a table of several groups shows for each.
 const REASONS_SHOWN_MAX: usize = 5;
 
+/// The edit that starts a message from its original, at the first stage.
+pub fn from_original() -> proto::MessageEdit {
+    proto::MessageEdit {
+        from_original: true,
+        ..proto::MessageEdit::default()
+    }
+}
+
 /// Which dead letters are meant. The default is all that the caller may see.
 #[derive(Clone, Default)]
 pub struct Selection {

@@ -58,6 +58,8 @@ pub struct Destination {
     pub failures_in_a_row: u32,
     /// Number of held keys.
     pub held_keys: u64,
+    /// Number of messages that the receiver rejected after their delivery, and that no operator has resent or dismissed.
+    pub late_rejections: u64,
     /// The turn that a decision names, so that it is refused if the state has changed since.
     pub turn: u32,
     /// The reason that was reported.
@@ -143,6 +145,7 @@ impl From<proto::DestinationState> for Destination {
             losses: state.losses,
             failures_in_a_row: state.failures_in_a_row,
             held_keys: state.held_keys,
+            late_rejections: state.late_rejections,
             turn: state.turn,
             reason: state.reason,
             tries: state.tries.into_iter().map(Try::from).collect(),
@@ -191,6 +194,12 @@ impl Destination {
         }
         if self.held_keys > 0 {
             text.push_str(&format!(", {} keys held", self.held_keys));
+        }
+        if self.late_rejections > 0 {
+            text.push_str(&format!(
+                ", {} rejected after delivery",
+                self.late_rejections
+            ));
         }
         if let Some(hold) = &self.operator_hold {
             text.push_str(&format!(", {}", hold.sentence()));

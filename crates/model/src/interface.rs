@@ -68,6 +68,8 @@ pub struct Interface {
     pub dead_letter_bytes_max: u64,
     /// How long the payloads of finished messages are kept.
     pub keep_payload_hours: u32,
+    /// True if a payload is also kept as it was ingested, for as long as the one that the stages leave.
+    pub keep_original: bool,
     /// How long the records of finished messages are kept.
     pub keep_record_hours: u32,
     /// Headers whose values are kept with the records, as columns of a list of messages.
@@ -193,6 +195,7 @@ impl From<proto::Interface> for Interface {
             dead_letters_max: config.dead_letters_max,
             dead_letter_bytes_max: config.dead_letter_bytes_max,
             keep_payload_hours: config.keep_payload_hours,
+            keep_original: config.keep_original.unwrap_or(false),
             keep_record_hours: config.keep_record_hours,
             kept_headers: config.kept_headers.unwrap_or_default().names,
             indexed_headers: config.indexed_headers,
@@ -399,6 +402,10 @@ impl Card for Interface {
                 ),
             ),
             ("retention", self.kept()),
+            (
+                "originals",
+                if self.keep_original { "kept" } else { "" }.to_owned(),
+            ),
             ("kept headers", self.kept_headers.join(", ")),
             ("indexed", self.found_by()),
         ]

@@ -10,8 +10,10 @@ use ordo_wire::units::counted;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use super::command::{about, option};
+use super::delivery_result::DeliveryResult;
 use super::destination::{Destination, with_tries};
-use super::outcome::Outcome;
+use super::outcome::{Outcome, made_at_ms};
 use super::{bytes, contents, headers, instance, span, time, unless_zero, uuid, word};
 
 /// A message's whole history.
@@ -32,6 +34,8 @@ pub struct Message {
     pub status: String,
     /// What has become of it in the end.
     pub outcome: Outcome,
+    /// The result of this very sequence for each destination; empty with nodes before version 0.4.
+    pub results: Vec<DeliveryResult>,
     /// The stage that it is in, or failed in.
     pub stage: String,
     /// The turn that a decision names, so that it is refused if the state has changed since.
@@ -62,6 +66,10 @@ pub struct Message {
     pub corrects: u64,
     /// The delivered sequence that it sends again; 0 for none.
     pub resend_of: u64,
+    /// True if it runs the original of `resend_of` through the stages again.
+    pub is_reprocessed: bool,
+    /// When a copy was made, in milliseconds since 1970; 0 for other messages.
+    pub made_at_ms: u64,
     /// Time until the next attempt; 0 if none is scheduled.
     pub retry_in_ms: u64,
     /// The worker that has it now; empty for none.
@@ -108,6 +116,9 @@ impl From<proto::Message> for Message {
     fn from(wire: proto::Message) -> Self {
         Self {
             outcome: Outcome::of(&wire),
+            results: wire.results.iter().map(DeliveryResult::from).collect(),
+            is_reprocessed: wire.is_reprocessed,
+            made_at_ms: made_at_ms(&wire),
             status: word(wire.status().as_str_name(), "MESSAGE_STATUS_"),
             message_id: uuid(&wire.message_id),
             key: key_text(&wire.key),
@@ -154,13 +165,14 @@ impl Message {
     pub fn final_standing(&self) -> String {
         match self.outcome.text.as_str() {
             "" => self.standing(),
-            text => format!("#{} {text}", self.sequence),
+            text => format!("#{} {text}{}", self.sequence, self.late_rejections()),
         }
     }
 
     /// Describes the state of this sequence in a few words.
     pub fn standing(&self) -> String {
         let mut text = format!("#{} {}", self.sequence, self.status);
+        text.push_str(&self.late_rejections());
         if !self.stage.is_empty() {
             text.push_str(&format!(" in {}", self.stage));
         }
@@ -208,6 +220,13 @@ impl Message {
         text
     }
 
+    /// Names the receivers that rejected it after its delivery, as the end of a sentence.
+    fn late_rejections(&self) -> String {
+        let late = self.results.iter().filter(|it| it.is_rejected_late());
+        late.map(|it| format!(", then rejected by {}", it.destination))
+            .collect()
+    }
+
     /// Its sequence, if it is deferred or backing off.
     pub fn postponed(&self) -> Option<u64> {
         (self.status == "pending" && self.retry_in_ms > 0).then_some(self.sequence)
@@ -220,6 +239,37 @@ impl Message {
 }
 
 impl Message {
+    /// One line for each destination, and one for each reply that is kept.
+    fn result_lines(&self) -> String {
+        let mut lines = Vec::new();
+        for result in &self.results {
+            let mut line = format!("{}: {}", result.destination, result.state);
+            if result.decided_at_ms > 0 {
+                line += &format!(" at {}", time(result.decided_at_ms));
+            }
+            match (&result.answer, result.decided_by.as_str()) {
+                (Some(answer), _) => line += &format!("; {}", answer.text),
+                (None, "") => {}
+                (None, by) => line += &format!("; decided by: {}", by.replace('_', " ")),
+            }
+            lines.push(one_line(&line).into_owned());
+            if result.reply_bytes > 0 {
+                let options = format!(" --reply{}", option("destination", &result.destination));
+                let read = about(
+                    "message read",
+                    &self.interface,
+                    &format!(" {}", self.sequence),
+                    &options,
+                );
+                lines.push(format!(
+                    "  whole reply ({}): {read}",
+                    bytes(result.reply_bytes.into())
+                ));
+            }
+        }
+        lines.join("\n")
+    }
+
     /// Destinations for which it is the next message.
     fn waiting_at(&self) -> String {
         let waiting = self.waiting.iter().map(Destination::at_head);
@@ -334,6 +384,7 @@ impl Card for Message {
             ("key", contents(&self.key, self.withheld)),
             ("outcome", self.outcome.text.clone()),
             ("status", self.standing()),
+            ("results", self.result_lines()),
             (
                 "released",
                 if self.released {
@@ -346,7 +397,15 @@ impl Card for Message {
             ("edited", times(self.edits)),
             ("redrive of", unless_zero(self.redrive_of)),
             ("corrects", unless_zero(self.corrects)),
-            ("resend of", unless_zero(self.resend_of)),
+            (
+                if self.is_reprocessed {
+                    "reprocessed from"
+                } else {
+                    "resend of"
+                },
+                unless_zero(self.resend_of),
+            ),
+            ("copied", time(self.made_at_ms)),
             ("origin", origin(self.origin, self.sequence)),
             ("waiting at", self.waiting_at()),
             (

@@ -65,9 +65,10 @@ fn status_word(status: MessageStatus) -> String {
 }
 
 fn continued_as(message: &proto::Message) -> u64 {
-    use MessageEventKind::{Corrected, Redriven, Resent};
+    use MessageEventKind::{Corrected, Redriven, Reprocessed, Resent};
     let events = message.events.iter();
-    let made = events.filter(|event| matches!(event.kind(), Redriven | Resent | Corrected));
+    let made =
+        events.filter(|event| matches!(event.kind(), Redriven | Resent | Reprocessed | Corrected));
     let copies = made.filter_map(|it| it.reason.strip_prefix("as sequence ")?.parse::<u64>().ok());
     copies
         .filter(|it| *it > message.sequence)
@@ -142,6 +143,19 @@ fn sentence(message: &proto::Message) -> String {
         text
     });
     texts.collect::<Vec<_>>().join("; ")
+}
+
+/// When a copy was made; 0 for other messages. Below feature level 5, only its history says so.
+pub(crate) fn made_at_ms(message: &proto::Message) -> u64 {
+    use MessageEventKind::{Redriven, Resent};
+    let source = message.redrive_of.max(message.resend_of);
+    if message.made_at_ms > 0 || source == 0 || source == message.sequence {
+        return message.made_at_ms;
+    }
+    let reason = format!("from sequence {source}");
+    let mut events = message.events.iter();
+    let made = events.find(|it| matches!(it.kind(), Redriven | Resent) && it.reason == reason);
+    made.map_or(0, |it| it.at_ms)
 }
 
 /// Returns true if an operator has edited a message for this destination alone.

@@ -16,7 +16,7 @@ const HOUR_MS: u64 = 3_600_000;
 
 /// Each setting's key, which follows its command line option, and its field in the protocol and in JSON. Files may use
 /// either.
-const SETTINGS: [(&str, &str); 19] = [
+const SETTINGS: [(&str, &str); 20] = [
     ("stages", "stages"),
     ("destinations", "destinations"),
     ("expect_every", "silence_ms"),
@@ -30,6 +30,7 @@ const SETTINGS: [(&str, &str); 19] = [
     ("dead_letters_max", "dead_letters_max"),
     ("dead_letter_bytes_max", "dead_letter_bytes_max"),
     ("keep_payload", "keep_payload_hours"),
+    ("keep_original", "keep_original"),
     ("keep_records", "keep_record_hours"),
     ("keep_headers", "kept_headers"),
     ("index_headers", "indexed_headers"),
@@ -194,6 +195,7 @@ impl Key {
                 config.keep_payload_hours = value::hours(text, unit(HOUR_MS), 0)?
             }
             "keep_record_hours" => config.keep_record_hours = value::hours(text, unit(HOUR_MS), 1)?,
+            "keep_original" => set_keep_original(config, value::boolean(text)?),
             "kept_headers" => set_kept_headers(config, &value::names(text)?),
             "indexed_headers" => config.indexed_headers = value::names(text)?,
             "index_message_ids" => config.index_message_ids = value::boolean(text)?,
@@ -247,6 +249,14 @@ pub fn set_kept_headers(config: &mut InterfaceConfig, names: &[String]) {
     if kept_headers(config) != names {
         let names = names.to_vec();
         config.kept_headers = Some(KeptHeaders { names });
+    }
+}
+
+/// Sets whether originals are kept. As with [`set_kept_headers`], an unchanged configuration stays equal to the one that
+/// a node sent.
+pub fn set_keep_original(config: &mut InterfaceConfig, keep: bool) {
+    if config.keep_original() != keep {
+        config.keep_original = Some(keep);
     }
 }
 
@@ -350,6 +360,7 @@ fn texts(config: &InterfaceConfig) -> [String; SETTINGS.len()] {
         config.dead_letters_max.to_string(),
         value::size_text(config.dead_letter_bytes_max),
         hours_text(config.keep_payload_hours),
+        config.keep_original().to_string(),
         hours_text(config.keep_record_hours),
         value::names_text(kept_headers(config)),
         value::names_text(&config.indexed_headers),

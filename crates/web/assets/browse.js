@@ -1,5 +1,5 @@
 // Continues a search of the message browser step by step, until it ends or is canceled. Without this script, the link
-// "Continue" takes one step.
+// "Continue" takes one step. It also unfolds the filters on a phone.
 
 const scan = document.getElementById("scan");
 const state = document.getElementById("scan-state");
@@ -89,6 +89,11 @@ cancel?.addEventListener("click", () => {
 onward?.addEventListener("click", (event) => {
   event.preventDefault();
   void run();
+});
+
+const unfold = document.getElementById("unfold");
+unfold?.addEventListener("click", () => {
+  unfold.ariaExpanded = String(unfold.ariaExpanded !== "true");
 });
 
 if (history.state?.isCanceled) show(false, "Canceled.");

@@ -9,6 +9,7 @@ mod download;
 mod editable;
 mod holds;
 mod message;
+mod revealed;
 mod search;
 mod selection;
 mod timeline;

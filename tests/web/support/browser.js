@@ -18,6 +18,9 @@ export const PAGES = ["/", "/interfaces", "/messages", "/dead-letters", "/holds"
 export const markup = (label) =>
   `=1+1 ${label} "'></textarea></title><img data-injected src=x onerror=alert(1)><script>alert(2)</script>`;
 
+/** A text without the random ids of a session, which may contain any short word. */
+export const withoutIds = (text) => text.replaceAll(/(?<=[="])[\w-]{43}(?![\w-])/g, "");
+
 export function launch() {
   const candidates = process.env.PATH.split(delimiter).map((directory) => join(directory, "chromium"));
   const executablePath = candidates.find(existsSync);

@@ -41,7 +41,7 @@ export function send(address, message) {
 
 /**
  * Starts a laboratory. `received` has the messages in order of arrival. `answers` has the code and the text for control
- * ids that get more than a plain accept.
+ * ids that get more than a plain accept, or a list of any number of such replies.
  */
 export async function laboratory(address, answers = {}) {
   const [host, port] = address.split(":");
@@ -53,9 +53,11 @@ export async function laboratory(address, answers = {}) {
     receive(socket, (message) => {
       const controlId = message.split("|")[9];
       received.push(message);
-      const [code, ...text] = answers[controlId] ?? ["AA"];
-      const msa = ["MSA", code, controlId, ...text].join("|");
-      socket.write(frame(`MSH|^~\\&|LIS|LAB|HIS|WARD|20260105080001||ACK|A${controlId}|P|2.5\r${msa}\r`));
+      const answer = answers[controlId] ?? ["AA"];
+      for (const [code, ...text] of typeof answer[0] === "string" ? [answer] : answer) {
+        const msa = ["MSA", code, controlId, ...text].join("|");
+        socket.write(frame(`MSH|^~\\&|LIS|LAB|HIS|WARD|20260105080001||ACK|A${controlId}|P|2.5\r${msa}\r`));
+      }
     });
   });
   await once(server.listen({ port, host, backlog: 4096 }).unref(), "listening");

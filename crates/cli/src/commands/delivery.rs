@@ -6,6 +6,9 @@ mod received;
 mod resume;
 
 use anyhow::Result;
+use ordo_client::Admin;
+use ordo_client::proto::DismissRejectionsRequest;
+use ordo_wire::units::counted;
 use serde_json::json;
 
 use crate::args::{self, Global};
@@ -35,6 +38,47 @@ pub enum Command {
     /// Messages that are not yet released still pass their stages. A message that the receiver saw only as a skip marker,
     /// or refused, then counts as delivered too, and needs `ordo resend`.
     Received(received::Args),
+    /// Record that messages which the receiver rejected after their delivery need no resend.
+    ///
+    /// That ends their problem in `ordo status`. `ordo message list --outcome rejected` still lists them. Needs feature
+    /// level 5.
+    Dismiss(Dismiss),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Dismiss {
+    /// The interface's name.
+    #[arg(value_parser = args::not_blank)]
+    interface: String,
+    /// The messages' sequences, at most 10,000. Default: all open rejections of the destination.
+    #[arg(value_name = "SEQUENCE", value_parser = clap::value_parser!(u64).range(1..))]
+    sequences: Vec<u64>,
+    /// The destination's name.
+    #[arg(long, value_name = "NAME", default_value = "default", value_parser = args::not_blank)]
+    destination: String,
+    #[command(flatten)]
+    expected: ExpectedInstance,
+}
+
+impl Dismiss {
+    async fn run(self, admin: &Admin, output: Output) -> Result<()> {
+        let (interface, destination) = (self.interface, self.destination);
+        let request = DismissRejectionsRequest {
+            interface: interface.clone(),
+            destination: destination.clone(),
+            sequences: self.sequences,
+        };
+        let answer = self
+            .expected
+            .on(admin, &interface)
+            .dismiss_rejections(request)
+            .await?;
+        let (dismissed, left) = (answer.dismissed, answer.left);
+        output.done(
+            &format!("{interface}: dismissed {} of {destination}; {left} still open", counted(dismissed, "rejection")),
+            &json!({ "interface": interface, "destination": destination, "dismissed": dismissed, "left": left }),
+        )
+    }
 }
 
 #[derive(Debug, clap::Args)]
@@ -76,6 +120,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 &json!({ "interface": interface, "destination": destination, "sequence": sequence, "turn": turn }),
             )
         }
+        Command::Dismiss(dismiss) => dismiss.run(&admin, output).await,
         Command::Hold(args) => hold::run(&admin, output, args).await,
         Command::Received(args) => received::run(&admin, output, args).await,
         Command::Resume(args) => resume::run(&admin, output, args).await,

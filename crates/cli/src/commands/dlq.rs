@@ -2,6 +2,7 @@
 
 mod across;
 mod filter;
+mod originals;
 
 use anyhow::{Context, Result, bail};
 use clap::ArgGroup;
@@ -11,7 +12,7 @@ use ordo_client::proto::{
     RedriveDeadLetterRequest, RedriveDeadLettersRequest, RedriveDeadLettersResponse,
 };
 use ordo_client::{Admin, CallError, Reason, proto};
-use ordo_model::dead_letters::Action;
+use ordo_model::dead_letters::{Action, from_original};
 use serde_json::json;
 
 use self::filter::{Filter, Interfaces, Name, OF_MANY, Selection, all};
@@ -91,6 +92,10 @@ pub struct Redrive {
     /// Fail instead of redriving at the tail.
     #[arg(long, requires = "sequence", conflicts_with = "dry_run", conflicts_with_all = OF_MANY)]
     in_place_only: bool,
+    /// Begin again at the first stage, with the payload and headers as they were ingested. A filter may then select at
+    /// most 10,000 dead letters. Needs feature level 5, and --keep-original on an interface whose stages replace payloads.
+    #[arg(long, conflicts_with = "limit")]
+    from_original: bool,
     /// Show how the redrive would affect message order, without changing anything.
     #[arg(long)]
     dry_run: bool,
@@ -188,6 +193,9 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             let admin = redrive.selection.admin(&admin, redrive.dry_run).await?;
             match redrive.selection.sequence {
                 Some(sequence) => redrive_one(&admin, output, redrive, sequence).await,
+                None if redrive.from_original && !redrive.dry_run => {
+                    originals::redrive(&admin, output, &redrive.selection).await
+                }
                 None if redrive.selection.interface.is_none() => {
                     if redrive.limit.is_some() {
                         bail!(UsageError("--limit needs an interface's name".to_owned()));
@@ -275,7 +283,7 @@ async fn redrive_one(admin: &Admin, output: Output, redrive: Redrive, sequence: 
         sequence,
         destination,
         in_place_only: redrive.in_place_only,
-        edit: None,
+        edit: redrive.from_original.then(from_original),
         turn,
     };
     redriven(admin, output, request).await
@@ -284,7 +292,8 @@ async fn redrive_one(admin: &Admin, output: Output, redrive: Redrive, sequence: 
 /// Redrives a dead letter and says where it is now.
 async fn redriven(admin: &Admin, output: Output, request: RedriveDeadLetterRequest) -> Result<()> {
     let name = format!("{} #{}", request.interface, request.sequence);
-    let contents = match request.edit {
+    let contents = match &request.edit {
+        Some(edit) if edit.from_original => ", from its original",
         Some(_) => ", with the new contents",
         None => "",
     };

@@ -1,25 +1,30 @@
 //! `ordo message`.
 
+mod filters;
 mod list;
 mod search;
+
+pub use filters::Filters;
 
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use ordo_client::proto::{self, FindMessagesRequest, ReadMessageRequest, SearchMessagesRequest};
+use ordo_client::proto::{
+    self, FindMessagesRequest, MessagePart, ReadMessageRequest, SearchMessagesRequest,
+};
 use ordo_client::{Admin, Bytes, MessageSelector, Uuid};
 use ordo_model::search::MessageContents;
 
 use super::needs_reader;
 use crate::args::{self, Global};
-use crate::exit::UsageError;
+use crate::exit::{NotFound, UsageError};
 use crate::output::{self, Output};
 use crate::values;
 use crate::views::{HistoryRow, Message, MessageRow};
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Command {
-    /// Show a message's status and history: stages, attempts, reasons and times.
+    /// Show a message's status, its result for each destination, and its history: stages, attempts, reasons and times.
     Show(Show),
     /// List messages, newest first: by time, outcome, destination, key, header, or what their payloads contain.
     ///
@@ -47,9 +52,16 @@ pub struct Read {
     /// The message's sequence.
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     sequence: u64,
-    /// Print the version for this destination, if the message was edited for it alone.
+    /// Print the version for this destination, if the message was edited for it alone. With --reply: whose reply to
+    /// print, unless only one is kept.
     #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
     destination: Option<String>,
+    /// Print the payload as it was ingested. If a stage has replaced it, that needs --keep-original on the interface.
+    #[arg(long, conflicts_with_all = ["destination", "reply"])]
+    original: bool,
+    /// Print the receiver's last reply that was not a plain acceptance, up to 16 KiB.
+    #[arg(long)]
+    reply: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -131,19 +143,7 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 answer.withheld,
             ))
         }
-        Command::Read(read) => {
-            let request = ReadMessageRequest {
-                interface: read.interface,
-                sequence: read.sequence,
-                destination: read.destination.unwrap_or_default(),
-                payload_bytes_max: 0,
-            };
-            let contents = admin.read_message(request).await?;
-            match output.is_json() {
-                true => output.done("", &MessageContents::from(contents)),
-                false => output::payload(&contents.payload),
-            }
-        }
+        Command::Read(read) => read.run(&admin, output).await,
         Command::List(list) => list.run(&admin, output).await,
         Command::Find(find) if find.is_search() => {
             search::run(&admin, output, find.search()?).await
@@ -207,6 +207,58 @@ pub async fn found(
             return Ok((messages, Some(found.through_sequence)));
         }
         request.after_sequence = found.through_sequence;
+    }
+}
+
+impl Read {
+    async fn run(mut self, admin: &Admin, output: Output) -> Result<()> {
+        if self.reply && self.destination.is_none() {
+            self.destination = Some(self.only_replier(admin).await?);
+        }
+        let part = match (self.original, self.reply) {
+            (true, _) => MessagePart::Original,
+            (_, true) => MessagePart::Reply,
+            _ => MessagePart::Unspecified,
+        };
+        let request = ReadMessageRequest {
+            interface: self.interface,
+            sequence: self.sequence,
+            destination: self.destination.unwrap_or_default(),
+            payload_bytes_max: 0,
+            part: part.into(),
+        };
+        let contents = admin.read_message(request).await?;
+        let (kept, whole) = (contents.payload.len(), contents.payload_bytes);
+        if self.reply && (kept as u64) < whole {
+            output::note(&format!(
+                "only the first {kept} of the reply's {whole} bytes were kept"
+            ));
+        }
+        match output.is_json() {
+            true => output.done("", &MessageContents::from(contents)),
+            false => output::payload(&contents.payload),
+        }
+    }
+
+    /// The one destination of which a reply is kept.
+    async fn only_replier(&self, admin: &Admin) -> Result<String> {
+        let (admin, selector) = (
+            admin.clone().without_contents(),
+            MessageSelector::Sequence(self.sequence),
+        );
+        let results = admin.get_message(&self.interface, selector).await?.results;
+        let kept = results.into_iter().filter(|it| it.reply_bytes > 0);
+        match &Vec::from_iter(kept.map(|it| it.destination))[..] {
+            [] => bail!(NotFound(format!(
+                "{} #{}: no reply is kept",
+                self.interface, self.sequence
+            ))),
+            [only] => Ok(only.clone()),
+            names => bail!(UsageError(format!(
+                "several destinations replied; choose one of {} with --destination",
+                names.join(", ")
+            ))),
+        }
     }
 }
 

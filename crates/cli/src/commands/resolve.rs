@@ -11,6 +11,7 @@ use ordo_client::proto::{
     ResolveMessageRequest, ResolveMessageResponse,
 };
 use ordo_client::{Admin, MessageSelector, proto};
+use ordo_model::dead_letters::from_original;
 use serde_json::json;
 
 use super::needs_reader;
@@ -78,6 +79,10 @@ pub struct Edit {
     /// Set this header; an empty value removes it. Other headers are kept.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = args::header)]
     headers: Vec<Header>,
+    /// Use the payload and headers as they were ingested, and begin again at the first stage. Not for a message that is
+    /// blocking a destination. Needs feature level 5, but not the role reader.
+    #[arg(long, conflicts_with_all = ["payload", "headers"])]
+    from_original: bool,
 }
 
 pub async fn run(global: &Global, args: Args) -> Result<()> {
@@ -174,6 +179,9 @@ impl Failed {
 
     /// The contents after an edit. Also notes the turn, so that no concurrent change by another operator is lost.
     async fn edited(&mut self, admin: &Admin, edit: Edit) -> Result<MessageEdit> {
+        if edit.from_original {
+            return Ok(from_original());
+        }
         let selector = MessageSelector::Sequence(self.sequence);
         let answer = admin
             .get_message_response(&self.interface, selector)
@@ -195,6 +203,7 @@ impl Failed {
         Ok(MessageEdit {
             payload: read(payload)?,
             headers: merged(message.headers, edit.headers),
+            from_original: false,
         })
     }
 
@@ -394,6 +403,9 @@ pub async fn edited_dead_letter(
     destination: &str,
     edit: Edit,
 ) -> Result<MessageEdit> {
+    if edit.from_original {
+        return Ok(from_original());
+    }
     let there = admin
         .get_dead_letter(interface, sequence, destination)
         .await?;
@@ -403,6 +415,7 @@ pub async fn edited_dead_letter(
     Ok(MessageEdit {
         payload: edit.payload.as_deref().map_or(Ok(there.payload), read)?,
         headers: merged(there.headers, edit.headers),
+        from_original: false,
     })
 }
 

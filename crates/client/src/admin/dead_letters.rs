@@ -125,6 +125,7 @@ impl Admin {
         &self,
         request: RedriveDeadLetterRequest,
     ) -> Result<RedriveDeadLetterResponse, CallError> {
+        self.check_edit(request.edit.as_ref()).await?;
         self.call(Kind::Change, request).await
     }
 

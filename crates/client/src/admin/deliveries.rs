@@ -2,11 +2,12 @@
 
 use super::Admin;
 use super::call::{Kind, present};
+use super::levels::before_version_0_4;
 use crate::bounded_reason;
 use crate::error::CallError;
 use ordo_wire::v1::{
-    DestinationState, MarkReceivedRequest, NoteDeliveryRequest, ResumeDeliveryRequest,
-    SkipDeliveryRequest,
+    DestinationState, DismissRejectionsRequest, DismissRejectionsResponse, MarkReceivedRequest,
+    NoteDeliveryRequest, ResumeDeliveryRequest, SkipDeliveryRequest,
 };
 
 impl Admin {
@@ -100,6 +101,19 @@ impl Admin {
         };
         let response = self.call(Kind::Change, request).await?;
         present(response.destination)
+    }
+
+    /// Records that an operator has dealt with messages that a receiver rejected after their delivery. Needs feature
+    /// level 5.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn dismiss_rejections(
+        &self,
+        request: DismissRejectionsRequest,
+    ) -> Result<DismissRejectionsResponse, CallError> {
+        let response = self.call(Kind::Change, request).await;
+        response.map_err(before_version_0_4("dismissing a rejection", None))
     }
 
     /// Stores a receiver's remark about a message, made after its delivery was settled, with the message's history: at

@@ -81,6 +81,7 @@ impl Admin {
         &self,
         request: ResolveMessageRequest,
     ) -> Result<ResolveMessageResponse, CallError> {
+        self.check_edit(request.edit.as_ref()).await?;
         self.call(Kind::Change, request).await
     }
 
@@ -93,6 +94,7 @@ impl Admin {
         &self,
         request: ResolveKeyRequest,
     ) -> Result<ResolveKeyResponse, CallError> {
+        self.check_edit(request.edit.as_ref()).await?;
         if !request.destination.is_empty() {
             self.check_level("resolving a key for a destination")
                 .await?;

@@ -12,6 +12,10 @@ use ordo_wire::v1::{
     RepairInterfaceRequest, UpdateInterfaceRequest,
 };
 
+fn keeps_original(config: Option<&InterfaceConfig>) -> bool {
+    config.is_some_and(InterfaceConfig::keep_original)
+}
+
 impl Admin {
     /// Creates an interface. Values that are 0 or empty in `config` get their defaults.
     ///
@@ -39,6 +43,8 @@ impl Admin {
         &self,
         request: CreateInterfaceRequest,
     ) -> Result<Interface, CallError> {
+        self.check_keep_original(keeps_original(request.config.as_ref()))
+            .await?;
         if let Some(field) = field_of_level_4(&request) {
             self.require_level(LEVEL_4, field).await?;
         } else if let Some(setting) = request.config.as_ref().and_then(setting_of_level_3) {
@@ -77,6 +83,8 @@ impl Admin {
         &self,
         request: UpdateInterfaceRequest,
     ) -> Result<Interface, CallError> {
+        self.check_keep_original(keeps_original(request.config.as_ref()))
+            .await?;
         if let Some(setting) = request.config.as_ref().and_then(setting_of_level_4) {
             self.require_level(LEVEL_4, setting).await?;
         } else if let Some(setting) = request.config.as_ref().and_then(setting_of_level_3) {
@@ -126,6 +134,12 @@ impl Admin {
         instances: Vec<String>,
         dry_run: bool,
     ) -> Result<Vec<Result<u64, Refusal>>, CallError> {
+        let has_original = changes.iter().any(|change| match &change.change {
+            Some(Change::Create(request)) => keeps_original(request.config.as_ref()),
+            Some(Change::Update(request)) => keeps_original(request.config.as_ref()),
+            _ => false,
+        });
+        self.check_keep_original(has_original).await?;
         let field = changes.iter().find_map(|change| match &change.change {
             Some(Change::Create(request)) => field_of_level_4(request),
             Some(Change::Update(request)) => request.config.as_ref().and_then(setting_of_level_4),

@@ -4,8 +4,8 @@ use super::Admin;
 use super::call::Kind;
 use crate::error::{CallError, Refusal};
 use ordo_wire::v1::{
-    CreateInterfaceRequest, InterfaceConfig, ListInterfacesRequest, RaiseFeatureLevelRequest,
-    RaiseFeatureLevelResponse,
+    CreateInterfaceRequest, InterfaceConfig, ListInterfacesRequest, MessageEdit,
+    RaiseFeatureLevelRequest, RaiseFeatureLevelResponse,
 };
 use tonic::Code;
 
@@ -13,6 +13,8 @@ use tonic::Code;
 const DESTINATION_POLICIES_LEVEL: u32 = 3;
 /// Feature level that brings operator holds, first sequences, switching back, kept headers and chained stages.
 pub(super) const LEVEL_4: u32 = 4;
+/// Feature level that brings originals and the receivers' replies.
+pub(super) const LEVEL_5: u32 = 5;
 
 impl Admin {
     /// Raises the cluster's feature level to the highest that its leader supports. This cannot be undone; repeating it
@@ -29,6 +31,25 @@ impl Admin {
     pub(super) async fn check_level(&self, feature: &str) -> Result<(), CallError> {
         self.require_level(DESTINATION_POLICIES_LEVEL, feature)
             .await
+    }
+
+    /// Refuses `keep_original` below [`LEVEL_5`]. Nodes before version 0.4 would ignore it.
+    pub(super) async fn check_keep_original(&self, is_set: bool) -> Result<(), CallError> {
+        match is_set {
+            true => self.require_level(LEVEL_5, "keep_original").await,
+            false => Ok(()),
+        }
+    }
+
+    /// Refuses an edit from the original below [`LEVEL_5`]. Nodes before version 0.4 would store an empty payload.
+    pub(super) async fn check_edit(&self, edit: Option<&MessageEdit>) -> Result<(), CallError> {
+        match edit.is_some_and(|it| it.from_original) {
+            true => {
+                self.require_level(LEVEL_5, "starting from the original")
+                    .await
+            }
+            false => Ok(()),
+        }
     }
 
     pub(super) async fn require_level(&self, level: u32, feature: &str) -> Result<(), CallError> {
@@ -58,6 +79,30 @@ pub(super) fn on_older_nodes(feature: &str) -> impl FnOnce(CallError) -> CallErr
     move |error| match error.refusal().code {
         Code::Unimplemented => needs_level(LEVEL_4, feature),
         _ => error,
+    }
+}
+
+/// The error for a request that only nodes of version 0.4 understand.
+pub(super) fn needs_version_0_4(what: &str) -> CallError {
+    let text = format!("{what} needs nodes of version 0.4; upgrade the cluster first");
+    CallError::Refused(Box::new(Refusal::local(Code::Unimplemented, text)))
+}
+
+/// Words the error of a node before version 0.4, which lacks a call, or refuses the `field` that it reads instead of a newer one.
+pub(super) fn before_version_0_4(
+    what: &str,
+    field: Option<&str>,
+) -> impl FnOnce(CallError) -> CallError {
+    move |error| {
+        let refusal = error.refusal();
+        let is_of_field = refusal
+            .fields
+            .iter()
+            .any(|it| Some(it.field.as_str()) == field);
+        match is_of_field || refusal.code == Code::Unimplemented {
+            true => needs_version_0_4(what),
+            false => error,
+        }
     }
 }
 

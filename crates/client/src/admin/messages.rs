@@ -1,13 +1,15 @@
-//! Calls that look up, cancel and resend messages.
+//! Calls that look up, cancel, resend and reprocess messages.
 
 use super::Admin;
 use super::call::{Kind, present};
+use super::levels::before_version_0_4;
 use crate::bytes_of;
 use crate::error::CallError;
 use ordo_wire::v1::{
     AccountForMessagesRequest, AccountForMessagesResponse, CancelMessageRequest,
     CancelMessageResponse, FindMessagesRequest, FindMessagesResponse, GetMessageRequest,
-    GetMessageResponse, Message, ResendMessagesRequest, ResendMessagesResponse,
+    GetMessageResponse, Message, ReprocessMessagesRequest, ReprocessMessagesResponse,
+    ResendMessagesRequest, ResendMessagesResponse,
 };
 use uuid::Uuid;
 
@@ -96,6 +98,28 @@ impl Admin {
         &self,
         request: ResendMessagesRequest,
     ) -> Result<ResendMessagesResponse, CallError> {
-        self.call(Kind::Change, request).await
+        let is_list = !request.sequences.is_empty() && request.from_sequence == 0;
+        let explain = before_version_0_4(
+            "resending a list of sequences",
+            is_list.then_some("from_sequence"),
+        );
+        self.call(Kind::Change, request).await.map_err(explain)
+    }
+
+    /// Sends the originals of finished messages through the stages again, as new sequences at the tail in order of
+    /// origin. With `dry_run` nothing changes, and the answer says what would be done. Needs feature level 5.
+    ///
+    /// # Errors
+    /// See [`CallError`]. [`Reason::Trimmed`](ordo_wire::v1::Reason::Trimmed) if an original or record is not kept.
+    pub async fn reprocess_messages(
+        &self,
+        request: ReprocessMessagesRequest,
+    ) -> Result<ReprocessMessagesResponse, CallError> {
+        let kind = match request.dry_run {
+            true => Kind::Read,
+            false => Kind::Change,
+        };
+        let response = self.call(kind, request).await;
+        response.map_err(before_version_0_4("reprocessing", None))
     }
 }

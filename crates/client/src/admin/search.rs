@@ -2,14 +2,15 @@
 
 use super::Admin;
 use super::call::{Check, Kind, needs_version};
+use super::levels::{LEVEL_5, before_version_0_4, needs_version_0_4};
 use crate::error::CallError;
 use ordo_wire::reason_id;
 use ordo_wire::status::Failure;
 use ordo_wire::unary::Rpc;
 use ordo_wire::v1::{
     AccountForInterfacesRequest, AccountForInterfacesResponse, BrowseMessagesRequest,
-    BrowseMessagesResponse, DeadLetterFilter, ListAuditRowsResponse, ReadMessageRequest,
-    ReadMessageResponse, SearchAuditRowsRequest, SearchDeadLettersRequest,
+    BrowseMessagesResponse, DeadLetterFilter, ListAuditRowsResponse, OutcomeFilter,
+    ReadMessageRequest, ReadMessageResponse, SearchAuditRowsRequest, SearchDeadLettersRequest,
     SearchDeadLettersResponse, SearchMessagesRequest, SearchMessagesResponse,
     SummarizeDeadLettersRequest, SummarizeDeadLettersResponse,
 };
@@ -61,11 +62,23 @@ impl Admin {
         &self,
         request: BrowseMessagesRequest,
     ) -> Result<BrowseMessagesResponse, CallError> {
+        // Nodes before version 0.4 would search the final payloads.
+        if request.cursor.is_empty() && request.payload.as_ref().is_some_and(|it| it.in_original) {
+            self.require_level(LEVEL_5, "searching originals").await?;
+        }
+        let is_of_reply = matches!(
+            request.outcome(),
+            OutcomeFilter::Unacknowledged | OutcomeFilter::Rejected
+        );
         let response = self.call(Kind::Read, request).await;
-        response.map_err(|error| needs_version(error, "browsing messages", "0.3", REMEDY))
+        response.map_err(|error| match is_of_reply {
+            true => before_version_0_4("this outcome", Some("outcome"))(error),
+            false => needs_version(error, "browsing messages", "0.3", REMEDY),
+        })
     }
 
-    /// Returns the payload and headers of a message. Needs the role `reader`, and leaves an audit row.
+    /// Returns the payload and headers of a message, or with a `part` its original or a receiver's whole reply. Needs the
+    /// role `reader`, and leaves an audit row.
     ///
     /// # Errors
     /// See [`CallError`]. [`Reason::Trimmed`](ordo_wire::v1::Reason::Trimmed) if the payload is no longer kept.
@@ -73,7 +86,12 @@ impl Admin {
         &self,
         request: ReadMessageRequest,
     ) -> Result<ReadMessageResponse, CallError> {
-        self.search(request).await
+        let part = request.part;
+        let response = self.search(request).await?;
+        match response.part == part {
+            true => Ok(response),
+            false => Err(needs_version_0_4("reading an original or a reply")),
+        }
     }
 
     /// Like [`Admin::account_for_messages`], for a page of interfaces.

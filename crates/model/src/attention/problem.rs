@@ -57,7 +57,7 @@ pub struct Problem {
     pub interfaces: u64,
     /// Number of messages that wait because of it.
     pub waiting: u64,
-    /// Number of dead letters, held keys or expired orders; 0 for other kinds.
+    /// Number of dead letters, held keys, expired orders or late rejections; 0 for other kinds.
     pub count: u64,
     /// When it began, in milliseconds since 1970; 0 if that is unknown.
     pub since_ms: u64,
@@ -153,6 +153,7 @@ const fn troubleshooting(kind: ProblemKind) -> &'static str {
             "messages-are-late"
         }
         ProblemKind::OperatorHold => "operator-hold",
+        ProblemKind::RejectedLate => "a-message-was-rejected-after-its-delivery",
         ProblemKind::DeadLetters => "dead-letters",
         ProblemKind::Silent => "an-interface-is-silent",
         ProblemKind::Paused | ProblemKind::Unspecified => "a-message-does-not-arrive",

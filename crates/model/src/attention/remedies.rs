@@ -60,6 +60,9 @@ pub(super) const fn advice(kind: ProblemKind) -> &'static str {
             "Release it in the order that the manual gives under \"Return to service\"."
         }
         ProblemKind::OperatorHold => "Messages wait in order until the hold is ended.",
+        ProblemKind::RejectedLate => {
+            "The receiver has not filed these messages, and Ordo does not send them again by itself."
+        }
         _ => "",
     }
 }
@@ -153,6 +156,7 @@ impl Commands<'_> {
             ProblemKind::NoConsumer | ProblemKind::DeliveryStuck => vec![consumers()],
             ProblemKind::NoWorkers => vec![workers()],
             ProblemKind::HeadStuck => vec![why(), workers()],
+            ProblemKind::RejectedLate => self.late_rejections(),
             ProblemKind::DeadLetters => self.dead_letters(),
             ProblemKind::DeadLetterCap => {
                 vec![self.for_first("List its dead letters", "dlq list", " --limit 20")]
@@ -255,6 +259,31 @@ impl Commands<'_> {
     fn held(&self) -> Remedy {
         let command = format!("ordo held{}", self.group());
         Remedy::new("List each hold with the command that resolves it", command)
+    }
+
+    fn late_rejections(&self) -> Vec<Remedy> {
+        let destination = option("destination", &self.problem.destination);
+        let list = format!(" --outcome rejected{destination}");
+        let mut remedies =
+            vec![self.for_first("List the rejected messages", "message list", &list)];
+        // A name that looks like an option has to come last, where the sequence belongs.
+        if !self.first.interface.starts_with('-') {
+            let instance = instance::option(&self.first.instance);
+            let oldest = format!(" {}{destination}{instance}", self.first.sequence);
+            remedies.extend([
+                self.for_first(
+                    "Once the cause is fixed, resend the oldest",
+                    "resend",
+                    &oldest,
+                ),
+                self.for_first(
+                    "Or record that it needs no resend",
+                    "delivery dismiss",
+                    &oldest,
+                ),
+            ]);
+        }
+        remedies
     }
 
     fn dead_letters(&self) -> Vec<Remedy> {

@@ -87,6 +87,7 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
         ProblemKind::KeysHeld => has("held key"),
         ProblemKind::OrdersExpired => has("expired order"),
         ProblemKind::DeadLetters => has("dead letter") + cause(problem),
+        ProblemKind::RejectedLate => has("message") + " that the receiver rejected after delivery",
         ProblemKind::DeadLetterCap => format!("{who} {have} reached the dead letter limit"),
         ProblemKind::WindowFull => format!("{who} {refuse} ingest because the window is full"),
         ProblemKind::BacklogFull => format!("{who} {refuse} ingest because the backlog is full"),

@@ -7,13 +7,15 @@ use ordo_client::proto::{BrowseMessagesRequest, Header, OutcomeFilter, PayloadFi
 const VALUE_BYTES_MAX: usize = 1_024;
 
 /// The outcomes that can be selected, by name.
-pub const OUTCOMES: [(&str, OutcomeFilter); 6] = [
+pub const OUTCOMES: [(&str, OutcomeFilter); 8] = [
     ("delivered", OutcomeFilter::Delivered),
     ("failed", OutcomeFilter::Failed),
     ("filtered", OutcomeFilter::Filtered),
     ("cancelled", OutcomeFilter::Cancelled),
     ("parked", OutcomeFilter::Parked),
     ("waiting", OutcomeFilter::Waiting),
+    ("unacknowledged", OutcomeFilter::Unacknowledged),
+    ("rejected", OutcomeFilter::Rejected),
 ];
 
 /// A message is listed if it passes every filter that is given. The default lists all messages.

@@ -22,7 +22,7 @@ pub struct Gap {
     pub interfaces: u64,
     /// At most five of those.
     pub examples: Vec<String>,
-    /// For the kinds about payloads, the number of messages that were passed over; otherwise 0.
+    /// For the kinds about payloads and replies, the number of messages that were passed over; otherwise 0.
     pub messages: u64,
 }
 
@@ -41,6 +41,10 @@ pub enum GapKind {
     NotHl7,
     /// The payloads have text in a character set that they do not name, or that cannot be decoded.
     UnknownCharset,
+    /// The messages finished below feature level 5, so their records do not say what the receiver replied.
+    RepliesNotRecorded,
+    /// A stage has replaced the payloads, and the interface did not keep the originals.
+    OriginalsNotKept,
     /// A reason that only a newer version knows.
     Unknown,
 }
@@ -59,6 +63,8 @@ impl Gap {
                 SearchGapKind::PayloadsNotKept => GapKind::PayloadsNotKept,
                 SearchGapKind::NotHl7 => GapKind::NotHl7,
                 SearchGapKind::UnknownCharset => GapKind::UnknownCharset,
+                SearchGapKind::RepliesNotRecorded => GapKind::RepliesNotRecorded,
+                SearchGapKind::OriginalsNotKept => GapKind::OriginalsNotKept,
                 SearchGapKind::Unspecified => GapKind::Unknown,
             };
             let Some(gap) = gaps.iter_mut().find(|it| it.kind == kind) else {
@@ -108,6 +114,14 @@ impl Gap {
             GapKind::UnknownCharset => format!(
                 "{messages} of {place} could not be searched for this text: MSH-18 names no character set that Ordo can \
                  decode. Search for a part without special characters."
+            ),
+            GapKind::RepliesNotRecorded => format!(
+                "{messages} of {place} could not be examined: a record from before feature level 5 does not say what \
+                 the receiver replied."
+            ),
+            GapKind::OriginalsNotKept => format!(
+                "{messages} of {place} could not be searched: a stage has replaced the payload, and the original was \
+                 not kept (setting: keep_original)."
             ),
             GapKind::Unknown => format!("Some messages of {place} could not be searched."),
         }

@@ -1,4 +1,4 @@
-//! A message as a row of a list: its columns, and what its receiver answered.
+//! A message as a row of a list: its columns, and what has become of it.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,8 @@ use ordo_format::values::key_text;
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use crate::outcome::{Outcome, is_edited_for};
+use crate::delivery_result::{DeliveryResult, ReceiverAnswer, decider};
+use crate::outcome::{Outcome, is_edited_for, made_at_ms};
 use crate::{headers, uuid, word};
 
 /// A kept header, as a column.
@@ -47,9 +48,14 @@ pub struct ListedMessage {
     pub sequence: u64,
     /// The message's id, as a UUID.
     pub message_id: String,
-    /// When it was accepted, in milliseconds since 1970. A copy has the time of its original, but is listed where it was
-    /// made.
+    /// When it was accepted, in milliseconds since 1970. A copy from before feature level 5 has the time of its original.
     pub accepted_at_ms: u64,
+    /// When a copy was made; 0 for other messages.
+    pub made_at_ms: u64,
+    /// The first sequence of the message and of everything made from it.
+    pub origin: u64,
+    /// True if it runs the original of `copy_of` through the stages again.
+    pub is_reprocessed: bool,
     /// The sequence that it redrives or resends; 0 for none.
     pub copy_of: u64,
     /// Where this sequence stands.
@@ -57,13 +63,18 @@ pub struct ListedMessage {
     /// What has become of it in the end.
     pub outcome: Outcome,
     /// That outcome in one word, or for a copy its own: `delivered`, `failed`, `filtered`, `cancelled`, `parked`, `waiting`, `partly_delivered`,
-    /// `continued` or `skipped`.
+    /// `continued`, `skipped`, or `rejected` (by a receiver, after it had counted as delivered).
     pub state: String,
     /// What else there is to say, such as `in validate: no PID segment`; may be empty.
     pub detail: String,
     /// Says both for people.
     pub standing: String,
-    /// What a receiver said last; null if none has answered.
+    /// The result of this very sequence for each destination; empty with nodes before version 0.4.
+    pub results: Vec<DeliveryResult>,
+    /// The destinations for which alone an operator has edited it.
+    pub edited_for: Vec<String>,
+    /// What a receiver said last; null if nothing was sent or tried. Of several destinations, one that has not accepted
+    /// the message comes first.
     pub answer: Option<ReceiverAnswer>,
     /// Size of the payload.
     pub payload_bytes: u64,
@@ -73,20 +84,6 @@ pub struct ListedMessage {
     pub headers: BTreeMap<String, String>,
     /// True if the key and the headers are empty because the caller may not see them.
     pub withheld: bool,
-}
-
-/// The last answer of a receiver. Of several destinations, one that has not accepted the message comes first.
-#[derive(Debug, Serialize, ToSchema)]
-pub struct ReceiverAnswer {
-    /// One of `accepted`, `noted` (it said more than that), `retry`, `rejected`, `unavailable` (it did not answer) and
-    /// `waiting` (it has not answered yet, and another one has accepted).
-    pub kind: String,
-    /// Name of the destination; empty for `accepted`.
-    pub destination: String,
-    /// The code and text that were reported; empty for `accepted`.
-    pub reason: String,
-    /// Says it for people.
-    pub text: String,
 }
 
 impl ListedMessage {
@@ -101,8 +98,20 @@ impl ListedMessage {
             true => (status.as_str(), ""),
             false => (outcome.status.as_str(), outcome.text.as_str()),
         };
-        let (state, cause) = state(&wire, word);
-        let remarks = remarks(&wire, copy_of);
+        let results = Vec::from_iter(wire.results.iter().map(DeliveryResult::from));
+        let mut wanted = results
+            .iter()
+            .filter(|it| destination.is_empty() || it.destination == destination);
+        let ((state, cause), text) = match wanted.find(|it| it.is_rejected_late()) {
+            Some(late) => {
+                let cause = format!("by {} after its delivery", late.destination);
+                (("rejected".to_owned(), cause), "")
+            }
+            None => (state(&wire, word), text),
+        };
+        let names = wire.outcomes.iter().map(|it| it.destination.clone());
+        let edited_for = Vec::from_iter(names.filter(|name| is_edited_for(&wire, name)));
+        let remarks = remarks(&wire, copy_of, &edited_for);
         let detail = if text.is_empty() { &cause } else { text };
         let detail = format!("{detail}{remarks}").trim_start().to_owned();
         let standing = match text.is_empty() {
@@ -110,7 +119,12 @@ impl ListedMessage {
             false => detail.clone(),
         };
         Self {
-            answer: ReceiverAnswer::last(&wire, destination),
+            answer: ReceiverAnswer::foremost(&results, destination),
+            made_at_ms: made_at_ms(&wire),
+            origin: wire.origin,
+            is_reprocessed: wire.is_reprocessed,
+            results,
+            edited_for,
             withheld: withheld && wire.key.is_empty() && wire.headers.is_empty(),
             accepted_at_ms: wire.events.first().map_or(0, |event| event.at_ms),
             message_id: uuid(&wire.message_id),
@@ -129,72 +143,17 @@ impl ListedMessage {
         }
     }
 
+    /// The time under which it is listed: for a copy, when that was made.
+    pub const fn listed_at_ms(&self) -> u64 {
+        match self.made_at_ms {
+            0 => self.accepted_at_ms,
+            made_at_ms => made_at_ms,
+        }
+    }
+
     /// Its value in a column; empty if it has none.
     pub fn value(&self, column: &Column) -> &str {
         self.headers.get(&column.header).map_or("", String::as_str)
-    }
-}
-
-impl ReceiverAnswer {
-    fn last(message: &proto::Message, only: &str) -> Option<Self> {
-        // The newest answer of each destination, newest first.
-        let mut newest: Vec<(&str, &proto::MessageEvent)> = Vec::new();
-        for event in message.events.iter().rev() {
-            let kind = match event.kind() {
-                MessageEventKind::Noted => "noted",
-                MessageEventKind::DeliveryRetried => "retry",
-                MessageEventKind::DeliveryRejected | MessageEventKind::DeliveryHeld => "rejected",
-                MessageEventKind::DeliveryUnavailable => "unavailable",
-                _ => continue,
-            };
-            let is_wanted = only.is_empty() || event.place == only;
-            if is_wanted && newest.iter().all(|(_, it)| it.place != event.place) {
-                newest.push((kind, event));
-            }
-        }
-        // A plain accept leaves no event, so the failed attempts before it are not the last answer.
-        newest.retain(|(_, event)| match event.kind() {
-            MessageEventKind::Noted | MessageEventKind::DeliveryRejected => true,
-            _ => !is_accepted(message, &event.place),
-        });
-        let first = newest.into_iter().min_by_key(|(kind, _)| *kind == "noted");
-        let mut outcomes = message.outcomes.iter();
-        let waiting = outcomes.find(|it| it.status() == MessageStatus::Ready);
-        if let Some(waiting) = waiting
-            && only.is_empty()
-            && first.is_none_or(|(kind, _)| kind == "noted")
-            && is_accepted(message, "")
-        {
-            return Some(Self {
-                kind: "waiting".to_owned(),
-                destination: waiting.destination.clone(),
-                reason: String::new(),
-                text: format!("{} has not answered yet", waiting.destination),
-            });
-        }
-        let Some((kind, event)) = first else {
-            return is_accepted(message, only).then(|| Self {
-                kind: "accepted".to_owned(),
-                destination: String::new(),
-                reason: String::new(),
-                text: "accepted".to_owned(),
-            });
-        };
-        let mut text = match kind {
-            "noted" => event.place.clone(),
-            "retry" => format!("{} asked for a retry", event.place),
-            "rejected" => format!("{} rejected it", event.place),
-            _ => format!("{} did not answer", event.place),
-        };
-        if !event.reason.is_empty() {
-            text += &format!(": {}", event.reason);
-        }
-        Some(Self {
-            kind: kind.to_owned(),
-            destination: event.place.clone(),
-            reason: event.reason.clone(),
-            text,
-        })
     }
 }
 
@@ -212,8 +171,19 @@ fn state(message: &proto::Message, status: &str) -> (String, String) {
         match event.kind() {
             Filtered => Some(("filtered", in_stage())),
             Rejected | Retried | Lost | TimedOut | Expired => Some(("failed", in_stage())),
-            // Its reason is the receiver's answer.
-            DeliveryRejected => Some(("failed", format!("at {}", event.place))),
+            DeliveryRejected => {
+                let result = message
+                    .results
+                    .iter()
+                    .find(|it| it.destination == event.place);
+                let by = result
+                    .and_then(decider)
+                    .map(|by| format!(", decided by {by}"));
+                Some((
+                    "failed",
+                    format!("at {}{}", event.place, by.unwrap_or_default()),
+                ))
+            }
             Completed => Some((status, String::new())),
             _ => None,
         }
@@ -231,19 +201,18 @@ fn state(message: &proto::Message, status: &str) -> (String, String) {
 }
 
 /// Says after a space whether it is a copy, whether it was edited, and what became of its resends.
-fn remarks(message: &proto::Message, copy_of: u64) -> String {
+fn remarks(message: &proto::Message, copy_of: u64, edited_for: &[String]) -> String {
     let mut text = match copy_of {
         0 => String::new(),
+        _ if message.is_reprocessed => format!(" (reprocessed from #{copy_of})"),
         _ => format!(" (copy of #{copy_of})"),
     };
-    let names = message.outcomes.iter().map(|it| &it.destination);
-    let edited_for = Vec::from_iter(names.filter(|name| is_edited_for(message, name)));
-    for name in &edited_for {
+    for name in edited_for {
         text += &format!(" (edited for {name})");
     }
     // An edit of the payload leaves the headers, and so the columns, as they were.
     let has_edit = (message.events.iter()).any(|it| it.kind() == MessageEventKind::Edited);
-    if edited_for.is_empty() && (message.edits > 0 || has_edit) {
+    if edited_for.is_empty() && (message.edits > 0 && !message.is_reprocessed || has_edit) {
         text += " (edited)";
     }
     for resend in &message.resends {
@@ -256,20 +225,4 @@ fn remarks(message: &proto::Message, copy_of: u64) -> String {
         text += &format!(" (resent to {name} as #{sequence}: {result})");
     }
     text
-}
-
-/// Returns true if the destination, or any if it is empty, has acknowledged this very sequence.
-fn is_accepted(message: &proto::Message, destination: &str) -> bool {
-    let outcomes = message.outcomes.iter();
-    let mut outcomes =
-        outcomes.filter(|it| destination.is_empty() || it.destination == destination);
-    match outcomes.clone().any(|it| it.sequence == message.sequence) {
-        true => outcomes
-            .any(|it| it.sequence == message.sequence && it.status() == MessageStatus::Delivered),
-        // The outcomes are those of other copies. A later one stands for a destination that this one has not reached.
-        false => {
-            message.status() == MessageStatus::Delivered
-                && (destination.is_empty() || outcomes.all(|it| it.sequence < message.sequence))
-        }
-    }
 }

@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
-use ordo_client::proto::{self, MessageEventKind, MessageStatus, SearchGapKind};
+use ordo_client::proto::{self, MessageEventKind, MessageStatus, ReplyKind, SearchGapKind};
 
 use super::*;
 
@@ -14,11 +14,21 @@ fn listing(cursor: &str, limit: u32) -> Listing {
     Listing::new(&Filter::default(), &paging).unwrap()
 }
 
+fn delivered(reply: ReplyKind) -> proto::DeliveryResult {
+    proto::DeliveryResult {
+        destination: "lab".into(),
+        state: proto::DeliveryState::Delivered.into(),
+        reply: reply.into(),
+        ..Default::default()
+    }
+}
+
 fn response(sequences: &[u64], newer: &str, older: &str) -> BrowseMessagesResponse {
     let messages = sequences.iter().map(|sequence| proto::Message {
         interface: "lab".into(),
         sequence: *sequence,
         status: MessageStatus::Delivered.into(),
+        results: vec![delivered(ReplyKind::Accepted)],
         ..Default::default()
     });
     BrowseMessagesResponse {
@@ -103,39 +113,47 @@ fn a_file_has_no_formula_and_says_what_it_leaves_out() {
 }
 
 #[test]
-fn the_answer_is_the_last_one_and_a_refusal_comes_first() {
-    use MessageEventKind::{DeliveryRejected, DeliveryRetried, DeliveryUnavailable, Noted};
-    use MessageStatus::{Delivered, Ready, Skipped};
-    let answer = |lab: MessageStatus, events: &[(MessageEventKind, &str)], only: &str| {
-        let outcomes = [("lab", lab), ("log", Delivered)];
-        let outcomes = outcomes.map(|(name, status)| proto::MessageOutcome {
-            destination: name.into(),
-            status: status.into(),
-            ..Default::default()
-        });
-        let events = events.iter().map(|(kind, place)| proto::MessageEvent {
-            kind: (*kind).into(),
-            place: (*place).into(),
-            reason: "why".into(),
-            at_ms: 1,
-        });
+fn a_late_rejection_is_not_shown_as_delivered_and_an_older_node_gives_no_answer() {
+    let row = |results, only| {
         let message = proto::Message {
-            outcomes: outcomes.into(),
-            events: events.collect(),
+            status: MessageStatus::Delivered.into(),
+            results,
             ..Default::default()
         };
-        let answer = ListedMessage::new(message, false, only).answer;
-        answer.map(|it| it.text).unwrap_or_default()
+        ListedMessage::new(message, false, only)
     };
-    let failed = [(DeliveryRetried, "lab"), (DeliveryUnavailable, "lab")];
-    assert_eq!(answer(Ready, &failed, ""), "lab did not answer: why");
-    assert_eq!(answer(Delivered, &failed, ""), "accepted");
-    assert_eq!(answer(Ready, &[], "lab"), "");
-    assert_eq!(answer(Ready, &[], ""), "lab has not answered yet");
-    assert_eq!(answer(Ready, &[], "log"), "accepted");
-    let mixed = [(DeliveryRejected, "lab"), (Noted, "log")];
-    assert_eq!(answer(Skipped, &mixed, ""), "lab rejected it: why");
-    assert_eq!(answer(Skipped, &mixed, "log"), "log: why");
+    let late = || vec![delivered(ReplyKind::Rejected)];
+    assert_eq!(
+        row(late(), "").standing,
+        "rejected by lab after its delivery"
+    );
+    assert_eq!(row(late(), "log").state, "delivered");
+    assert!(row(Vec::new(), "").answer.is_none());
+}
+
+#[test]
+fn a_copy_is_listed_at_its_own_time() {
+    let event = |kind: MessageEventKind, at_ms, reason: &str| proto::MessageEvent {
+        kind: kind.into(),
+        at_ms,
+        reason: reason.into(),
+        ..Default::default()
+    };
+    for (made_at_ms, expected) in [(0, 20), (21, 21)] {
+        let message = proto::Message {
+            sequence: 4,
+            resend_of: 1,
+            made_at_ms,
+            events: vec![
+                event(MessageEventKind::Accepted, 10, ""),
+                event(MessageEventKind::Resent, 20, "from sequence 1"),
+                event(MessageEventKind::Resent, 30, "as sequence 9"),
+            ],
+            ..Default::default()
+        };
+        let row = ListedMessage::new(message, false, "");
+        assert_eq!((row.accepted_at_ms, row.listed_at_ms()), (10, expected));
+    }
 }
 
 #[test]
@@ -206,28 +224,6 @@ fn a_row_says_that_it_was_edited_and_what_became_of_its_resend() {
         row.standing,
         "delivered (edited) (resent to lab as #3: not delivered)"
     );
-}
-
-#[test]
-fn a_destination_has_not_accepted_what_was_parked_for_it() {
-    let outcomes = [
-        ("lab", MessageStatus::Delivered, 5),
-        ("billing", MessageStatus::Ready, 7),
-    ];
-    let outcomes = outcomes.map(|(name, status, sequence)| proto::MessageOutcome {
-        destination: name.into(),
-        status: status.into(),
-        sequence,
-        corrected: false,
-    });
-    let message = proto::Message {
-        sequence: 5,
-        status: MessageStatus::Delivered.into(),
-        outcomes: outcomes.into(),
-        ..Default::default()
-    };
-    let answer = |only| ListedMessage::new(message.clone(), false, only).answer;
-    assert!(answer("lab").is_some() && answer("billing").is_none());
 }
 
 #[test]

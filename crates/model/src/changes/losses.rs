@@ -74,6 +74,10 @@ pub fn losses(interface: &Interface, new: &InterfaceConfig, options: &Options) -
             add("kept_headers", false, text);
         }
     }
+    if old.keep_original() && !new.keep_original() {
+        let text = "keep_original true → false lets the stages overwrite new messages, which then cannot be reprocessed";
+        add("keep_original", false, text.to_owned());
+    }
     if old.index_message_ids && !new.index_message_ids {
         let text = "index_ids true → false ends the search by id for messages that deduplication has forgotten";
         add("index_message_ids", false, text.to_owned());

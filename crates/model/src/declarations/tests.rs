@@ -74,6 +74,7 @@ fn unusual() -> InterfaceConfig {
         ],
         index_message_ids: true,
         silence_ms: Some(1_800_000),
+        keep_original: Some(true),
         kept_headers: Some(ordo_client::proto::KeptHeaders {
             names: vec!["PID-3.1".into(), "name".into()],
         }),

@@ -33,8 +33,9 @@ pub(super) fn routes() -> OpenApiRouter<App> {
 
 words! {
     /// The outcome of the sequence itself, whatever became of its copies. `failed`: in a stage, or refused by its
-    /// receiver. `parked`: its key was held. `waiting`: in a stage, or not yet acknowledged.
-    ListedOutcome for OutcomeFilter { Delivered, Failed, Filtered, Cancelled, Parked, Waiting }
+    /// receiver. `parked`: its key was held. `waiting`: in a stage, or not yet acknowledged. `unacknowledged`: it was
+    /// sent, and the last attempt got no reply. `rejected`: its receiver refused it, also after its delivery.
+    ListedOutcome for OutcomeFilter { Delivered, Failed, Filtered, Cancelled, Parked, Waiting, Unacknowledged, Rejected }
 }
 
 /// A message is listed if it passes every filter that is given.
@@ -66,6 +67,9 @@ struct ListMessages {
     /// An HL7 field of the kept payload equals (`PID-3.1=12345`) or contains (`OBR-4~CBC`) a value. Needs the role
     /// `reader`. Not together with `payload_text`.
     payload_field: Option<String>,
+    /// Apply `payload_text` or `payload_field` to the payloads as they were ingested.
+    #[serde(default)]
+    in_original: bool,
     /// Most messages. For a list: default 100, at most 1,000. For an export: default and at most 10,000.
     #[serde(default)]
     limit: u32,
@@ -96,6 +100,17 @@ impl ListMessages {
                 "give only one of payload_text and payload_field",
             )),
         };
+        let mut payload = payload?;
+        match &mut payload {
+            Some(payload) => payload.in_original = self.in_original,
+            None if self.in_original => {
+                return Err(Problem::invalid(
+                    "in_original",
+                    "it needs payload_text or payload_field",
+                ));
+            }
+            None => {}
+        }
         let outcome = self.outcome.map_or(0, i32::from);
         let filter = Filter {
             prefix: self.prefix,
@@ -108,7 +123,7 @@ impl ListMessages {
             header: self
                 .header
                 .map(|HeaderMatch { name, value }| Header { name, value }),
-            payload: payload?,
+            payload,
         };
         let paging = Paging {
             cursor: self.cursor,

@@ -24,6 +24,7 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         .routes(routes!(skip_delivery))
         .routes(routes!(mark_received))
         .routes(routes!(note_delivery))
+        .routes(routes!(dismiss_rejections))
 }
 
 #[derive(Serialize, ToSchema)]
@@ -241,6 +242,10 @@ struct NoteDelivery {
     code: String,
     /// What it says, without patient data. It is cut to 1,024 bytes.
     text: String,
+    /// The receiver rejects the message, which is a problem until an operator has dealt with it. The HL7 codes `AE`, `AR`,
+    /// `CE` and `CR` imply this.
+    #[serde(default)]
+    is_rejection: bool,
 }
 
 /// Add a receiver's late reply to the events of a delivered message
@@ -259,7 +264,57 @@ async fn note_delivery(
         epoch: body.epoch,
         code: body.code,
         text: body.text,
+        is_rejection: body.is_rejection,
+        reply: None,
     };
     caller.admin().note_delivery(request).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct DismissRejections {
+    interface: String,
+    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
+    /// created again, or restored.
+    instance: Option<String>,
+    destination: String,
+    /// 1 to 10,000 sequences. Omit it for all open rejections of the destination.
+    #[schema(min_items = 1)]
+    sequences: Option<Vec<u64>>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct RejectionsDismissed {
+    dismissed: u64,
+    /// Late rejections of this destination that are still open.
+    left: u64,
+}
+
+/// Record that messages which the receiver rejected after their delivery need no resend
+///
+/// Needs feature level 5.
+#[utoipa::path(post, path = "/api/v1/delivery/dismiss", tag = "deliveries", request_body = DismissRejections,
+    responses((status = 200, description = "The counts.", body = RejectionsDismissed)))]
+async fn dismiss_rejections(
+    caller: Caller,
+    Json(body): Json<DismissRejections>,
+) -> Answer<RejectionsDismissed> {
+    if body.sequences.as_ref().is_some_and(Vec::is_empty) {
+        return Err(Problem::invalid(
+            "sequences",
+            "it is empty; omit it to dismiss all",
+        ));
+    }
+    let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
+    let request = proto::DismissRejectionsRequest {
+        interface: body.interface,
+        destination: body.destination,
+        sequences: body.sequences.unwrap_or_default(),
+    };
+    let answer = admin.dismiss_rejections(request).await?;
+    Ok(Json(RejectionsDismissed {
+        dismissed: answer.dismissed,
+        left: answer.left,
+    }))
 }

@@ -1,4 +1,4 @@
-//! Finding, reading, canceling and resending messages.
+//! Finding, reading, canceling, resending and reprocessing messages.
 
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
@@ -26,6 +26,13 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         .routes(routes!(search_messages))
         .routes(routes!(cancel_message))
         .routes(routes!(resend_messages))
+        .routes(routes!(reprocess_messages))
+}
+
+words! {
+    /// `original`: the payload and headers as they were ingested. `reply`: as the payload, the first 16 KiB of the last
+    /// reply of `destination` that was not a plain acceptance.
+    ContentsPart for proto::MessagePart { Original, Reply }
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -111,6 +118,9 @@ struct ContentsQuery {
     /// The version for this destination, if the message was edited for it alone.
     #[serde(default)]
     destination: String,
+    /// Omit it for the message as it is now.
+    #[param(inline)]
+    part: Option<ContentsPart>,
     /// Only the beginning of a longer payload; 0: all of it.
     #[serde(default)]
     payload_bytes_max: u32,
@@ -129,6 +139,7 @@ async fn read_message(
         interface,
         sequence,
         destination,
+        part,
         payload_bytes_max,
     } = query;
     let request = proto::ReadMessageRequest {
@@ -136,6 +147,7 @@ async fn read_message(
         sequence,
         destination,
         payload_bytes_max,
+        part: part.map_or(0, i32::from),
     };
     Ok(Json(caller.admin().read_message(request).await?.into()))
 }
@@ -151,6 +163,9 @@ struct PayloadQuery {
     /// The version for this destination, if the message was edited for it alone.
     #[serde(default)]
     destination: String,
+    /// Omit it for the message as it is now.
+    #[param(inline)]
+    part: Option<ContentsPart>,
 }
 
 /// The bytes of a payload.
@@ -182,6 +197,7 @@ async fn download_payload(
         sequence: query.sequence,
         destination: query.destination,
         payload_bytes_max: 0,
+        part: query.part.map_or(0, i32::from),
     };
     let contents = caller.admin().read_message(request).await?;
     Ok(PayloadFile(contents.payload))
@@ -318,9 +334,14 @@ struct ResendMessages {
     instance: Option<String>,
     destination: String,
     /// The first of at most 10,000 sequences.
+    #[serde(default)]
     from_sequence: u64,
     /// The last of them.
+    #[serde(default)]
     through_sequence: u64,
+    /// In place of the range: 1 to 10,000 sequences.
+    #[serde(default)]
+    sequences: Vec<u64>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -346,11 +367,70 @@ async fn resend_messages(
         destination: body.destination,
         from_sequence: body.from_sequence,
         through_sequence: body.through_sequence,
+        sequences: body.sequences,
     };
     let answer = admin.resend_messages(request).await?;
     Ok(Json(MessagesResent {
         first_sequence: answer.first_sequence,
         messages: answer.messages,
         overtaken_by_key: answer.overtaken_by_key,
+    }))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct ReprocessMessages {
+    interface: String,
+    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
+    /// created again, or restored.
+    instance: Option<String>,
+    /// At least one. Stages may choose among them, and cannot add others.
+    destinations: Vec<String>,
+    /// 1 to 10,000 sequences that these destinations are done with. Of several with one origin, only the last counts.
+    sequences: Vec<u64>,
+    /// Change nothing, and only say what it would do.
+    #[serde(default)]
+    dry_run: bool,
+}
+
+#[derive(Serialize, ToSchema)]
+struct MessagesReprocessed {
+    messages: u64,
+    /// The first of their new sequences; 0 in a dry run.
+    first_sequence: u64,
+    /// The last of them.
+    last_sequence: u64,
+    /// For each destination of the request, in its order: how many of the messages it has already.
+    already_delivered: Vec<u64>,
+    /// Left out, because an operator has canceled them.
+    cancelled: u64,
+    /// Left out, because they have a dead letter, which has to be redriven instead.
+    dead_letters: u64,
+}
+
+/// Send the originals of finished messages through the stages again
+///
+/// The stages' side effects happen again. Needs feature level 5. Fails with 410 if an original is not kept.
+#[utoipa::path(post, path = "/api/v1/messages/reprocess", tag = "messages", request_body = ReprocessMessages,
+    responses((status = 200, description = "They are at the tail, in order of origin.", body = MessagesReprocessed)))]
+async fn reprocess_messages(
+    caller: Caller,
+    Json(body): Json<ReprocessMessages>,
+) -> Answer<MessagesReprocessed> {
+    let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
+    let request = proto::ReprocessMessagesRequest {
+        interface: body.interface,
+        destinations: body.destinations,
+        sequences: body.sequences,
+        dry_run: body.dry_run,
+    };
+    let answer = admin.reprocess_messages(request).await?;
+    Ok(Json(MessagesReprocessed {
+        messages: answer.messages,
+        first_sequence: answer.first_sequence,
+        last_sequence: answer.last_sequence,
+        already_delivered: answer.already_delivered,
+        cancelled: answer.cancelled,
+        dead_letters: answer.dead_letters,
     }))
 }

@@ -36,6 +36,8 @@ pub(super) struct InterfaceSettings {
     dead_letter_bytes_max: Option<u64>,
     /// How long the payloads of finished messages are kept.
     keep_payload_hours: Option<u32>,
+    /// Payloads are also kept as they were ingested, for as long. Needs feature level 5.
+    keep_original: Option<bool>,
     /// How long their records are kept. If it is omitted, a longer `keep_payload_hours` raises it.
     keep_record_hours: Option<u32>,
     /// Headers whose values are kept with the records, as columns of a list of messages. They are contents, and live as
@@ -100,6 +102,9 @@ impl InterfaceSettings {
         }
         if let Some(names) = &self.kept_headers {
             ordo_model::settings::set_kept_headers(config, names);
+        }
+        if let Some(keep) = self.keep_original {
+            ordo_model::settings::set_keep_original(config, keep);
         }
         config.silence_ms = self.silence_ms.or(config.silence_ms);
         config.on_failure =

@@ -44,7 +44,8 @@ pub(super) struct Changed {
     pub(super) changed: bool,
 }
 
-/// New contents of a message. They replace its payload and all its headers, and need the role `reader`.
+/// New contents of a message. They replace its payload and all its headers, and unless they are the original, need the
+/// role `reader`.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ContentsEdit {
@@ -52,9 +53,20 @@ pub(super) struct ContentsEdit {
     payload: Option<String>,
     /// The payload in base64.
     payload_base64: Option<String>,
-    /// The headers, by name.
-    #[serde(deserialize_with = "distinct_names")]
-    headers: BTreeMap<String, String>,
+    /// The headers, by name. Required with a payload.
+    #[serde(default, deserialize_with = "given_names")]
+    #[schema(nullable = false)]
+    headers: Option<BTreeMap<String, String>>,
+    /// In place of the other fields: use the contents as they were ingested, and begin again at the first stage. Not for a
+    /// message that holds a destination. Needs feature level 5.
+    #[serde(default)]
+    from_original: bool,
+}
+
+fn given_names<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Option<BTreeMap<String, String>>, D::Error> {
+    distinct_names(from).map(Some)
 }
 
 /// Reads an object of texts. A map alone would keep only the last value of a name that is given twice.
@@ -86,9 +98,20 @@ pub(super) fn distinct_names<'de, D: Deserializer<'de>>(
 
 pub(super) fn edit(edit: Option<ContentsEdit>) -> Result<Option<proto::MessageEdit>, Problem> {
     let Some(edit) = edit else { return Ok(None) };
+    if edit.from_original {
+        return match (edit.payload, edit.payload_base64, edit.headers) {
+            (None, None, None) => Ok(Some(ordo_model::dead_letters::from_original())),
+            _ => Err(Problem::invalid(
+                "edit",
+                "give from_original without a payload and headers",
+            )),
+        };
+    }
+    let missing = || Problem::invalid("edit.headers", "it is missing; give {} for no headers");
     Ok(Some(proto::MessageEdit {
         payload: payload("edit", edit.payload, edit.payload_base64)?,
-        headers: headers(edit.headers),
+        headers: headers(edit.headers.ok_or_else(missing)?),
+        from_original: false,
     }))
 }
 

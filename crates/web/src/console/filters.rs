@@ -104,8 +104,11 @@ fn url(path: &str, parameters: Kwargs) -> Result<String, Error> {
 }
 
 /// The command that prints a message's payload.
-fn read_command(interface: &str, sequence: u64, destination: &str) -> String {
-    let options = command::option("destination", destination);
+fn read_command(interface: &str, sequence: u64, destination: &str, part: Option<&str>) -> String {
+    let mut options = command::option("destination", destination);
+    if let Some(part @ ("original" | "reply")) = part {
+        options += &format!(" --{part}");
+    }
     command::about("message read", interface, &format!(" {sequence}"), &options)
 }
 

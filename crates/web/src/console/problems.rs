@@ -61,6 +61,7 @@ pub(super) fn label(problem: &Problem) -> String {
     let kind = match problem.kind.as_str() {
         "head_held" => "message held",
         "head_stuck" => "message stuck",
+        "rejected_late" => "rejected after delivery",
         "dead_letter_cap" => "dead letter limit",
         "restore_hold" => "held since a restore",
         kind => ["destination_", "stage_"]
@@ -146,6 +147,18 @@ fn buttons(problem: &Problem) -> Vec<Button> {
             button("Show interfaces", "/interfaces", &deliveries),
             button("End holds", "/actions/end-hold", &deliveries),
         ],
+        ("rejected_late", _) => {
+            let rejected = [
+                interface,
+                ("destination", &problem.destination),
+                ("outcome", "rejected"),
+            ];
+            let dismiss = only.map(|_| button("Dismiss", "/actions/dismiss", &deliveries));
+            dismiss
+                .into_iter()
+                .chain([button("Show messages", "/messages", &rejected)])
+                .collect()
+        }
         ("head_stuck", true) => vec![button("Show message", "/message", &message)],
         ("orders_expired" | "receiver_ahead", _) => vec![holds()],
         ("dead_letters", _) if may_redrive => {

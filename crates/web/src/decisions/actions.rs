@@ -7,6 +7,7 @@ mod cancel;
 mod dead_letters;
 mod decide;
 mod delivery;
+mod dismiss;
 mod edit;
 mod forecast;
 mod holds;
@@ -14,6 +15,7 @@ mod interface;
 mod operator_holds;
 mod outcome;
 mod resend;
+mod resend_many;
 mod subject;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -55,6 +57,9 @@ pub(super) fn routes() -> Router<App> {
         .route("/actions/review", get(review).post(confirm))
         .route("/actions/selected", post(ticked))
         .route("/actions/resend-selected", post(ticked))
+        .route("/actions/reprocess-selected", post(ticked))
+        .route("/actions/resend-matching", post(ticked))
+        .route("/actions/reprocess-matching", post(ticked))
         .route("/actions/edit", get(edit::show).post(edit::open))
         .route("/actions/edit/preview", post(edit::preview))
         .route("/actions/{name}", get(prepare))
@@ -220,15 +225,18 @@ impl Action {
     }
 }
 
-/// Prepares an action on what is ticked in a list: of messages, or of dead letters.
+/// Prepares an action on what is ticked in a list of messages or of dead letters, or on all messages of a list.
 async fn ticked(
     visitor: Visitor,
     uri: Uri,
     Posted(form): Posted<Vec<(String, String)>>,
 ) -> Response {
-    let action = match uri.path().ends_with("/resend-selected") {
-        true => resend::ticked(&visitor, &uri, &form).await,
-        false => dead_letters::ticked(&visitor, &uri, &form).await,
+    let action = match uri.path().trim_start_matches("/actions/") {
+        "resend-selected" => resend::ticked(&visitor, &uri, &form).await,
+        "reprocess-selected" => resend_many::reprocess_ticked(&visitor, &uri, &form).await,
+        "resend-matching" => resend_many::matching(&visitor, &uri, None).await,
+        "reprocess-matching" => resend_many::matching(&visitor, &uri, Some(&form)).await,
+        _ => dead_letters::ticked(&visitor, &uri, &form).await,
     };
     let address = action.map(|action| action.keep(&visitor));
     redirect(&visitor, address.map_err(Failure::no_retry))
@@ -262,6 +270,9 @@ async fn prepared(visitor: &Visitor, name: &str, uri: &Uri) -> Result<Action, Fa
         "retry-holds" => holds::prepare(visitor, HoldAction::Retry, uri).await,
         "skip-holds" => holds::prepare(visitor, HoldAction::Skip, uri).await,
         "resend" => resend::one(visitor, &target).await,
+        "reprocess" => resend_many::reprocess_one(visitor, &target).await,
+        "redrive-original" => decide::retry_original(visitor, &target).await,
+        "dismiss" => dismiss::prepare(visitor, &target).await,
         "cancel" => cancel::prepare(visitor, &target).await,
         "resume-delivery" if target.interface.is_empty() => {
             delivery::resume_all(visitor, uri).await

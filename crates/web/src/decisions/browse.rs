@@ -14,7 +14,7 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use ordo_client::proto::{Role, RoleGrant};
 use ordo_client::{Admin, CallError};
-use ordo_model::browse::{self, EXPORT_ROWS_MAX, Listing, Paging};
+use ordo_model::browse::{self, EXPORT_ROWS_MAX, Filter, Listing, Paging};
 use ordo_model::spreadsheet::Format;
 use serde::Deserialize;
 use tokio::sync::Mutex;
@@ -170,9 +170,14 @@ fn contents_of(visitor: &Visitor, query: &Query) -> Result<Contents, Failure> {
     }
 }
 
+/// The filter of a page's address, with the contents that the session has for it.
+pub(super) fn filter_of(visitor: &Visitor, query: &Query) -> Result<Filter, Failure> {
+    query.filter(&contents_of(visitor, query)?)
+}
+
 fn explained(failure: Failure) -> Failure {
     match failure.status() == StatusCode::NOT_IMPLEMENTED {
-        true => failure.titled("This needs nodes of version 0.3"),
+        true => failure.titled("This needs newer nodes"),
         false => failure,
     }
 }
@@ -185,8 +190,7 @@ async fn export(visitor: Visitor, uri: Uri, format: Format) -> Response {
 }
 
 async fn exported(visitor: &Visitor, uri: &Uri) -> Result<browse::Page, Failure> {
-    let query: Query = parse_query(uri)?;
-    let filter = query.filter(&contents_of(visitor, &query)?)?;
+    let filter = filter_of(visitor, &parse_query(uri)?)?;
     let _place = places::take()?;
     let paging = Paging {
         limit: EXPORT_ROWS_MAX,

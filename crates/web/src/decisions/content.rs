@@ -61,6 +61,14 @@ impl Content {
         }
         content
     }
+
+    /// At most so many lines of its text, and whether they show all of the payload.
+    pub(super) fn beginning(&self, lines_max: usize) -> (&str, bool) {
+        match self.text.match_indices('\n').nth(lines_max - 1) {
+            Some((end, _)) => (&self.text[..end], false),
+            None => (&self.text, !self.cut && self.bytes <= TEXT_BYTES_MAX),
+        }
+    }
 }
 
 /// Shortens the long lines of a large payload's text, so that what follows an embedded document is still shown. Also

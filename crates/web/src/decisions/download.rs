@@ -3,7 +3,7 @@
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use ordo_client::proto::{ReadMessageRequest, Role};
+use ordo_client::proto::Role;
 
 use super::message::{Query, Version};
 use super::require;
@@ -21,19 +21,18 @@ pub(super) async fn send(visitor: Visitor, uri: Uri, Posted(version): Posted<Ver
 async fn read(visitor: &Visitor, uri: &Uri, version: Version) -> Result<Response, Failure> {
     let query: Query = parse_query(uri)?;
     require(visitor, Role::Reader, &query.interface)?;
-    let request = ReadMessageRequest {
-        interface: query.interface.clone(),
-        sequence: query.sequence,
-        destination: version.destination,
-        payload_bytes_max: 0,
-    };
+    let request = version.part.request(&query, &version.destination);
     let admin = visitor.admin_because("download in the console");
     let read = admin.read_message(request).await?;
     if read.withheld {
         let text = "Downloading needs the role reader.";
         return Err(Failure::new(StatusCode::FORBIDDEN, text));
     }
-    let name = file_name(&query.interface, query.sequence, &read.payload);
+    let name = match version.part.word() {
+        "" => query.interface,
+        part => format!("{part} {}", query.interface),
+    };
+    let name = file_name(&name, query.sequence, &read.payload);
     // A payload may be HTML, which a browser must never render.
     let headers = [
         (CONTENT_TYPE, "application/octet-stream".to_owned()),

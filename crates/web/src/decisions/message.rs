@@ -3,17 +3,16 @@
 use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use ordo_client::proto::{
-    DeadLetter, FindMessagesRequest, Interface, Message, MessageStatus, ReadMessageRequest, Role,
+    DeadLetter, FindMessagesRequest, Interface, Message, MessageStatus, Role,
 };
-use ordo_client::{Admin, CallError, Header, MessageSelector, Reason};
-use ordo_format::escape::one_line;
-use ordo_format::values::key_text;
+use ordo_client::{Admin, CallError, MessageSelector, Reason};
 use ordo_model::DeadLetterRow;
+use ordo_model::delivery_result::DeliveryResult;
 use ordo_model::outcome::{Outcome, is_edited_for};
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::json;
 
-use super::content::Content;
+use super::revealed::{Part, Revealed};
 use super::{dead_letters_of, masked, redirect, require, timeline};
 use crate::console::{Failure, Page, link, parse_query, respond};
 use crate::session::{Posted, REFRESH, Visitor, digest};
@@ -27,7 +26,9 @@ pub(super) struct Query {
     pub(super) sequence: u64,
     /// The version to reveal.
     #[serde(default)]
-    destination: String,
+    pub(super) destination: String,
+    #[serde(default)]
+    pub(super) part: Part,
     /// Reveals the contents if it is the session's [`Query::ticket`].
     #[serde(default)]
     reveal: String,
@@ -36,7 +37,7 @@ pub(super) struct Query {
 impl Query {
     /// Shows that this session has asked for these contents, so that a link from someone else reveals nothing.
     fn ticket(&self, visitor: &Visitor) -> String {
-        let asked = (&self.interface, self.sequence, &self.destination);
+        let asked = (&self.interface, self.sequence, &self.destination, self.part);
         digest(&format!("{asked:?}{}", visitor.csrf()))
     }
 }
@@ -46,6 +47,8 @@ pub(super) struct Version {
     /// Asks for the version that was edited for this destination.
     #[serde(default)]
     pub(super) destination: String,
+    #[serde(default)]
+    pub(super) part: Part,
 }
 
 /// What is known of a message without its contents.
@@ -56,16 +59,6 @@ struct Found {
     /// The messages of its origin, itself included, in order.
     related: Vec<Message>,
     has_more_related: bool,
-}
-
-#[derive(Serialize)]
-struct Revealed {
-    destination: String,
-    key: String,
-    headers: Vec<(String, String)>,
-    /// `None` if the payload is no longer kept; `missing` then says why.
-    content: Option<Content>,
-    missing: String,
 }
 
 /// Contents are not kept, so each view of them leaves its own audit row. A live refresh does not read them.
@@ -82,12 +75,13 @@ pub(super) async fn reveal(
 ) -> Response {
     let address = parse_query(&uri).and_then(|mut query: Query| {
         require(&visitor, Role::Reader, &query.interface)?;
-        query.destination = version.destination;
+        (query.destination, query.part) = (version.destination, version.part);
         let (sequence, ticket) = (query.sequence.to_string(), query.ticket(&visitor));
         let parameters = [
             ("interface", query.interface.as_str()),
             ("sequence", sequence.as_str()),
             ("destination", query.destination.as_str()),
+            ("part", query.part.word()),
             ("reveal", ticket.as_str()),
         ];
         Ok(link("/message", &parameters) + "#contents")
@@ -100,7 +94,14 @@ async fn load(visitor: &Visitor, uri: &Uri, is_refresh: bool) -> Result<Page, Fa
     let found = find(&masked(visitor), &query).await?;
     let is_asked = !is_refresh && digest(&query.reveal) == digest(&query.ticket(visitor));
     let revealed = match is_asked && visitor.may(Role::Reader, &query.interface) {
-        true => Some(read(&visitor.admin(), &query).await?),
+        true => {
+            let keeps_original = found
+                .interface
+                .config
+                .as_ref()
+                .is_some_and(|it| it.keep_original());
+            Some(Revealed::read(&visitor.admin(), &query, keeps_original).await?)
+        }
         false => None,
     };
     let may = |role| visitor.may(role, &query.interface);
@@ -167,53 +168,15 @@ async fn from_dead_letter(admin: &Admin, dead_letter: &DeadLetter) -> Result<Mes
     })
 }
 
-async fn read(admin: &Admin, query: &Query) -> Result<Revealed, CallError> {
-    let request = ReadMessageRequest {
-        interface: query.interface.clone(),
-        sequence: query.sequence,
-        destination: query.destination.clone(),
-        payload_bytes_max: 0,
-    };
-    let revealed = |key: &[u8], headers: &[Header]| {
-        let pair = |header: &Header| {
-            (
-                one_line(&header.name).into_owned(),
-                one_line(&header.value).into_owned(),
-            )
-        };
-        Revealed {
-            destination: query.destination.clone(),
-            key: key_text(key),
-            headers: headers.iter().map(pair).collect(),
-            content: None,
-            missing: String::new(),
-        }
-    };
-    match admin.read_message(request).await {
-        Ok(read) => Ok(Revealed {
-            content: Some(Content::of(&read.payload)),
-            ..revealed(&read.key, &read.headers)
-        }),
-        // The record still has the key, and the interface's kept headers.
-        Err(error) if error.refusal().reason == Reason::Trimmed => {
-            let selector = MessageSelector::Sequence(query.sequence);
-            let message = admin.get_message(&query.interface, selector).await?;
-            Ok(Revealed {
-                missing: error.refusal().text.clone(),
-                ..revealed(&message.key, &message.headers)
-            })
-        }
-        Err(error) => Err(error),
-    }
-}
-
 fn page(found: Found, revealed: Option<Revealed>, may_operate: bool, may_read: bool) -> Page {
     let Found {
         interface, message, ..
     } = found;
     let outcome = Outcome::of(&message);
     let destinations = interface.destinations.iter().map(|there| {
+        let result = message.results.iter().find(|it| it.destination == there.name);
         json!({
+            "result": result.map(DeliveryResult::from),
             "name": there.name,
             "outcome": outcome.destinations.iter().find(|it| it.destination == there.name),
             "is_done": there.checkpoint >= message.sequence,
@@ -239,6 +202,7 @@ fn page(found: Found, revealed: Option<Revealed>, may_operate: bool, may_read: b
     let values = json!({
         "message": ordo_model::Message::new(message, true),
         "instance": ordo_model::instance::of(&interface),
+        "has_stages": interface.config.as_ref().is_some_and(|it| !it.stages.is_empty()),
         "watermark": interface.watermark,
         "destinations": destinations,
         "dead_letters": dead_letters.map(|dead_letter| DeadLetterRow::new(dead_letter, true)).collect::<Vec<_>>(),
@@ -270,6 +234,13 @@ mod tests {
             stage: text(),
             worker: text(),
             retry_in_ms: 500,
+            results: vec![ordo_client::proto::DeliveryResult {
+                destination: text(),
+                text: text(),
+                decided_at_ms: 1,
+                reply_bytes: 1,
+                ..Default::default()
+            }],
             events: vec![MessageEvent {
                 kind: MessageEventKind::Edited.into(),
                 at_ms: 1,
@@ -353,13 +324,7 @@ mod tests {
             (Some(""), "The payload is empty"),
             (None, "no longer kept"),
         ] {
-            let revealed = Revealed {
-                destination: MARKUP.to_owned(),
-                key: MARKUP.to_owned(),
-                headers: vec![(MARKUP.to_owned(), MARKUP.to_owned())],
-                content: payload.map(|payload| Content::of(payload.as_bytes())),
-                missing: MARKUP.to_owned(),
-            };
+            let revealed = Revealed::sample(payload);
             let found = found(MessageStatus::Delivered, true);
             assert!(
                 render(page(found, Some(revealed), true, true)).contains(expected),

@@ -35,8 +35,10 @@ pub(super) fn of(messages: &[Message]) -> Vec<Entry> {
             let is_repeated = match event.kind() {
                 Kind::Accepted => index > 0,
                 Kind::Completed => !completed.insert((event.at_ms, &event.place)),
-                Kind::Redriven | Kind::Resent => sequence_in(event, "from sequence ")
-                    .is_some_and(|source| messages.iter().any(|it| it.sequence == source)),
+                Kind::Redriven | Kind::Resent | Kind::Reprocessed => {
+                    sequence_in(event, "from sequence ")
+                        .is_some_and(|source| messages.iter().any(|it| it.sequence == source))
+                }
                 _ => false,
             };
             // An event without a time stays behind the one before it.
@@ -106,6 +108,9 @@ fn entry(sequence: u64, event: &MessageEvent) -> Entry {
         Kind::Delivered => ("Delivered", "ok"),
         Kind::Skipped => ("Skipped", "neutral"),
         Kind::Noted => ("Reply from the receiver", "info"),
+        Kind::RejectedLate => ("Rejected after delivery", "critical"),
+        Kind::Dismissed => ("Rejection dismissed", "neutral"),
+        Kind::Reprocessed => ("Reprocessed", "info"),
         Kind::Redriven => ("Redriven", "info"),
         Kind::Resent => ("Resent", "info"),
         Kind::Edited => ("Edited", "info"),
@@ -116,11 +121,13 @@ fn entry(sequence: u64, event: &MessageEvent) -> Entry {
     };
     let continues = matches!(
         event.kind(),
-        Kind::Redriven | Kind::Resent | Kind::Corrected
+        Kind::Redriven | Kind::Resent | Kind::Reprocessed | Kind::Corrected
     );
     let next = sequence_in(event, "as sequence ").filter(|_| continues);
     let (code, reason) = match event.kind() {
-        Kind::Noted => event.reason.split_once(": ").unwrap_or((&event.reason, "")),
+        Kind::Noted | Kind::RejectedLate => {
+            event.reason.split_once(": ").unwrap_or((&event.reason, ""))
+        }
         _ => ("", event.reason.as_str()),
     };
     Entry {

@@ -1,5 +1,6 @@
-//! `ordo message list`.
+//! `ordo message list`, and the commands that act on what it finds.
 
+use ordo_client::proto::{NoteDeliveryRequest, ReceiverReply};
 use serde_json::Value;
 
 use crate::support::shell::Shell;
@@ -34,6 +35,8 @@ async fn messages_are_listed_filtered_paged_and_saved() {
     assert_eq!(list("ward/a").await["messages"], all["messages"]);
     for (options, expected) in [
         ("--outcome failed", &[2][..]),
+        ("--outcome rejected", &[2]),
+        ("--outcome unacknowledged", &[]),
         ("--key K --newer-than 1d", &[3]),
         ("--header MSH-10=C1", &[1]),
         ("--contains Müller", &[1]),
@@ -74,4 +77,132 @@ async fn messages_are_listed_filtered_paged_and_saved() {
     let clear = "ordo interface update ward/a --no-keep-headers";
     shell.says(clear, 0, "removed kept header PID-3.1").await;
     shell.says(clear, 0, "nothing changed").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rejection_is_found_if_it_holds_its_destination_or_comes_late() {
+    let shell = Shell::new().await;
+    shell
+        .ok(r#"set -e
+        ordo interface create lab --keep-payload 1h --destination default,on_failure=halt
+        printf 'a\nb\nc\nd\n' | ordo produce lab
+        ordo consume lab --count 3"#)
+        .await;
+    let lab = shell.json("ordo interface show lab").await;
+    let admin = shell.nodes.cluster().unwrap().admin();
+    for sequence in [1, 2] {
+        let note = NoteDeliveryRequest {
+            interface: "lab".into(),
+            destination: "default".into(),
+            sequence,
+            epoch: lab["destinations"][0]["epoch"].as_u64().unwrap(),
+            code: "AR".into(),
+            text: "not filed".into(),
+            is_rejection: true,
+            reply: Some(ReceiverReply {
+                body: "ERR|the real reason".into(),
+                ..Default::default()
+            }),
+        };
+        admin.note_delivery(note).await.unwrap();
+    }
+    let _rejecting = shell.start("ordo consume lab --exec 'exit 65'");
+    shell
+        .until("ordo message list lab --outcome failed | grep 'waiting.*rejected it'")
+        .await;
+
+    let rejected = shell.json("ordo message list lab --outcome rejected").await;
+    assert_eq!(sequences(&rejected), [4, 2, 1]);
+    assert_eq!(rejected["messages"][1]["state"], "rejected");
+    for (line, status, part) in [
+        ("status | cat", 0, "ordo delivery dismiss lab 1"),
+        ("interface show lab", 0, "2 rejected after delivery"),
+        ("message show lab 1", 0, "after its delivery: AR: not filed"),
+        ("message read lab 1 --reply", 0, "ERR|the real reason"),
+        ("message read lab 3 --reply", 3, "no reply is kept"),
+        (
+            "delivery dismiss lab 1",
+            0,
+            "1 rejection of default; 1 still",
+        ),
+        ("delivery dismiss lab 1", 0, "0 rejections"),
+        ("resend lab", 2, "either sequences, or filters"),
+        ("resend lab 1 --outcome failed", 2, "either sequences"),
+        ("resend lab --outcome filtered", 3, "no message matches"),
+        (
+            "resend lab --outcome rejected --dry-run",
+            0,
+            "were not delivered: 1 message",
+        ),
+        ("resend lab --outcome rejected --plan-id 0@0", 4, "plan"),
+        (
+            "resend --prefix l --outcome rejected",
+            0,
+            "2 messages of lab for default, from #5",
+        ),
+        (
+            "delivery dismiss lab",
+            0,
+            "0 rejections of default; 0 still",
+        ),
+    ] {
+        shell.says(&format!("ordo {line}"), status, part).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_mapping_is_repaired_from_the_originals() {
+    let shell = Shell::new().await;
+    shell
+        .ok(r#"set -e
+        ordo interface create lab --stage map --keep-payload 1h --keep-original
+        printf 'a\nb\nc\nd\n' | ordo produce lab"#)
+        .await;
+    let mut wrong = shell.start("ordo work --stage map --exec 'tr a-d w-z'");
+    shell
+        .ok("ordo consume lab --count 2 --exec '! grep -q [wx] || exit 65'")
+        .await;
+    wrong.kill().await.unwrap();
+    shell
+        .until("ordo clients --workers -o json | grep -Fx '[]'")
+        .await;
+
+    let reprocess = "resend lab --reprocess --destination default";
+    for (line, status, part) in [
+        ("interface export", 0, "keep_original = true"),
+        ("message read lab 1 | grep -x w", 0, ""),
+        ("message read lab 1 --original | grep -x a", 0, ""),
+        ("message list lab --contains b", 0, "no matching"),
+        (
+            "message list lab --contains b --original",
+            0,
+            "1 message matches",
+        ),
+        ("resend lab 1 --reprocess", 2, "--destination"),
+        ("resend lab 1 --reprocess --destination lis", 2, "\"lis\""),
+        (&format!("{reprocess} 1 10001"), 2, "at most 10000"),
+        (
+            &format!("{reprocess} 1 4 --dry-run"),
+            0,
+            "default already has 2",
+        ),
+        (
+            &format!("{reprocess} --newer-than 1d"),
+            0,
+            "from its original: 2 messages",
+        ),
+        (
+            "dlq redrive lab --all --from-original",
+            0,
+            "redrove 2 dead letters",
+        ),
+        ("message list lab", 0, "(reprocessed from #3)"),
+    ] {
+        shell.says(&format!("ordo {line}"), status, part).await;
+    }
+    let _right = shell.start("ordo work --stage map --exec 'tr a-d A-D'");
+    shell
+        .ok("ordo consume lab --count 4 --exec 'cat >>got'")
+        .await;
+    assert_eq!(shell.read("got").replace('\n', ""), "CDAB");
 }

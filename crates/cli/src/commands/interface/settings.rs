@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use ordo_client::proto::{self, FailureAction};
-use ordo_model::settings::{keep_records_for_payloads, set_kept_headers};
+use ordo_model::settings::{keep_records_for_payloads, set_keep_original, set_kept_headers};
 
 use super::parts::{self, Spec};
 use crate::exit::UsageError;
@@ -72,6 +72,10 @@ pub struct Settings {
     /// 7d. Default: 0 (not kept).
     #[arg(long, value_name = "TIME", value_parser = args::hours)]
     keep_payload: Option<u32>,
+    /// Keep each payload as it was ingested, beside the one that the stages leave and for as long, for `ordo resend
+    /// --reprocess`. Applies to messages accepted from now on. Default: false. Needs feature level 5.
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    keep_original: Option<bool>,
     /// How long to keep the records of finished messages: whole hours or days, from 1d to 90d. Default: 7d.
     /// A longer --keep-payload raises it.
     #[arg(long, value_name = "TIME", value_parser = record_hours)]
@@ -117,6 +121,9 @@ impl Settings {
         set(&mut config.keep_record_hours, self.keep_records);
         if self.keep_records.is_none() {
             keep_records_for_payloads(config);
+        }
+        if let Some(keep) = self.keep_original {
+            set_keep_original(config, keep);
         }
         set(&mut config.index_message_ids, self.index_ids);
         if let Some(time) = self.expect_every {

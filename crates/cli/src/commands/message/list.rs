@@ -1,23 +1,20 @@
 //! `ordo message list`.
 
 use std::io::{self, IsTerminal, Write};
-use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
-use clap::builder::{PossibleValuesParser, TypedValueParser};
 use indicatif::{ProgressBar, ProgressStyle};
-use ordo_client::proto::{Header, OutcomeFilter, PayloadFilter};
-use ordo_client::{Admin, Bytes};
+use ordo_client::Admin;
 use ordo_model::browse::{self, EXPORT_ROWS_MAX, Filter, Listing, Page, Paging, ROWS_DEFAULT};
 use ordo_model::command::option;
 use ordo_model::spreadsheet::Format;
-use ordo_model::{iso_time, parse_time};
 
+use super::Filters;
+use crate::args;
+use crate::commands::require_interfaces;
 use crate::commands::shutdown::Signals;
-use crate::commands::{now, require_interfaces};
 use crate::exit::UsageError;
 use crate::output::{self, Output};
-use crate::{args, values};
 
 #[derive(Debug, clap::Args)]
 #[command(
@@ -37,38 +34,11 @@ pub struct List {
     /// List the messages of all interfaces.
     #[arg(long)]
     all: bool,
-    /// Match messages accepted at or after this time, which needs a zone: 2026-01-05T08:00Z,
-    /// 2026-01-05T09:00:30+01:00, or as commands and the console show it.
-    #[arg(long, value_name = "TIMESTAMP", value_parser = timestamp, conflicts_with = "newer_than")]
-    from: Option<u64>,
-    /// Match messages accepted before this time.
-    #[arg(long, value_name = "TIMESTAMP", value_parser = timestamp, conflicts_with = "older_than")]
-    before: Option<u64>,
-    /// Match messages accepted less than this long ago, such as 2h.
-    #[arg(long, value_name = "TIME", value_parser = values::span)]
-    newer_than: Option<Duration>,
-    /// Match messages accepted more than this long ago.
-    #[arg(long, value_name = "TIME", value_parser = values::span)]
-    older_than: Option<Duration>,
-    /// Match this outcome of the sequence itself, for --destination or else for any. `failed`: in a stage, or rejected
-    /// by the receiver. `parked`: its key was held. `waiting`: in a stage, or not yet acknowledged.
-    #[arg(long, value_parser = outcomes())]
-    outcome: Option<OutcomeFilter>,
+    #[command(flatten)]
+    filters: Filters,
     /// Match messages that are meant for this destination, and show only its answers.
     #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
     destination: Option<String>,
-    /// Match this message key, given as text or as `hex:` followed by hexadecimal digits.
-    #[arg(long, value_parser = values::key)]
-    key: Option<Bytes>,
-    /// Match this header value. The interface must index the header (--index-header).
-    #[arg(long, value_name = "NAME=VALUE", value_parser = args::header)]
-    header: Option<Header>,
-    /// Match payloads that contain this text. A finished message's payload must be kept (--keep-payload).
-    #[arg(long, value_name = "TEXT", value_parser = browse::text_filter, conflicts_with = "field")]
-    contains: Option<PayloadFilter>,
-    /// Match HL7 payloads in which a field equals a value (PID-3.1=12345) or contains it (OBR-4~CBC).
-    #[arg(long, value_name = "FIELD=VALUE|FIELD~TEXT", value_parser = browse::field_filter)]
-    field: Option<PayloadFilter>,
     /// Show older or newer messages, or continue a search. Repeat the filters of the command that printed the cursor.
     #[arg(long, value_parser = args::not_blank)]
     cursor: Option<String>,
@@ -85,18 +55,6 @@ pub struct List {
     xlsx: bool,
 }
 
-fn outcomes() -> impl TypedValueParser<Value = OutcomeFilter> {
-    let names = browse::OUTCOMES.map(|(name, _)| name);
-    PossibleValuesParser::new(names).try_map(|name| browse::outcome(&name))
-}
-
-/// A node would read 0 as no bound.
-fn timestamp(text: &str) -> Result<u64, &'static str> {
-    parse_time(text).filter(|ms| *ms > 0).ok_or(
-        "expected a time after 1970 with its zone, such as 2026-01-05T08:00Z, 2026-01-05T09:00+01:00 or '2026-01-05 09:00 UTC+1'",
-    )
-}
-
 impl List {
     pub async fn run(&self, admin: &Admin, output: Output) -> Result<()> {
         if let Some(format) = self.format().filter(|_| output.is_json()) {
@@ -110,7 +68,12 @@ impl List {
                 "--xlsx prints a binary file; redirect it, as in >messages.xlsx".to_owned()
             ));
         }
-        let filter = self.filter()?;
+        let filter = Filter {
+            prefix: self.prefix.clone().unwrap_or_default(),
+            interface: self.interface.clone().unwrap_or_default(),
+            destination: self.destination.clone().unwrap_or_default(),
+            ..self.filters.filter()?
+        };
         let paging = Paging {
             cursor: self.cursor.clone().unwrap_or_default(),
             limit: self.limit.unwrap_or(match self.format().is_some() {
@@ -148,30 +111,6 @@ impl List {
 
     fn format(&self) -> Option<Format> {
         (self.csv.then_some(Format::Csv)).or(self.xlsx.then_some(Format::Xlsx))
-    }
-
-    fn filter(&self) -> Result<Filter> {
-        let now = now();
-        let from = self.from.unwrap_or(values::ago(now, self.newer_than));
-        let before = self.before.unwrap_or(values::ago(now, self.older_than));
-        if before > 0 && from >= before {
-            bail!(UsageError(format!(
-                "the time range is empty: it starts at {} and ends at {}",
-                iso_time(from),
-                iso_time(before)
-            )));
-        }
-        Ok(Filter {
-            prefix: self.prefix.clone().unwrap_or_default(),
-            interface: self.interface.clone().unwrap_or_default(),
-            accepted_from_ms: from,
-            accepted_before_ms: before,
-            outcome: self.outcome.unwrap_or_default(),
-            destination: self.destination.clone().unwrap_or_default(),
-            key: self.key.clone().unwrap_or_default(),
-            header: self.header.clone(),
-            payload: self.contains.clone().or_else(|| self.field.clone()),
-        })
     }
 
     fn print(&self, page: &Page, output: Output) -> Result<()> {

@@ -12,13 +12,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use axum::http::{StatusCode, Uri};
 use futures_util::{StreamExt, TryStreamExt, stream};
-use ordo_client::proto::{DeadLetter, Role};
+use ordo_client::proto::{DeadLetter, RedriveDeadLetterRequest, Role};
 use ordo_client::{Admin, CallError};
 use ordo_model::dead_letters::{self, Action as DeadLetterAction, Effect, Plan};
 use serde::Deserialize;
 
 use self::form::Name;
-use super::decide::{discard_request, redrive_request};
+use super::decide::{FROM_ORIGINAL, discard_request, redrive_request};
 use super::forecast::{self, Forecast, KEY_ORDER_UNKNOWN};
 use super::{Action, Outcome, Preview, ROWS_MAX, Row, counted, nothing_to_do, require_instance};
 use crate::console::{Failure, number, parse_query};
@@ -166,13 +166,20 @@ pub(super) async fn ticked(
     if !has_key_order {
         preview.warnings.push(KEY_ORDER_UNKNOWN.to_owned());
     }
+    let from_original = form
+        .iter()
+        .any(|(field, value)| field == "action" && value == form::FROM_ORIGINAL);
+    if from_original {
+        preview.title += " from the original";
+        preview.warnings.push(FROM_ORIGINAL.to_owned());
+    }
     preview.columns = &["Where", "Reason", ">Turn", "Effect"];
     preview.rows = rows;
     preview.back = parse_query::<Filter>(uri)?.link();
     preview.again.clone_from(&preview.back);
     dead_letters.sort_by_key(|dead_letter| (dead_letter.origin, dead_letter.sequence));
     Ok(Action::new(preview, move |admin| {
-        execute(admin, action, dead_letters)
+        execute(admin, action, from_original, dead_letters)
     }))
 }
 
@@ -373,7 +380,12 @@ fn row(action: DeadLetterAction, dead_letter: &DeadLetter, redrive: &Forecast) -
 
 /// Changes one after the other, so that redrives reach the tail in order of origin. After a failure, the interface's
 /// remaining redrives are left out: they would overtake the one that failed.
-async fn execute(admin: Admin, action: DeadLetterAction, dead_letters: Vec<DeadLetter>) -> Outcome {
+async fn execute(
+    admin: Admin,
+    action: DeadLetterAction,
+    from_original: bool,
+    dead_letters: Vec<DeadLetter>,
+) -> Outcome {
     let (mut effect, mut failures) = (Effect::default(), Vec::<Row>::new());
     let (mut is_unreachable, mut is_unknown) = (false, false);
     for dead_letter in &dead_letters {
@@ -382,7 +394,9 @@ async fn execute(admin: Admin, action: DeadLetterAction, dead_letters: Vec<DeadL
             .any(|row| row.interface == dead_letter.interface);
         let error = if is_unreachable || follows_failure && action == DeadLetterAction::Redrive {
             "not attempted, because an earlier one failed".to_owned()
-        } else if let Err(error) = change(&admin, action, dead_letter, &mut effect).await {
+        } else if let Err(error) =
+            change(&admin, action, from_original, dead_letter, &mut effect).await
+        {
             is_unreachable = matches!(error, CallError::Unsent(_));
             is_unknown |= matches!(error, CallError::OutcomeUnknown(_));
             error.to_string()
@@ -404,6 +418,7 @@ async fn execute(admin: Admin, action: DeadLetterAction, dead_letters: Vec<DeadL
 async fn change(
     admin: &Admin,
     action: DeadLetterAction,
+    from_original: bool,
     dead_letter: &DeadLetter,
     effect: &mut Effect,
 ) -> Result<(), CallError> {
@@ -418,9 +433,11 @@ async fn change(
             effect.count_discard(dead_letter.turn);
         }
         DeadLetterAction::Redrive => {
-            let redriven = admin
-                .redrive_dead_letter_with(redrive_request(dead_letter))
-                .await?;
+            let request = RedriveDeadLetterRequest {
+                edit: from_original.then(dead_letters::from_original),
+                ..redrive_request(dead_letter)
+            };
+            let redriven = admin.redrive_dead_letter_with(request).await?;
             effect.count_redrive(redriven.in_place, redriven.overtaken_by_key);
         }
     }

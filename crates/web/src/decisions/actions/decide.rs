@@ -5,6 +5,7 @@ use ordo_client::proto::{
     RedriveDeadLetterRequest, ResolveKeyRequest, ResolveMessageRequest,
 };
 use ordo_client::{Admin, CallError};
+use ordo_model::dead_letters::from_original;
 
 use super::forecast::{self, KEY_ORDER_UNKNOWN};
 use super::subject::{State, Subject, Target};
@@ -15,6 +16,35 @@ use crate::session::Visitor;
 
 const KEY_IS_HELD: &str = "This message waits for the decision about its key. Retry, edit or skip that key on the \
                            page of holds.";
+
+pub(super) const FROM_ORIGINAL: &str = "A message begins again at the first stage, with the contents that it was ingested \
+                                        with. The stages' side effects happen again.";
+
+pub(super) async fn retry_original(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
+    let subject = Subject::find(visitor, target).await?;
+    if !matches!(subject.state, State::DeadLetter(_) | State::Key(_))
+        && !subject.has_failed_in_place()
+    {
+        return Err(nothing_to_do(format!(
+            "{} has no dead letter.",
+            subject.name()
+        )));
+    }
+    let mut preview =
+        retry_preview(&masked(visitor), &subject, "Redrive from the original").await?;
+    preview.title = format!("Redrive {} from the original", subject.name());
+    if subject.has_failed_in_place() {
+        preview.effects = vec!["It keeps its own sequence, and so the order.".to_owned()];
+    }
+    preview.warnings.push(FROM_ORIGINAL.to_owned());
+    preview.command = subject.command("edit --from-original", Some("redrive --from-original"));
+    Ok(deciding(
+        preview,
+        subject,
+        Decision::Edit,
+        Some(from_original()),
+    ))
+}
 
 pub(super) async fn retry(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
     let subject = Subject::find(visitor, target).await?;
@@ -177,6 +207,9 @@ async fn decide(
     let name = subject.name();
     let done = match decision {
         Decision::Skip => format!("{name} was skipped"),
+        _ if edit.as_ref().is_some_and(|it| it.from_original) => {
+            format!("{name} is being retried from its original")
+        }
         Decision::Edit => format!("{name} is being retried with the new contents"),
         _ => format!("{name} is being retried"),
     };

@@ -78,6 +78,7 @@ async fn opened(visitor: &Visitor, uri: &Uri) -> Result<String, Failure> {
                 sequence: subject.sequence,
                 destination: destination.clone(),
                 payload_bytes_max: 0,
+                part: 0,
             };
             let read = admin.read_message(request).await?;
             (!read.withheld).then_some((read.payload, read.headers))
@@ -144,6 +145,7 @@ impl Draft {
         let edit = MessageEdit {
             payload: self.payload.payload(&texts.payload)?.into(),
             headers: editable::headers(&texts.headers)?,
+            from_original: false,
         };
         let payload = editable::with_line_feeds(&texts.payload);
         let headers = editable::headers_text(&edit.headers);

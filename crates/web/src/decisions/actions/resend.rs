@@ -291,6 +291,7 @@ async fn resend(
         destination: delivery.destination.clone(),
         from_sequence: sequence,
         through_sequence: sequence,
+        sequences: Vec::new(),
     };
     let admin = admin.clone().for_instance(name, &delivery.instance);
     let answer = admin.resend_messages(request).await?;

@@ -6,7 +6,7 @@ use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use ordo_client::Reason;
-use ordo_client::proto::{ReadMessageRequest, Role};
+use ordo_client::proto::{MessagePart, ReadMessageRequest, Role};
 use ordo_model::spreadsheet::Sheet;
 use zip::ZipWriter;
 use zip::result::ZipResult;
@@ -39,6 +39,14 @@ async fn archive(
 ) -> Result<Response, Failure> {
     let query: Query = parse_query(uri)?;
     let selection = Selection::parse(form).map_err(Failure::invalid)?;
+    let is_original = form
+        .iter()
+        .any(|(field, value)| field == "action" && value == "originals");
+    let part = if is_original {
+        MessagePart::Original
+    } else {
+        MessagePart::Unspecified
+    };
     let _place = places::take()?;
     let admin = visitor.admin_because("download in the console");
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
@@ -47,7 +55,7 @@ async fn archive(
     for (interface, sequences) in selection.read(visitor, Role::Reader).await? {
         // A message may have been edited for the destination that the list is filtered by.
         let mut destinations = interface.destinations.iter();
-        let destination = destinations.find(|it| it.name == query.destination);
+        let destination = destinations.find(|it| it.name == query.destination && !is_original);
         let destination = destination.map(|it| it.name.clone()).unwrap_or_default();
         for sequence in sequences {
             selected += 1;
@@ -56,6 +64,7 @@ async fn archive(
                 sequence,
                 destination: destination.clone(),
                 payload_bytes_max: 0,
+                part: part.into(),
             };
             let payload = match admin.read_message(request).await {
                 Err(error) if is_gone(error.refusal().reason) => {
@@ -85,9 +94,10 @@ async fn archive(
         return Err(Failure::new(StatusCode::GONE, text));
     }
     add(&mut zip, "index.csv", &index.into_bytes()).expect(IN_MEMORY);
+    let name = if is_original { "originals" } else { "messages" };
     let name = match files == selected {
-        true => "messages".to_owned(),
-        false => format!("messages-only-{files}-of-{selected}"),
+        true => name.to_owned(),
+        false => format!("{name}-only-{files}-of-{selected}"),
     };
     let disposition = format!("attachment; filename=\"{name}.zip\"");
     let headers = [

@@ -36,6 +36,8 @@ pub(super) struct Contents {
     pub(super) header: String,
     pub(super) value: String,
     pub(super) payload: String,
+    /// Which payloads are searched: `original`, or empty for the final ones.
+    pub(super) part: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -81,6 +83,7 @@ impl Form {
             header: field("header", self.contents.header)?,
             value: field("value", self.contents.value)?,
             payload: field("payload", self.contents.payload)?,
+            part: field("part", self.contents.part)?,
         };
         Ok((query, contents))
     }
@@ -164,7 +167,9 @@ impl Query {
         }
         if !contents.payload.is_empty() {
             let payload = browse::payload_filter(&contents.payload);
-            filter.payload = Some(payload.map_err(|it| invalid("Payload", it))?);
+            let mut payload = payload.map_err(|it| invalid("Payload", it))?;
+            payload.in_original = contents.part == "original";
+            filter.payload = Some(payload);
         }
         Ok(filter)
     }

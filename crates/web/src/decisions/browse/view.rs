@@ -1,5 +1,7 @@
 //! The values of the message browser's template.
 
+use std::collections::BTreeSet;
+
 use ordo_client::proto::Interface;
 use ordo_model::browse::{self, COLUMN_BEGINS, Column, EXPORT_ROWS_MAX, Listing, OUTCOMES};
 use serde_json::{Value, json};
@@ -36,7 +38,13 @@ impl View {
         let mut keyed = list.messages.iter().filter(|it| !it.key.is_empty());
         let has_keys = keyed.any(|it| it.headers.values().all(|value| *value != it.key));
         let onward = format!("{}&more=true", query.link(PATH));
+        let results = list.messages.iter().flat_map(|it| &it.results);
+        let configured = self.interface.iter().flat_map(|it| &it.destinations);
+        let names = results
+            .map(|it| &it.destination)
+            .chain(configured.map(|it| &it.name));
         let results = json!({
+            "destinations": BTreeSet::from_iter(names),
             "list": list,
             "has_keys": has_keys,
             "column_note": list.has_row_without_headers().then_some(COLUMN_BEGINS),
@@ -51,6 +59,10 @@ impl View {
             "export_max": EXPORT_ROWS_MAX,
             "download": query.link("/messages/download"),
             "resend": query.link("/actions/resend-selected"),
+            "reprocess": query.link("/actions/reprocess-selected"),
+            "resend_all": query.at("").link("/actions/resend-matching"),
+            "reprocess_all": query.at("").link("/actions/reprocess-matching"),
+            "resend_max": ordo_model::resend::MESSAGES_MAX,
         });
         self.with(results, "")
     }
@@ -74,11 +86,13 @@ impl View {
             json!({
                 "destinations": destinations.collect::<Vec<_>>(),
                 "headers": headers.map(|it| (it.header, it.title)).collect::<Vec<_>>(),
+                "keeps_original": config.keep_original(),
                 "keeps_headers": config.kept_headers.is_some_and(|it| !it.names.is_empty()),
             })
         });
         let outcomes = OUTCOMES.map(|(name, _)| match name {
             "cancelled" => (name, "Canceled".to_owned()),
+            "unacknowledged" => (name, "No acknowledgment".to_owned()),
             _ => (name, name[..1].to_uppercase() + &name[1..]),
         });
         let values = json!({
@@ -138,6 +152,7 @@ mod tests {
                 header: text(),
                 value: text(),
                 payload: text(),
+                part: text(),
             },
             interface: Some(Interface::default()),
             may_read: may_act,
@@ -154,6 +169,11 @@ mod tests {
             headers: vec![Header {
                 name: text(),
                 value: text(),
+            }],
+            results: vec![ordo_client::proto::DeliveryResult {
+                destination: text(),
+                text: text(),
+                ..Default::default()
             }],
             events: vec![MessageEvent {
                 kind: MessageEventKind::DeliveryRejected.into(),

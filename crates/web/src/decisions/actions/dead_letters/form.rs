@@ -4,6 +4,9 @@ use std::collections::BTreeSet;
 
 use super::{DeadLetterAction, ROWS_MAX};
 
+/// The action that redrives from the originals.
+pub(super) const FROM_ORIGINAL: &str = "redrive-original";
+
 /// Interface, sequence, destination, and the instance that the list has shown, which may be empty.
 pub(super) type Name = (String, u64, String, String);
 
@@ -13,7 +16,7 @@ pub(super) fn parse(
     let (mut action, mut names) = (None, BTreeSet::new());
     for (field, value) in form {
         match (field.as_str(), value.as_str()) {
-            ("action", "redrive") => action = Some(DeadLetterAction::Redrive),
+            ("action", "redrive" | FROM_ORIGINAL) => action = Some(DeadLetterAction::Redrive),
             ("action", "discard") => action = Some(DeadLetterAction::Discard),
             ("letter", value) => {
                 let wrong = "The field letter is not of the form INTERFACE:SEQUENCE:DESTINATION.";

@@ -1,0 +1,212 @@
+//! What has become of one sequence at one destination: who decided, and what the receiver replied.
+
+#[cfg(test)]
+mod tests;
+
+use ordo_client::proto::{self, Decider, DeliveryState, ReplyKind};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+use crate::word;
+
+/// What has become of one sequence at one destination.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct DeliveryResult {
+    /// Name of the destination.
+    pub destination: String,
+    /// One of `waiting`, `delivered`, `failed`, `filtered`, `cancelled` and `parked`.
+    pub state: String,
+    /// One of `receiver`, `consumer`, `stored_position`, `operator`, `attempt_limit`, `time_limit`, `stage`, `key_hold`
+    /// and `unknown` (the record does not say); empty while it is waiting.
+    pub decided_by: String,
+    /// The receiver's last reply: `none`, `accepted`, `error`, `rejected`, `unavailable`, or `unknown` (the record does
+    /// not say).
+    pub reply: String,
+    /// The code of that reply; may be empty.
+    pub code: String,
+    /// The short text of that reply, or else the reason why the message was not delivered.
+    pub text: String,
+    /// Number of attempts that may have reached the receiver; null if the record does not say.
+    pub times_sent: Option<u32>,
+    /// When it was delivered or given up, in milliseconds since 1970; 0 if that is not known.
+    pub decided_at_ms: u64,
+    /// True if the reply came after the message had counted as delivered.
+    pub is_late: bool,
+    /// True if it holds its destination, or if its late rejection is neither resent nor dismissed.
+    pub needs_operator: bool,
+    /// Length of the last reply other than a plain acceptance, which a reader can get; 0 if none is kept.
+    pub reply_bytes: u32,
+    /// Says for people what the receiver replied, and who decided in its place; null if nothing was sent or tried.
+    pub answer: Option<ReceiverAnswer>,
+}
+
+/// What a receiver said last.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct ReceiverAnswer {
+    /// One of `accepted`, `noted` (it said more than that), `retry`, `rejected`, `unavailable` (it did not answer, or is
+    /// out of service), `waiting` (it has not answered yet, and another one has accepted) and `unknown` (the record does
+    /// not say).
+    pub kind: String,
+    /// Name of the destination; empty for `accepted`.
+    pub destination: String,
+    /// The code and text that were reported; empty for `accepted`.
+    pub reason: String,
+    /// Says it for people.
+    pub text: String,
+}
+
+impl From<&proto::DeliveryResult> for DeliveryResult {
+    fn from(wire: &proto::DeliveryResult) -> Self {
+        Self {
+            destination: wire.destination.clone(),
+            state: word(wire.state().as_str_name(), "DELIVERY_STATE_"),
+            decided_by: match wire.decided_by() {
+                Decider::Unspecified => String::new(),
+                decider => word(decider.as_str_name(), "DECIDER_"),
+            },
+            reply: word(reply(wire).as_str_name(), "REPLY_KIND_"),
+            code: wire.code.clone(),
+            text: wire.text.clone(),
+            times_sent: (reply(wire) != ReplyKind::Unknown).then_some(wire.times_sent),
+            decided_at_ms: wire.decided_at_ms,
+            is_late: wire.is_late,
+            needs_operator: wire.needs_operator,
+            reply_bytes: wire.reply_bytes,
+            answer: ReceiverAnswer::of(wire),
+        }
+    }
+}
+
+impl DeliveryResult {
+    /// Returns true if the receiver rejected the message after it had counted as delivered.
+    pub fn is_rejected_late(&self) -> bool {
+        self.state == "delivered" && self.reply == "rejected"
+    }
+}
+
+impl ReceiverAnswer {
+    /// The answer that stands for all destinations, or for `only` unless that is empty. One that has not accepted the
+    /// message comes first.
+    pub(crate) fn foremost(results: &[DeliveryResult], only: &str) -> Option<Self> {
+        const ORDER: [&str; 7] = [
+            "rejected",
+            "retry",
+            "unavailable",
+            "waiting",
+            "unknown",
+            "noted",
+            "accepted",
+        ];
+        let results = results
+            .iter()
+            .filter(|it| only.is_empty() || it.destination == only);
+        let has_arrived = results.clone().any(|it| it.state == "delivered");
+        let answers = results.filter_map(|it| match &it.answer {
+            None if has_arrived && it.state == "waiting" => Some(Self {
+                kind: "waiting".to_owned(),
+                destination: it.destination.clone(),
+                reason: String::new(),
+                text: format!("{} has not answered yet", it.destination),
+            }),
+            answer => answer.clone(),
+        });
+        answers.min_by_key(|it| ORDER.iter().position(|kind| *kind == it.kind))
+    }
+
+    fn of(result: &proto::DeliveryResult) -> Option<Self> {
+        let (name, reason) = (&result.destination, reason(result));
+        let is_delivered = result.state() == DeliveryState::Delivered;
+        let is_waiting = result.state() == DeliveryState::Waiting;
+        let (kind, mut text) = match reply(result) {
+            ReplyKind::Accepted if reason.is_empty() => ("accepted", "accepted".to_owned()),
+            ReplyKind::Accepted => ("noted", name.clone()),
+            ReplyKind::Error => ("retry", format!("{name} asked for a retry")),
+            ReplyKind::Rejected if is_delivered => {
+                ("rejected", format!("{name} rejected it after its delivery"))
+            }
+            ReplyKind::Rejected => ("rejected", format!("{name} rejected it")),
+            ReplyKind::Unavailable => (
+                "unavailable",
+                format!("{name} said that it is out of service"),
+            ),
+            ReplyKind::None if result.times_sent > 0 => {
+                ("unavailable", format!("{name} did not answer"))
+            }
+            ReplyKind::None if is_delivered => {
+                ("unavailable", format!("no answer of {name} is on record"))
+            }
+            ReplyKind::None
+                if result.decided_by() == Decider::Consumer || is_waiting && !reason.is_empty() =>
+            {
+                ("unavailable", format!("not sent to {name}"))
+            }
+            ReplyKind::Unknown
+                if !matches!(result.decided_by(), Decider::Stage | Decider::KeyHold) =>
+            {
+                (
+                    "unknown",
+                    format!("the record cannot tell what {name} replied"),
+                )
+            }
+            _ => return None,
+        };
+        let is_silent = reply(result) == ReplyKind::None;
+        let sent = match result.times_sent {
+            1 if is_silent => Some("sent once".to_owned()),
+            count @ 2.. if kind != "unknown" => Some(format!("sent {count} times")),
+            _ => None,
+        };
+        let decided = decider(result).map(|by| match result.state() {
+            DeliveryState::Delivered => format!("counted as delivered by {by}"),
+            DeliveryState::Cancelled => format!("canceled by {by}"),
+            _ => format!("given up by {by}"),
+        });
+        if !reason.is_empty() {
+            text += &format!(": {reason}");
+        }
+        let open = result
+            .needs_operator
+            .then(|| "needs an operator".to_owned());
+        let remarks = Vec::from_iter([sent, decided, open].into_iter().flatten());
+        if !remarks.is_empty() {
+            text += &format!(" ({})", remarks.join("; "));
+        }
+        Some(Self {
+            kind: kind.to_owned(),
+            destination: if kind == "accepted" { "" } else { name }.to_owned(),
+            reason,
+            text,
+        })
+    }
+}
+
+/// Names who decided, if that is known and was not the receiver or a stage.
+pub(crate) fn decider(result: &proto::DeliveryResult) -> Option<&'static str> {
+    match result.decided_by() {
+        Decider::Consumer => Some("the consumer"),
+        Decider::StoredPosition => Some("the receiver's stored position"),
+        Decider::Operator => Some("an operator"),
+        Decider::AttemptLimit => Some("the limit on attempts"),
+        Decider::TimeLimit => Some("a time limit"),
+        _ => None,
+    }
+}
+
+/// A kind that only a later version knows counts as unknown.
+fn reply(result: &proto::DeliveryResult) -> ReplyKind {
+    match result.reply() {
+        ReplyKind::Unspecified => ReplyKind::Unknown,
+        kind => kind,
+    }
+}
+
+/// The code and the text. A consumer's reason often has the code already.
+fn reason(result: &proto::DeliveryResult) -> String {
+    let (code, text) = (&result.code, &result.text);
+    let mut words = text.split(|it: char| !it.is_alphanumeric());
+    match text.is_empty() {
+        true => code.clone(),
+        false if code.is_empty() || words.any(|word| word == code) => text.clone(),
+        false => format!("{code}: {text}"),
+    }
+}

@@ -1,0 +1,95 @@
+//! Recording that messages which a receiver rejected after their delivery need no resend.
+
+use ordo_client::proto::DismissRejectionsRequest;
+use ordo_client::{Admin, CallError};
+use ordo_model::command::{about, option};
+use ordo_model::instance;
+
+use super::subject::Target;
+use super::{Action, Outcome, Preview, counted, nothing_to_do};
+use crate::console::{Failure, link, number};
+use crate::session::Visitor;
+
+/// Without a sequence, it is about all open rejections of the destination.
+pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action, Failure> {
+    let interface = target.read_interface(visitor).await?;
+    let there = target.destination_in(&interface)?;
+    let there = there.ok_or_else(|| Failure::invalid("The address names no destination."))?;
+    let (name, destination, open) = (&interface.name, &there.name, there.late_rejections);
+    if open == 0 {
+        return Err(nothing_to_do(format!(
+            "{name} has no open rejection of {destination}."
+        )));
+    }
+    let (verb, sequence) = match target.sequence {
+        Some(sequence) => (
+            format!("Dismiss the rejection of #{sequence}"),
+            format!(" {sequence}"),
+        ),
+        None => (
+            format!("Dismiss {}", counted(open, "rejection")),
+            String::new(),
+        ),
+    };
+    let instance = instance::of(&interface);
+    let options = option("destination", destination) + &instance::option(&instance);
+    let list = [
+        ("interface", name.as_str()),
+        ("destination", destination),
+        ("outcome", "rejected"),
+    ];
+    let preview = Preview {
+        title: verb.clone(),
+        verb,
+        interface: name.clone(),
+        instance,
+        sequence: target.sequence.unwrap_or(0),
+        facts: vec![
+            ("Destination", destination.clone()),
+            ("Open rejections", number(open)),
+        ],
+        effects: vec![
+            "A dismissed rejection is no longer a problem. It stays in the message's history."
+                .to_owned(),
+        ],
+        warnings: vec![
+            "Nothing is sent again, and the receiver has not filed what it rejected.".to_owned(),
+        ],
+        command: about("delivery dismiss", name, &sequence, &options),
+        back: link("/messages", &list),
+        ..Preview::default()
+    };
+    let request = DismissRejectionsRequest {
+        interface: name.clone(),
+        destination: destination.clone(),
+        sequences: target.sequence.into_iter().collect(),
+    };
+    Ok(Action::new(preview, move |admin| async move {
+        let result = dismiss(&admin, request, open).await;
+        result.unwrap_or_else(|error| Outcome::of(Err(error)))
+    }))
+}
+
+async fn dismiss(
+    admin: &Admin,
+    request: DismissRejectionsRequest,
+    shown: u64,
+) -> Result<Outcome, CallError> {
+    if request.sequences.is_empty() {
+        let destinations = admin.get_interface(&request.interface).await?.destinations;
+        if destinations
+            .iter()
+            .any(|it| it.name == request.destination && it.late_rejections != shown)
+        {
+            let text = "The preview is out of date: the number of open rejections has changed.";
+            return Ok(Outcome::of_many(text.to_owned(), false, Vec::new()));
+        }
+    }
+    let answer = admin.dismiss_rejections(request).await?;
+    let text = format!(
+        "Dismissed: {}. Still open: {}.",
+        counted(answer.dismissed, "rejection"),
+        number(answer.left)
+    );
+    Ok(Outcome::of_many(text, answer.dismissed > 0, Vec::new()))
+}

@@ -1,0 +1,198 @@
+//! The contents on a message's page: its payload, its original and their difference, or a receiver's whole reply.
+
+use ordo_client::proto::{MessagePart, ReadMessageRequest};
+use ordo_client::{Admin, Bytes, CallError, Header, MessageSelector, Reason};
+use ordo_format::escape::one_line;
+use ordo_format::values::key_text;
+use serde::{Deserialize, Serialize};
+
+use super::content::Content;
+use super::diff;
+use super::message::Query;
+
+/// Lines of each payload that are compared.
+const COMPARED_LINES_MAX: usize = 2_000;
+
+/// Which contents of a message are meant.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Part {
+    #[default]
+    Final,
+    Original,
+    Reply,
+}
+
+impl Part {
+    /// Its value in an address; empty for the default.
+    pub(super) const fn word(self) -> &'static str {
+        match self {
+            Self::Final => "",
+            Self::Original => "original",
+            Self::Reply => "reply",
+        }
+    }
+
+    pub(super) fn request(self, query: &Query, destination: &str) -> ReadMessageRequest {
+        let (part, destination) = match self {
+            Self::Final => (MessagePart::Unspecified, destination),
+            Self::Original => (MessagePart::Original, ""),
+            Self::Reply => (MessagePart::Reply, destination),
+        };
+        ReadMessageRequest {
+            interface: query.interface.clone(),
+            sequence: query.sequence,
+            destination: destination.to_owned(),
+            payload_bytes_max: 0,
+            part: part.into(),
+        }
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct Revealed {
+    /// The reply, or the final payload and possibly the original.
+    versions: Vec<Version>,
+    /// `None` unless it has both payloads.
+    difference: Option<Difference>,
+}
+
+#[derive(Default, Serialize)]
+struct Version {
+    part: Part,
+    destination: String,
+    key: String,
+    headers: Vec<(String, String)>,
+    /// `None` if the payload is not kept; `missing` then says why.
+    content: Option<Content>,
+    missing: String,
+    /// More than the content has if only the beginning of a reply was kept.
+    whole_bytes: u64,
+    #[serde(skip)]
+    payload: Bytes,
+}
+
+/// From the original to the final contents.
+#[derive(Serialize)]
+struct Difference {
+    payload: Vec<diff::Line>,
+    headers: Vec<diff::Line>,
+    is_same_payload: bool,
+    /// True if the payloads may also differ in parts that were not compared.
+    is_partial: bool,
+}
+
+impl Revealed {
+    /// Each version that it reads leaves an audit row.
+    pub(super) async fn read(
+        admin: &Admin,
+        query: &Query,
+        keeps_original: bool,
+    ) -> Result<Self, CallError> {
+        let parts: &[Part] = match query.part {
+            Part::Reply => &[Part::Reply],
+            Part::Final if !keeps_original => &[Part::Final],
+            _ => &[Part::Final, Part::Original],
+        };
+        let mut versions = Vec::new();
+        for part in parts {
+            versions.push(Version::read(admin, query, *part).await?);
+        }
+        Ok(Self::of(versions))
+    }
+
+    fn of(versions: Vec<Version>) -> Self {
+        let difference = match &versions[..] {
+            [last, original] => Difference::of(original, last),
+            _ => None,
+        };
+        Self {
+            versions,
+            difference,
+        }
+    }
+
+    /// Every kind of version, with markup in each text.
+    #[cfg(test)]
+    pub(super) fn sample(payload: Option<&str>) -> Self {
+        let text = || crate::console::testing::MARKUP.to_owned();
+        let version = |part, payload: Option<&str>| Version {
+            part,
+            destination: text(),
+            key: text(),
+            headers: vec![(text(), format!("{part:?}"))],
+            content: payload.map(|it| Content::of(it.as_bytes())),
+            missing: text(),
+            whole_bytes: 1 << 20,
+            payload: payload.unwrap_or_default().to_owned().into(),
+        };
+        let mut revealed = Self::of(vec![
+            version(Part::Final, payload),
+            version(Part::Original, Some("a")),
+        ]);
+        revealed.versions.push(version(Part::Reply, payload));
+        revealed
+    }
+}
+
+impl Version {
+    async fn read(admin: &Admin, query: &Query, part: Part) -> Result<Self, CallError> {
+        let request = part.request(query, &query.destination);
+        let mut version = Self {
+            part,
+            destination: request.destination.clone(),
+            ..Self::default()
+        };
+        let (key, headers) = match admin.read_message(request).await {
+            Ok(read) => {
+                version.content = Some(Content::of(&read.payload));
+                (version.whole_bytes, version.payload) = (read.payload_bytes, read.payload);
+                (read.key, read.headers)
+            }
+            Err(error) if error.refusal().reason == Reason::Trimmed => {
+                version.missing.clone_from(&error.refusal().text);
+                if part != Part::Final {
+                    return Ok(version);
+                }
+                // The record still has the key, and the interface's kept headers.
+                let selector = MessageSelector::Sequence(query.sequence);
+                let message = admin.get_message(&query.interface, selector).await?;
+                (message.key, message.headers)
+            }
+            Err(error) => return Err(error),
+        };
+        let pair = |it: &Header| {
+            (
+                one_line(&it.name).into_owned(),
+                one_line(&it.value).into_owned(),
+            )
+        };
+        (version.key, version.headers) = (key_text(&key), headers.iter().map(pair).collect());
+        Ok(version)
+    }
+
+    fn header_lines(&self) -> String {
+        let mut lines = Vec::from_iter(
+            self.headers
+                .iter()
+                .map(|(name, value)| format!("{name}={value}")),
+        );
+        lines.sort();
+        lines.join("\n")
+    }
+}
+
+impl Difference {
+    fn of(old: &Version, new: &Version) -> Option<Self> {
+        let (before, is_whole_before) = old.content.as_ref()?.beginning(COMPARED_LINES_MAX);
+        let (after, is_whole_after) = new.content.as_ref()?.beginning(COMPARED_LINES_MAX);
+        let (payload, is_same_payload) = (diff::lines(before, after), old.payload == new.payload);
+        Some(Self {
+            is_partial: !is_same_payload
+                && (payload.is_empty() || !is_whole_before || !is_whole_after),
+            headers: diff::lines(&old.header_lines(), &new.header_lines()),
+            payload,
+            is_same_payload,
+        })
+    }
+}
