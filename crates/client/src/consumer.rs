@@ -383,13 +383,35 @@ impl Consumer {
         code: &str,
         text: &str,
     ) -> Result<(), CallError> {
+        let reply = v1::ReceiverReply {
+            code: code.to_owned(),
+            ..v1::ReceiverReply::default()
+        };
+        self.note_with((interface, destination), (sequence, epoch), text, reply)
+            .await
+    }
+
+    /// Like [`Consumer::note`], with the code and the whole of the receiver's reply. The codes AE, AR, CE and CR reject
+    /// the message, which is a problem until an operator has dealt with it.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn note_with(
+        &self,
+        (interface, destination): (&str, &str),
+        (sequence, epoch): (u64, u64),
+        text: &str,
+        reply: v1::ReceiverReply,
+    ) -> Result<(), CallError> {
         let note = v1::NoteDeliveryRequest {
             interface: interface.to_owned(),
             destination: destination.to_owned(),
             sequence,
             epoch,
-            code: code.to_owned(),
+            code: reply.code.clone(),
             text: text.to_owned(),
+            is_rejection: false,
+            reply: (!reply.body.is_empty()).then(|| delivery::bounded_reply(reply)),
         };
         self.admin.note_delivery(note).await
     }

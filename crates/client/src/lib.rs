@@ -49,7 +49,7 @@ pub use orders::Orders;
 pub use ordo_wire::lease::BootClock;
 pub use ordo_wire::token::{Secret, SecretError};
 pub use ordo_wire::v1 as proto;
-pub use ordo_wire::v1::{Header, Reason, SkipReason};
+pub use ordo_wire::v1::{Header, Reason, ReceiverReply, SkipReason};
 pub use producer::{Accepted, Message, OnRefusal, Producer, ProducerBuilder, Receipt};
 pub use uuid::Uuid;
 pub use watch::Watch;

@@ -38,11 +38,13 @@ mod remove_destination;
 mod report;
 mod resolve;
 mod restore;
+mod settle;
 mod stage;
 mod steps;
 mod terms;
 mod watch;
 
+pub use answer::GIVEN_UP;
 pub use dead_letter::made_text;
 pub use delivery::note_text;
 
@@ -89,6 +91,8 @@ impl CommandContext<'_> {
             Command::ResolveKey(command) => self.resolve_key(command),
             Command::RedriveDeadLetters(command) => self.redrive_dead_letters(command),
             Command::Resend(command) => self.resend(command),
+            Command::Reprocess(command) => self.reprocess(command),
+            Command::DismissRejections(command) => self.dismiss_rejections(command),
             Command::BeginOrder(command) => self.begin_order(command),
             Command::AddItems(command) => self.add_items(command),
             Command::FinishOrder(command) => self.finish_order(command),

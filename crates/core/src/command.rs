@@ -18,10 +18,11 @@ pub use access::{AccessChange, ChangeAccess};
 pub use cluster::{HashState, Operate, RaiseLevel, RecordAction};
 pub use decision::{
     Cancel, Decision, DiscardDeadLetter, DiscardDeadLetters, Edit, RedriveDeadLetter,
-    RedriveDeadLetters, Resend, ResendMessage, Resolve, ResolveKey,
+    RedriveDeadLetters, Reprocess, Resend, ResendMessage, Resolve, ResolveKey,
 };
 pub use delivery::{
-    Answer, AnswerKind, Grant, GrantEnd, NoteDelivery, ResumeDelivery, SkipDelivery,
+    Answer, AnswerKind, DismissRejections, Grant, GrantEnd, NoteDelivery, ReceiverReply,
+    ResumeDelivery, SkipDelivery,
 };
 pub use interface::{
     Continue, CreateInterface, DeleteInterface, ForgetFinished, QuarantineInterface,
@@ -124,6 +125,8 @@ pub enum Command {
     ResolveKey(ResolveKey),
     RedriveDeadLetters(RedriveDeadLetters),
     Resend(Resend),
+    Reprocess(Reprocess),
+    DismissRejections(DismissRejections),
     BeginOrder(BeginOrder),
     AddItems(AddItems),
     FinishOrder(FinishOrder),
@@ -175,6 +178,8 @@ impl Command {
             Self::ResolveKey(command) => command.interface,
             Self::RedriveDeadLetters(command) => command.interface,
             Self::Resend(command) => command.interface,
+            Self::Reprocess(command) => command.interface,
+            Self::DismissRejections(command) => command.interface,
             Self::BeginOrder(command) => command.interface,
             Self::AddItems(command) => command.interface,
             Self::FinishOrder(command) => command.interface,

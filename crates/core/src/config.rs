@@ -68,6 +68,9 @@ pub struct InterfaceConfig {
     /// Headers whose values are kept for as long as the records of their messages. Since feature level 4.
     #[serde(skip)]
     pub kept_headers: Vec<String>,
+    /// While true, the payload of a new message is also kept as it was ingested. Since feature level 5.
+    #[serde(skip)]
+    pub keep_original: bool,
 }
 
 /// What a failed message does to those behind it, once everything before it is released.
@@ -188,6 +191,7 @@ impl Default for InterfaceConfig {
             index_message_ids: false,
             silence_ms: 0,
             kept_headers: Vec::new(),
+            keep_original: false,
         }
     }
 }
@@ -404,7 +408,7 @@ impl InterfaceConfig {
         }
         compare!(changes, "", old, new: window backlog dedup_messages payload_bytes_max dead_letters_max
             dead_letter_bytes_max on_failure halt_after_failures hold_key keep_payload_hours keep_record_hours
-            index_message_ids silence_ms);
+            index_message_ids silence_ms keep_original);
         for new in &new.stages {
             let of = format!("{}: ", new.name);
             if let Some(old) = old.stages.iter().find(|old| old.name == new.name) {
@@ -501,6 +505,12 @@ impl InterfaceConfig {
             true => has_chain().then_some("a chained stage"),
             false => Some("kept_headers"),
         }
+    }
+
+    /// Names a setting in use that needs feature level 5.
+    #[must_use]
+    pub fn setting_of_level_5(&self) -> Option<&'static str> {
+        self.keep_original.then_some("keep_original")
     }
 
     /// The number of the destination called `name`.

@@ -146,6 +146,12 @@ impl BodyId {
         (self.0 >> ORIGIN_BITS) as u16
     }
 
+    /// Where the payload with which its origin was ingested is kept, if the interface keeps originals.
+    #[must_use]
+    pub const fn original(self) -> Self {
+        self.edited(u16::MAX)
+    }
+
     /// Another body of the same origin.
     #[must_use]
     pub const fn edited(self, edits: u16) -> Self {
@@ -260,6 +266,18 @@ impl DestinationSet {
     #[must_use]
     pub const fn contains(self, destination: DestinationNumber) -> bool {
         destination.0 < 16 && self.0 & (1 << destination.0) != 0
+    }
+
+    /// The destinations that are in both sets.
+    #[must_use]
+    pub const fn intersection(self, other: Self) -> Self {
+        Self(self.0 & other.0)
+    }
+
+    /// Its destinations, in ascending order.
+    pub fn numbers(self) -> impl Iterator<Item = DestinationNumber> {
+        let all = (0..16).map(DestinationNumber);
+        all.filter(move |number| self.contains(*number))
     }
 
     /// Adds `destination`, which must be below 16.

@@ -21,6 +21,7 @@ mod migration;
 mod orders;
 mod reentered;
 mod restored;
+mod settlement;
 mod slot;
 mod slot_history;
 mod slot_row;
@@ -28,7 +29,7 @@ mod stage;
 mod undelivered;
 mod wait;
 
-pub use activity::Activity;
+pub use activity::{Activity, TimeOrder};
 pub use contents::Contents;
 pub use dead_letter_groups::{
     DeadLetterGroup, DeadLetterGroupId, DeadLetterGroupKey, DeadLetterPlace,
@@ -45,6 +46,7 @@ pub use held_keys::HeldKey;
 pub use kept_bodies::KeptBody;
 pub use orders::{Order, OrderItem, OrderRow};
 pub use restored::{Branch, Receiver, ReceiverAhead, Restored};
+pub use settlement::{Attempts, Decider, DestinationReplies, ReplyKind, Settlement, Unlisted};
 pub use slot::{FailCause, Slot, Status};
 pub use slot_history::Setbacks;
 pub use stage::{Outage, StageState, Stopwatch};
@@ -154,6 +156,8 @@ pub struct Interface {
     pub(crate) term_hours: Hours,
     /// The sequence of its first message.
     pub first_sequence: Sequence,
+    /// The last sequence that was accepted while it kept originals.
+    pub originals_through: Sequence,
 }
 
 /// Reason why an interface accepts nothing but reads and a repair.
@@ -231,6 +235,7 @@ impl Interface {
             forwarding: false,
             block: BlockAbsence::default(),
             first_sequence: Sequence::first(),
+            originals_through: Sequence::ZERO,
             config: Arc::new(config),
             last_sequence: Sequence::ZERO,
             watermark: Sequence::ZERO,

@@ -20,10 +20,12 @@ impl FeatureLevel {
     pub const V3: Self = Self(3);
     /// Version 0.3.
     pub const V4: Self = Self(4);
+    /// Version 0.4.
+    pub const V5: Self = Self(5);
     /// The level of a cluster that has never been raised.
     pub const BASE: Self = Self::V2;
     /// The highest level that this version supports.
-    pub const LATEST: Self = Self::V4;
+    pub const LATEST: Self = Self::V5;
 }
 
 impl Default for FeatureLevel {

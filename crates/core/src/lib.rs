@@ -39,18 +39,18 @@ mod timings;
 mod variants;
 mod watch;
 
-pub use apply::{made_text, note_text};
+pub use apply::{GIVEN_UP, made_text, note_text};
 pub use audit::{AuditChain, AuditHash, AuditHead, AuditRow};
 pub use command::{
     AbandonOrder, AccessChange, AddItems, Answer, AnswerKind, BeginOrder, Cancel, ChainedOutcome,
     ChangeAccess, Command, Continue, CreateInterface, Decision, DeleteInterface, DiscardDeadLetter,
-    DiscardDeadLetters, Edit, EndDeliveryHold, Entry, ExpireDeadline, ExpireOrder, FinishOrder,
-    ForgetFinished, Grant, GrantEnd, HashState, Header, HoldDelivery, Ingest, InterfaceStart, Loss,
-    MarkReceived, NewItem, NoteDelivery, Operate, Outcome, ProbeStage, QuarantineInterface,
-    RaiseLevel, RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest,
-    ReleaseInterfaces, RepairInterface, Report, Resend, ResendMessage, Resolve, ResolveKey,
-    Restore, ResumeDelivery, RunPosition, SetFirstSequence, SetForwarding, SetProducerSequence,
-    SkipDelivery, UpdateInterface,
+    DiscardDeadLetters, DismissRejections, Edit, EndDeliveryHold, Entry, ExpireDeadline,
+    ExpireOrder, FinishOrder, ForgetFinished, Grant, GrantEnd, HashState, Header, HoldDelivery,
+    Ingest, InterfaceStart, Loss, MarkReceived, NewItem, NoteDelivery, Operate, Outcome,
+    ProbeStage, QuarantineInterface, RaiseLevel, ReceiverReply, RecordAction, RedriveDeadLetter,
+    RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairInterface, Report, Reprocess,
+    Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, RunPosition,
+    SetFirstSequence, SetForwarding, SetProducerSequence, SkipDelivery, UpdateInterface,
 };
 pub use config::{
     ConfigError, DestinationConfig, InterfaceConfig, OnFailure, StageConfig,
@@ -66,11 +66,12 @@ pub use ids::{
 };
 pub use incarnation::RestorePoint;
 pub use interface::{
-    Activity, Branch, Contents, DeadLetter, DeadLetterSummary, DeadLetters, Destination,
-    DestinationDetails, DestinationExtension, Details, FailCause, GivenUp, HeldKey, Holder,
-    Interface, InterfaceExtras, KeptBody, OperatorHold, Order, OrderItem, OrderRow, Outage,
-    Producer, Quarantine, Receiver, ReceiverAhead, Refused, Renumbered, Restored, Setbacks, Slot,
-    StageState, Status, Stopwatch, Try, TryKind, Undelivered, Wait,
+    Activity, Attempts, Branch, Contents, DeadLetter, DeadLetterSummary, DeadLetters, Decider,
+    Destination, DestinationDetails, DestinationExtension, DestinationReplies, Details, FailCause,
+    GivenUp, HeldKey, Holder, Interface, InterfaceExtras, KeptBody, OperatorHold, Order, OrderItem,
+    OrderRow, Outage, Producer, Quarantine, Receiver, ReceiverAhead, Refused, Renumbered,
+    ReplyKind, Restored, Setbacks, Settlement, Slot, StageState, Status, Stopwatch, TimeOrder, Try,
+    TryKind, Undelivered, Unlisted, Wait,
 };
 pub use interface::{
     DeadLetterGroup, DeadLetterGroupId, DeadLetterGroupKey, DeadLetterPlace, normalize_reason,
@@ -79,7 +80,7 @@ pub use level::FeatureLevel;
 pub use load::LoadError;
 pub use mutation::{
     ClockRow, ConfigRow, CountersRow, EventKind, EventRow, KeptHeadersRow, Key, Mutation,
-    PayloadRow, Record, Row, SessionRow, merge_headers,
+    PayloadRow, Record, ReplyRow, Row, SessionRow, merge_headers,
 };
 pub use reply::{Refusal, Reply};
 pub use rules::{Production, Rules};

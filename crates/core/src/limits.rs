@@ -39,6 +39,10 @@ pub const NOTES_MAX: usize = 8;
 pub const NOTE_CODE_BYTES_MAX: usize = 32;
 /// Bytes of a note's text; a longer one is refused.
 pub const NOTE_TEXT_BYTES_MAX: usize = 1_024;
+/// Bytes that are kept of a receiver's whole reply.
+pub const REPLY_BYTES_MAX: usize = 16 * 1_024;
+/// Late rejections of one destination whose sequences are kept. Further ones are only counted.
+pub const LATE_REJECTIONS_MAX: usize = 1_000;
 /// Bytes of the key that messages of one patient or order share.
 pub const KEY_BYTES_MAX: usize = 255;
 /// Messages that one held key may park.

@@ -113,6 +113,10 @@ impl Loader {
                 interface.clock = row.clock;
                 interface.activity = row.activity;
                 interface.block = row.block;
+                interface.originals_through = row.originals_through;
+                if row.time_order != interface.time_order {
+                    interface.rare.time_order = row.time_order;
+                }
                 interface.bodies_forgotten_through = row.bodies_forgotten_through;
                 interface.sessions = sessions(&row.sessions);
                 if (row.redrives, row.key_holds) != (0, 0) {
@@ -218,6 +222,7 @@ impl Loader {
             | (Key::Headers(..), Row::Headers(_))
             | (Key::Event(..), Row::Event(_))
             | (Key::Fingerprint(..), Row::Fingerprint(_))
+            | (Key::Reply(..), Row::Reply(_))
             | (Key::Term(..), Row::Term)
             | (Key::KeptHeaders(..), Row::KeptHeaders(_))
             | (Key::OutcomesIndexedAfter, Row::OutcomesIndexedAfter(_))

@@ -14,8 +14,9 @@ use crate::ids::{
 };
 use crate::incarnation::RestorePoint;
 use crate::interface::{
-    Activity, DeadLetter, Destination, Details, HeldKey, KeptBody, OrderItem, OrderRow, Producer,
-    Quarantine, Restored, Slot, StageState, Status, Stopwatch, Undelivered,
+    Activity, DeadLetter, Decider, Destination, Details, HeldKey, KeptBody, OrderItem, OrderRow,
+    Producer, Quarantine, ReplyKind, Restored, Settlement, Slot, StageState, Status, Stopwatch,
+    TimeOrder, Undelivered, Unlisted,
 };
 use crate::level::FeatureLevel;
 use crate::limits::DESTINATIONS_MAX;
@@ -78,6 +79,8 @@ pub enum Key {
     /// Ordered by log index, then as the entry's commands wrote them.
     Event(InterfaceId, Sequence, u64, u32),
     Fingerprint(InterfaceId, Sequence),
+    /// By the number that the destination has in the message's record.
+    Reply(InterfaceId, Sequence, DestinationNumber),
     /// Ordered by the first hour of cluster time of those that go together, then by term.
     Term(InterfaceId, u32, IndexKey, Sequence),
     /// Ordered like events.
@@ -127,6 +130,7 @@ impl Key {
             | Self::KeptBody(id, _)
             | Self::DestinationHold(id, _, _)
             | Self::Fingerprint(id, _)
+            | Self::Reply(id, _, _)
             | Self::Payload(id, _)
             | Self::Headers(id, _, _)
             | Self::Record(id, _)
@@ -207,6 +211,8 @@ pub enum Row {
     Event(EventRow),
     /// What an order that came in parts was finished with.
     Fingerprint(Bytes),
+    /// A destination's last reply to a message that was not a plain acceptance. Since feature level 5.
+    Reply(ReplyRow),
     /// A message can be found by a term.
     Term,
     /// Headers that are kept with a message's record. Since feature level 4.
@@ -224,7 +230,7 @@ pub enum Mutation {
     Put(Key, Row),
     /// Removes a row, if it exists.
     Delete(Key),
-    /// Removes the records, events, fingerprints and kept headers of the sequences `from..=through`.
+    /// Removes the records, events, fingerprints, replies and kept headers of the sequences `from..=through`.
     Forget {
         /// The interface.
         interface: InterfaceId,
@@ -315,6 +321,12 @@ pub struct CountersRow {
     /// What the current block of the search index lacks. Since feature level 4.
     #[serde(skip)]
     pub block: BlockAbsence,
+    /// How far the times of its messages are out of order. Since feature level 5, like the next one.
+    #[serde(skip)]
+    pub time_order: TimeOrder,
+    /// The last sequence that was accepted while it kept originals.
+    #[serde(skip)]
+    pub originals_through: Sequence,
 }
 
 /// A producer's session on an interface.
@@ -376,9 +388,37 @@ pub struct Record {
     pub details: Option<Box<Details>>,
     /// Bit set of its header rows.
     pub header_rows: u64,
+    /// What it says of destinations for which `details` has no settlement. Since feature level 5.
+    #[serde(skip)]
+    pub unlisted: Unlisted,
 }
 
 impl Record {
+    /// How a destination, by the number that it had then, was done with this message. `None` if it was not offered the
+    /// message, or below feature level 5.
+    #[must_use]
+    pub fn settlement(&self, destination: DestinationNumber) -> Option<Settlement> {
+        let listed = self
+            .details
+            .as_deref()
+            .and_then(|it| it.settlement(destination));
+        let is_plain = self.unlisted == Unlisted::Acknowledged
+            && destination == DestinationNumber(0)
+            && self.destinations.contains(destination)
+            && self.undelivered(destination).is_none();
+        let plain = || Settlement::at_once(destination, Decider::Receiver, self.finished_at);
+        listed.or_else(|| is_plain.then(plain))
+    }
+
+    /// The time by which it is listed. A copy from below feature level 5 has none.
+    #[must_use]
+    pub fn listed_at(&self) -> Option<WallTime> {
+        match self.derived {
+            true => self.details.as_deref()?.made_at(),
+            false => Some(self.accepted_at),
+        }
+    }
+
     /// Where the payload and headers of this message, which had `sequence`, are or were.
     #[must_use]
     pub fn body_of(&self, sequence: Sequence) -> BodyId {
@@ -401,6 +441,27 @@ impl Record {
             && self.details.is_none();
         let numbers = 0..if is_plain { 0 } else { DESTINATIONS_MAX as u8 };
         numbers.filter_map(|number| self.undelivered(DestinationNumber(number)))
+    }
+}
+
+/// A receiver's reply.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct ReplyRow {
+    /// Its meaning.
+    pub kind: ReplyKind,
+    /// Its code.
+    pub code: String,
+    /// Its whole length in bytes.
+    pub body_bytes: u32,
+    /// The reply, cut at [`REPLY_BYTES_MAX`](crate::limits::REPLY_BYTES_MAX).
+    pub body: Vec<u8>,
+}
+
+impl std::fmt::Debug for ReplyRow {
+    // The body is contents.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (kind, code, bytes) = (self.kind, &self.code, self.body_bytes);
+        write!(f, "ReplyRow({kind:?} {code} {bytes} bytes)")
     }
 }
 
@@ -461,6 +522,9 @@ pub enum EventKind {
     DeliveryHeld,
     Expired,
     DeliveryUnavailable,
+    RejectedLate,
+    Dismissed,
+    Reprocessed,
 }
 
 /// An unusual event in a message's life.

@@ -139,6 +139,13 @@ pub enum Reply {
         /// Number of the chain's outcomes that were recorded too.
         recorded: u32,
     },
+    /// Late rejections were dismissed.
+    Dismissed {
+        /// Their number.
+        dismissed: u64,
+        /// Those of the destination that are still open.
+        left: u64,
+    },
 }
 
 /// Reason why a command changed nothing. The texts are for people: they name the value and what would be right.

@@ -189,6 +189,8 @@ impl CountersRow {
                 .then(|| interface.finished_through()),
             activity: interface.activity,
             block: interface.block,
+            time_order: interface.time_order,
+            originals_through: interface.originals_through,
         }
     }
 }

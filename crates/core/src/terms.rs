@@ -26,6 +26,11 @@ pub struct BlockAbsence {
 pub struct IndexKey(pub [u8; 16]);
 
 impl IndexKey {
+    /// A destination was done with it although its last attempt got no reply. Since feature level 5, like the next one.
+    pub const UNACKNOWLEDGED: Self = Self::of_block(8, DestinationNumber(0));
+    /// A receiver's last reply refused it.
+    pub const REJECTED: Self = Self::of_block(9, DestinationNumber(0));
+
     /// The id of a message.
     #[must_use]
     pub fn id(id: MessageId) -> Self {

@@ -5,10 +5,11 @@ use ordo_core::access::TokenHash;
 use ordo_core::limits::{AUDIT_DAYS_MAX, ORDER_ITEMS_MAX, STEPS_PER_ENTRY, TOKENS_MAX};
 use ordo_core::{
     AbandonOrder, AccessChange, AddItems, BeginOrder, BodyId, ChangeAccess, ClusterTime, Command,
-    Continue, DeadLetterKey, DestinationNumber, Digest, DiscardDeadLetters, Entry, ExpireOrder,
-    FeatureLevel, FinishOrder, Ingest, InterfaceId, MessageId, MessageKey, Mutation, NewItem,
-    Operate, Outcome, Production, QuarantineInterface, RecordAction, RedriveDeadLetters,
-    RepairInterface, Reply, Resend, ResendMessage, Row, Sequence, State, WallTime, invariants,
+    Continue, DeadLetterKey, DestinationNumber, Digest, DiscardDeadLetters, DismissRejections,
+    Edit, Entry, ExpireOrder, FeatureLevel, FinishOrder, Ingest, InterfaceId, MessageId,
+    MessageKey, Mutation, NewItem, Operate, Outcome, Production, QuarantineInterface, RecordAction,
+    RedriveDeadLetters, RepairInterface, Reply, Reprocess, Resend, ResendMessage, Row, Sequence,
+    State, WallTime, invariants,
 };
 use ordo_test_support::commands::{completed_for, message, report};
 use ordo_test_support::state_machine::scenario::{Scenario, Words, digest_of};
@@ -278,6 +279,11 @@ fn dead_letters(measured: &mut Measured) {
         header_rows: 0,
         key: None,
     };
+    let original = Edit {
+        payload: "x".into(),
+        headers: Vec::new(),
+        is_original: true,
+    };
     for command in [
         Command::RedriveDeadLetters(RedriveDeadLetters {
             interface,
@@ -291,6 +297,18 @@ fn dead_letters(measured: &mut Measured) {
             interface,
             destination: DestinationNumber(0),
             messages: sequences().map(resent).collect(),
+        }),
+        Command::Reprocess(Reprocess {
+            interface,
+            destinations: [DestinationNumber(0)].into_iter().collect(),
+            messages: sequences()
+                .map(|it| (resent(it), original.clone()))
+                .collect(),
+        }),
+        Command::DismissRejections(DismissRejections {
+            interface,
+            destination: DestinationNumber(0),
+            sequences: sequences().collect(),
         }),
     ] {
         measured.command(large.copy(), command);
@@ -425,7 +443,8 @@ kinds!(
     ForgetFinished QuarantineInterface RepairInterface SkipDelivery ResumeDelivery NoteDelivery SetProducerSequence ProbeStage
     ExpireDeadline Resolve Cancel DeleteInterface ResolveKey RedriveDeadLetters Resend BeginOrder AddItems FinishOrder
     AbandonOrder ExpireOrder DiscardDeadLetters Operate RecordAction RaiseLevel Continue ChangeAccess
-    Restore ReleaseInterfaces MarkReceived HoldDelivery EndDeliveryHold SetFirstSequence SetForwarding
+    Restore ReleaseInterfaces MarkReceived HoldDelivery EndDeliveryHold SetFirstSequence SetForwarding Reprocess
+    DismissRejections
 );
 
 #[test]

@@ -75,6 +75,7 @@ fn a_message_is_edited_a_thousand_times_at_most() {
         decision: Decision::Edit(Edit {
             payload: "edited".into(),
             headers: Vec::new(),
+            is_original: false,
         }),
     });
     let mut commands = vec![create(InterfaceConfig::default()), ingest(1)];

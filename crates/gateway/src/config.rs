@@ -421,6 +421,10 @@ pub struct InboundConfig {
     pub frame: Duration,
     /// Silence that ends a frame whose FS no CR follows.
     pub frame_end: Duration,
+    /// The interface in which refused frames are stored.
+    pub refused_interface: Option<String>,
+    /// Most bytes that are stored there in an hour.
+    pub refused_bytes_per_hour: usize,
 }
 
 /// Limits and pauses for receivers.
@@ -494,6 +498,8 @@ impl Default for InboundConfig {
             idle: Duration::from_secs(60 * 60),
             frame: Duration::from_secs(30),
             frame_end: FRAME_END,
+            refused_interface: None,
+            refused_bytes_per_hour: 64 << 20,
         }
     }
 }

@@ -21,6 +21,7 @@ use crate::inbound::{
 use crate::metrics::Metrics;
 use crate::outbound::{Outbound, PrefixSender};
 use crate::refusals::Refusals;
+use crate::refused_frames::RefusedFrames;
 use crate::template::Template;
 use crate::tls::Tls;
 use crate::webhook::{Endpoint, Receiver, Stage};
@@ -153,6 +154,21 @@ impl Gateway {
         let (files, ended) = (Arc::clone(&tls.files), gateway.ended.clone());
         tokio::spawn(async move { ended.run_until_cancelled(files.watch()).await });
         let reply_ids = Arc::new(ReplyIds::new());
+        let refused_frames = config.inbound.refused_interface.as_ref().map(|interface| {
+            let (bytes, metrics) = (
+                config.inbound.refused_bytes_per_hour,
+                gateway.metrics.clone(),
+            );
+            RefusedFrames::start(
+                cluster,
+                interface,
+                bytes,
+                metrics,
+                &gateway.tasks,
+                &gateway.stop,
+            )
+        });
+        let refused_frames = refused_frames.transpose()?;
         let ports = listeners.into_iter().zip(&tls.listen);
         for (listen, ((listener, address), port)) in config.listen.iter().zip(ports) {
             let interface = listen.interface.clone();
@@ -179,6 +195,7 @@ impl Gateway {
                 messages,
                 numbers,
                 refusals: refusals.clone(),
+                refused_frames: refused_frames.clone(),
                 router: gateway.router(listen, cluster)?,
                 limiter: ConnectionLimiter::new(config.inbound.connections),
                 metrics: gateway.metrics.clone(),

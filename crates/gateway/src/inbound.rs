@@ -67,6 +67,7 @@ use crate::connection::{self, Connection, ReadError, WriteError};
 use crate::denials::Denials;
 use crate::metrics::{Direction, Metrics};
 use crate::refusals::Refusals;
+use crate::refused_frames::RefusedFrames;
 
 /// The pause after `accept` failed. Descriptors come back as connections end, not by asking at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -87,6 +88,7 @@ pub(crate) struct Inbound<K> {
     /// The senders' sequence numbers, where the listener looks at them.
     pub(crate) numbers: Option<Box<dyn Numbers>>,
     pub(crate) refusals: Refusals,
+    pub(crate) refused_frames: Option<RefusedFrames>,
     pub(crate) router: InterfaceRouter<K>,
     pub(crate) limiter: Arc<ConnectionLimiter>,
     pub(crate) metrics: Metrics,

@@ -24,6 +24,7 @@ mod outbound;
 #[cfg(test)]
 mod public_data;
 pub mod refusals;
+mod refused_frames;
 mod template;
 mod tls;
 mod webhook;

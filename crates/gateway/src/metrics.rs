@@ -76,6 +76,7 @@ struct Registered {
     unavailable: Family<OfInterface, Counter>,
     surplus_replies: Family<OfInterface, Counter>,
     late_replies: Family<OfTwo, Counter>,
+    refused_frames: Family<[(&'static str, &'static str); 1], Counter>,
     unanswered: Family<OfInterface, Counter>,
     repeat_alarms: Family<OfInterface, Counter>,
     waiting_seconds: Family<OfTwo, Seconds>,
@@ -128,6 +129,7 @@ impl Metrics {
             unavailable: Family::default(),
             surplus_replies: Family::default(),
             late_replies: Family::default(),
+            refused_frames: Family::default(),
             unanswered: Family::default(),
             repeat_alarms: Family::default(),
             waiting_seconds: Family::default(),
@@ -278,6 +280,16 @@ impl Metrics {
     pub(crate) fn late_reply(&self, interface: &str, code: &'static str) {
         let labels = [self.interface(interface), ("code", code.into())];
         self.0.late_replies.get_or_create(&labels).inc();
+    }
+
+    /// Counts refused frames that were stored in the cluster, and those that were not.
+    pub(crate) fn refused_frames(&self, stored: u64, dropped: u64) {
+        for (result, count) in [("stored", stored), ("dropped", dropped)] {
+            self.0
+                .refused_frames
+                .get_or_create(&[("result", result)])
+                .inc_by(count);
+        }
     }
 
     /// Counts a message that its receiver took (CA) without an answer of its application in time.
@@ -462,6 +474,11 @@ impl Registered {
             "late_replies",
             "Number of replies from receivers to messages that were already settled, by MSA-1 code",
             self.late_replies.clone(),
+        );
+        r.register(
+            "refused_frames",
+            "Number of refused frames that were stored in inbound.refused_interface, or dropped",
+            self.refused_frames.clone(),
         );
         r.register(
             "unanswered",

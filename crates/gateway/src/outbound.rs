@@ -19,8 +19,10 @@
 //! and for how long it is listened to for [`receiver_client`]. What is held, here or where `hold_after_repeats` is set,
 //! the cluster keeps so: whichever gateway comes next does not send it. Where its reply comes late the hold is ended,
 //! the message delivered here once more, and answered with that reply. A reply that comes after its message was
-//! acknowledged to the cluster changes nothing and is kept with the message's history; where it refuses the message, an
-//! operator has to look, and an error is logged.
+//! acknowledged to the cluster changes nothing and is kept with the message's history; where it refuses the message, the
+//! cluster reports a problem, and an error is logged.
+//!
+//! Every reply other than a plain acceptance goes to the cluster whole, and so does the fact that there was none.
 //!
 //! A message that can't be sent over MLLP at all (no readable header, no MSH-10 to match a reply with, a framing byte
 //! within) is rejected without asking the receiver. A skip marker is acknowledged at once: the receiver never learns of
@@ -40,9 +42,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use ordo_client::{
-    Answer, CallError, ConsumeError, Consumer, Content, Delivery, Held, Position, SubscribeTo,
-    Subscription, Uuid,
+    Answer, CallError, ConsumeError, Consumer, Content, Delivery, Held, Position, ReceiverReply,
+    SubscribeTo, Subscription, Uuid,
 };
 use ordo_hl7::ack::{AckCode, Verdict};
 use tokio::sync::mpsc;
@@ -126,6 +129,8 @@ pub(crate) struct Outbound {
     open: Option<[ConnectionGauge; 2]>,
     /// Result of the last try, until a shared connection takes it.
     contact: Option<Contact>,
+    /// The reply to the last try, until it goes with the answer.
+    reply: Option<ReceiverReply>,
     stop: CancellationToken,
     /// Ends the wait for the message in flight, after `stop`.
     abort: CancellationToken,
@@ -157,6 +162,7 @@ impl Outbound {
             client: ReceiverClient::to(&to, tls, limits).until(stop.clone()),
             to,
             contact: None,
+            reply: None,
             stop,
             abort,
         }
@@ -225,9 +231,13 @@ impl Outbound {
         }
     }
 
-    fn answer(&self, delivery: &Delivery, answer: Answer) {
+    fn answer(&mut self, delivery: &Delivery, answer: Answer) {
         let sequence = delivery.sequence();
-        if let Err(error) = delivery.answer(answer) {
+        let answered = match self.reply.take() {
+            Some(reply) => delivery.answer_with(answer, reply),
+            None => delivery.answer(answer),
+        };
+        if let Err(error) = answered {
             // The grant has ended, so the sequence comes again to its next holder.
             let SendConfig {
                 interface,
@@ -285,8 +295,9 @@ impl Outbound {
         }
         self.tell_late();
         self.count(&outcome, begin.elapsed());
-        if let SendOutcome::Acknowledged(Acknowledgement::Remarked { code, text }) = &outcome {
-            delivery.ack_with(code.as_str(), text);
+        self.reply = self.client.take_reply(&outcome);
+        if let SendOutcome::Acknowledged(Acknowledgement::Remarked { text, .. }) = &outcome {
+            delivery.ack_with_reply(text, self.reply.take().unwrap_or_default());
         }
         let is_answered = matches!(outcome, SendOutcome::Acknowledged(_));
         let answer = self.judge(outcome, position, delivery.attempts(), delivery.repeats());
@@ -591,8 +602,9 @@ impl Outbound {
     }
 
     fn keep_late(&self, late: Late) {
-        let waits = self.notes.as_ref().map(|notes| notes.try_send(late));
-        if let Some(Err(error)) = waits {
+        if let Some(notes) = &self.notes
+            && let Err(error) = notes.try_send(late)
+        {
             tracing::warn!(%error, "too many late replies are waiting to be stored in the cluster; dropping one");
         }
     }
@@ -645,13 +657,28 @@ async fn keep_notes(consumer: &Consumer, destination: &str, mut notes: mpsc::Rec
             ..
         } = &note.message;
         let (sequence, code) = (position.sequence, note.code.as_str());
+        let is_plain = note.code.verdict() == Verdict::Accept && note.text.is_empty();
+        let reply = ReceiverReply {
+            code: code.to_owned(),
+            body: if is_plain {
+                Bytes::new()
+            } else {
+                note.frame.clone()
+            },
+            ..ReceiverReply::default()
+        };
         let mut pauses = Backoff::new(NOTE_PAUSE_MIN, NOTE_PAUSE_MAX);
         for attempt in 1..=NOTE_ATTEMPTS_MAX {
-            let kept = consumer.note(interface, destination, sequence, *epoch, code, &note.text);
+            let kept = consumer.note_with(
+                (interface, destination),
+                (sequence, *epoch),
+                &note.text,
+                reply.clone(),
+            );
             match kept.await {
                 Ok(()) => break,
                 Err(error) if attempt == NOTE_ATTEMPTS_MAX => {
-                    tracing::info!(interface = %interface, destination, sequence, code, %error, "could not store the receiver's late reply in the message's history");
+                    tracing::warn!(interface = %interface, destination, sequence, code, %error, "could not store the receiver's late reply in the message's history");
                 }
                 Err(_) => sleep(pauses.next()).await,
             }

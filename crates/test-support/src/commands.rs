@@ -81,6 +81,7 @@ pub fn answer(interface: InterfaceId, sequence: u64, kind: AnswerKind) -> Comman
         epoch: Epoch(1),
         sequence: Sequence(sequence),
         kind,
+        reply: None,
     })
 }
 

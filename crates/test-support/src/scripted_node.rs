@@ -447,6 +447,8 @@ unused! {
     mark_received MarkReceivedRequest => MarkReceivedResponse;
     hold_delivery HoldDeliveryRequest => HoldDeliveryResponse;
     end_delivery_hold EndDeliveryHoldRequest => EndDeliveryHoldResponse;
+    reprocess_messages ReprocessMessagesRequest => ReprocessMessagesResponse;
+    dismiss_rejections DismissRejectionsRequest => DismissRejectionsResponse;
     set_first_sequence SetFirstSequenceRequest => SetFirstSequenceResponse;
     set_forwarding SetForwardingRequest => SetForwardingResponse;
     get_ownership GetOwnershipRequest => GetOwnershipResponse;

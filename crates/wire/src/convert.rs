@@ -189,6 +189,7 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig
         index_message_ids: config.index_message_ids,
         silence_ms: config.silence_ms.unwrap_or(0),
         kept_headers: config.kept_headers.unwrap_or_default().names,
+        keep_original: config.keep_original.unwrap_or(false),
     }
 }
 
@@ -294,5 +295,30 @@ pub fn interface_config_to_proto(config: &InterfaceConfig) -> v1::InterfaceConfi
         kept_headers: (!config.kept_headers.is_empty()).then(|| v1::KeptHeaders {
             names: config.kept_headers.clone(),
         }),
+        keep_original: config.keep_original.then_some(true),
+    }
+}
+
+/// Converts a receiver's reply from the protocol.
+#[must_use]
+pub fn reply_from_proto(reply: v1::ReceiverReply) -> Box<ordo_core::ReceiverReply> {
+    Box::new(ordo_core::ReceiverReply {
+        code: reply.code,
+        body: reply.body,
+        body_bytes: reply.body_bytes,
+        is_absent: reply.is_absent,
+        is_late: reply.is_late,
+    })
+}
+
+/// Converts a receiver's reply to the protocol.
+#[must_use]
+pub fn reply_to_proto(reply: &ordo_core::ReceiverReply) -> v1::ReceiverReply {
+    v1::ReceiverReply {
+        code: reply.code.clone(),
+        body: reply.body.clone(),
+        body_bytes: reply.body_bytes,
+        is_absent: reply.is_absent,
+        is_late: reply.is_late,
     }
 }

@@ -235,7 +235,23 @@ pub fn edit_of(config: &InterfaceConfig, edit: v1::MessageEdit) -> Result<Edit, 
     Ok(Edit {
         payload: edit.payload,
         headers: edit.headers.into_iter().map(header_from_proto).collect(),
+        is_original: false,
     })
+}
+
+/// Reads a receiver's reply.
+///
+/// # Errors
+/// If its code or its body is too long.
+pub fn reply_of(reply: v1::ReceiverReply) -> Result<Box<ordo_core::ReceiverReply>, Failure> {
+    use ordo_core::limits::{NOTE_CODE_BYTES_MAX, REPLY_BYTES_MAX};
+    check_bytes("reply.code", &reply.code, NOTE_CODE_BYTES_MAX)?;
+    let bytes = reply.body.len();
+    if bytes > REPLY_BYTES_MAX {
+        let text = format!("reply.body has {bytes} bytes; at most {REPLY_BYTES_MAX} are allowed");
+        return Err(Failure::field("reply.body", text));
+    }
+    Ok(crate::convert::reply_from_proto(reply))
 }
 
 /// Reads the digest that the producer supplies, if any.

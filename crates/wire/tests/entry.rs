@@ -7,14 +7,15 @@ use ordo_core::{
     AbandonOrder, AccessChange, AddItems, Answer, AnswerKind, BeginOrder, BodyId, Cancel,
     ChainedOutcome, ChangeAccess, ClusterTime, Command, ConsumerId, CreateInterface, DeadLetterKey,
     Decision, DeleteInterface, DestinationConfig, DestinationNumber, Digest, DiscardDeadLetter,
-    Edit, EndDeliveryHold, Entry, Epoch, ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished,
-    Grant, GrantEnd, Header, HoldDelivery, Incarnation, Ingest, InterfaceConfig, InterfaceId,
-    InterfaceStart, Loss, MarkReceived, MessageId, MessageKey, NewItem, NoteDelivery, OnFailure,
-    Operate, Outcome, ProbeStage, ProducerSession, QuarantineInterface, RecordAction,
-    RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairInterface,
-    Report, Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, RunPosition,
-    Sequence, SetFirstSequence, SetForwarding, SetProducerSequence, SharedHistory, SharedInterface,
-    SkipDelivery, StageConfig, StageNumber, Turn, UpdateInterface, WallTime,
+    DismissRejections, Edit, EndDeliveryHold, Entry, Epoch, ExpireDeadline, ExpireOrder,
+    FinishOrder, ForgetFinished, Grant, GrantEnd, Header, HoldDelivery, Incarnation, Ingest,
+    InterfaceConfig, InterfaceId, InterfaceStart, Loss, MarkReceived, MessageId, MessageKey,
+    NewItem, NoteDelivery, OnFailure, Operate, Outcome, ProbeStage, ProducerSession,
+    QuarantineInterface, ReceiverReply, RecordAction, RedriveDeadLetter, RedriveDeadLetters,
+    RefuseIngest, ReleaseInterfaces, RepairInterface, Report, Reprocess, Resend, ResendMessage,
+    Resolve, ResolveKey, Restore, ResumeDelivery, RunPosition, Sequence, SetFirstSequence,
+    SetForwarding, SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageConfig,
+    StageNumber, Turn, UpdateInterface, WallTime,
 };
 use ordo_test_support::by_prost;
 use ordo_test_support::damage::damage;
@@ -135,6 +136,7 @@ fn config() -> impl Strategy<Value = InterfaceConfig> {
             indexed_headers: index.0,
             index_message_ids: index.1,
             silence_ms: hours.2,
+            keep_original: false,
         },
     )
 }
@@ -311,6 +313,7 @@ fn deliveries() -> impl Strategy<Value = Command> {
                 epoch: Epoch(epoch),
                 sequence,
                 kind,
+                reply: reply_for(epoch),
             })
         },
     );
@@ -377,8 +380,11 @@ fn decision() -> impl Strategy<Value = Decision> {
     prop_oneof![
         Just(Decision::Retry),
         Just(Decision::Skip),
-        (payload(), headers())
-            .prop_map(|(payload, headers)| Decision::Edit(Edit { payload, headers })),
+        (payload(), headers()).prop_map(|(payload, headers)| Decision::Edit(Edit {
+            payload,
+            headers,
+            is_original: false,
+        })),
         Just(Decision::TimeUp),
     ]
 }
@@ -428,7 +434,50 @@ fn decisions() -> impl Strategy<Value = Command> {
                 messages,
             })
         });
-    prop_oneof![resolve, cancel, resolve_key, redrive, resend]
+    let original = Edit {
+        payload: "sent".into(),
+        headers: Vec::new(),
+        is_original: true,
+    };
+    let reprocess =
+        (interface(), 0u8..16, delivered()).prop_map(move |(interface, number, message)| {
+            Command::Reprocess(Reprocess {
+                interface,
+                destinations: [0, number].map(DestinationNumber).into_iter().collect(),
+                messages: vec![(message, original.clone())],
+            })
+        });
+    let sequences = prop::collection::vec(sequence(), 0..4);
+    let dismiss =
+        (interface(), destination(), sequences).prop_map(|(interface, destination, sequences)| {
+            Command::DismissRejections(DismissRejections {
+                interface,
+                destination,
+                sequences,
+            })
+        });
+    prop_oneof![
+        resolve,
+        cancel,
+        resolve_key,
+        redrive,
+        resend,
+        reprocess,
+        dismiss
+    ]
+}
+
+/// A reply for every third number.
+fn reply_for(number: u64) -> Option<Box<ReceiverReply>> {
+    number.is_multiple_of(3).then(|| {
+        Box::new(ReceiverReply {
+            code: "AR".into(),
+            body: "MSA|AR".into(),
+            body_bytes: number as u32,
+            is_absent: number.is_multiple_of(2),
+            is_late: number.is_multiple_of(5),
+        })
+    })
 }
 
 fn orders() -> impl Strategy<Value = Command> {
@@ -597,6 +646,8 @@ fn delivery_command() -> impl Strategy<Value = Command> {
                     epoch: Epoch(epoch),
                     code: "AE".into(),
                     text,
+                    is_rejection: epoch % 2 == 0,
+                    reply: reply_for(epoch),
                 })
             }),
     ]
@@ -853,10 +904,11 @@ fn another_version_is_named_and_nothing_is_refused() {
 fn an_entry_names_its_feature_level_and_a_higher_one_is_refused() {
     use ordo_core::FeatureLevel;
     let with_rules = |rules| decode(Bytes::copy_from_slice(&[ENTRY_VERSION, 7 << 3, rules]));
-    let levels = [0, 1, 2, 3, 4].map(|rules| with_rules(rules).expect("a supported level").level);
-    assert_eq!(levels, [1, 2, 2, 3, 4].map(FeatureLevel));
-    let refused = with_rules(5).expect_err("a later level").to_string();
-    assert!(refused.contains("feature level 5"), "{refused}");
+    let levels =
+        [0, 1, 2, 3, 4, 5].map(|rules| with_rules(rules).expect("a supported level").level);
+    assert_eq!(levels, [1, 2, 2, 3, 4, 5].map(FeatureLevel));
+    let refused = with_rules(6).expect_err("a later level").to_string();
+    assert!(refused.contains("feature level 6"), "{refused}");
     assert!(refused.contains("upgrade this node"), "{refused}");
     // Version 0.1 reads the first and stops at the second.
     for level in [2, 3] {

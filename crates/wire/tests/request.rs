@@ -174,6 +174,7 @@ fn an_edit_is_within_the_interfaces_limits() {
         let edit = v1::MessageEdit {
             payload: vec![b'x'; bytes].into(),
             headers: vec![header; headers],
+            from_original: false,
         };
         edit_of(&config, edit)
     };

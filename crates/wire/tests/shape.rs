@@ -113,6 +113,7 @@ fn the_headers_of_an_edit_are_counted() {
         Some(v1::MessageEdit {
             payload: "payload".into(),
             headers: many(3),
+            from_original: false,
         })
     };
     let weight = 3 * HEADER + 1;

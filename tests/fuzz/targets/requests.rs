@@ -257,6 +257,7 @@ impl Node {
                 epoch: Epoch(answer.epoch),
                 sequence: Sequence(answer.sequence),
                 kind,
+                reply: None,
             }));
         }
     }

@@ -6,6 +6,7 @@ mod gateways;
 mod held_destinations;
 mod peer_cases;
 mod public_data;
+mod replies;
 mod sequence_numbers;
 mod takeover;
 mod third_party;

@@ -119,7 +119,7 @@ impl Security {
         Ok(format!(
             "\n[tls]\nmode = \"required\"\ncertificate = {certificate}\nkey = {key}\nca = {ca}\n\
              \n[tls.http]\nmode = \"off\"\n\
-             \n[access]\nmode = \"required\"\nadmin_certificate_name = \"{ADMIN}\"\n"
+             \n[access]\nmode = \"required\"\nhide_reasons = true\nadmin_certificate_name = \"{ADMIN}\"\n"
         ))
     }
 

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use ordo_wire::v1::answer::Answer as Kind;
 use ordo_wire::v1::delivery::Content as WireContent;
 use ordo_wire::v1::{
-    AnswerAck, AnswerReject, AnswerRetry, AnswerUnavailable, DeliveredMessage, Header, SkipMarker,
-    SkipReason,
+    AnswerAck, AnswerReject, AnswerRetry, AnswerUnavailable, DeliveredMessage, Header,
+    ReceiverReply, SkipMarker, SkipReason,
 };
 use std::fmt;
 use std::sync::Arc;
@@ -18,6 +18,19 @@ use uuid::Uuid;
 
 /// Longest code of a receiver's reply that the protocol allows.
 const CODE_BYTES_MAX: usize = 32;
+/// Bytes of a whole reply that it allows.
+const REPLY_BYTES_MAX: usize = 16 << 10;
+
+/// Cuts a reply to the protocol's limits.
+pub(super) fn bounded_reply(mut reply: ReceiverReply) -> ReceiverReply {
+    reply
+        .code
+        .truncate(reply.code.floor_char_boundary(CODE_BYTES_MAX));
+    let bytes = u32::try_from(reply.body.len()).unwrap_or(u32::MAX);
+    reply.body_bytes = reply.body_bytes.max(bytes);
+    reply.body.truncate(REPLY_BYTES_MAX);
+    reply
+}
 
 /// The receiver's answer to a delivery. Pauses are limited to a day. Reasons are for people: they must not contain
 /// patient data, and are cut after 1,024 bytes.
@@ -242,7 +255,7 @@ impl Delivery {
 
     /// Acknowledges this delivery and all before it. Acknowledgements are gathered for a moment and sent together.
     pub fn ack(self) {
-        self.acknowledge(None);
+        self.acknowledge(None, None);
     }
 
     /// Like [`Delivery::ack`], and keeps the receiver's reply in this message's history: a `code` such as `AA`, cut after
@@ -257,7 +270,17 @@ impl Delivery {
             code: code[..code.floor_char_boundary(CODE_BYTES_MAX)].to_owned(),
             text: bounded_reason(text),
         });
-        self.acknowledge(reply);
+        self.acknowledge(reply, None);
+    }
+
+    /// Like [`Delivery::ack_with`] with the code of `reply`, and keeps the whole reply as [`Delivery::answer_with`] does.
+    pub fn ack_with_reply(&self, text: impl Into<String>, reply: ReceiverReply) {
+        let reply = bounded_reply(reply);
+        let note = (!reply.code.is_empty()).then(|| AnswerAck {
+            code: reply.code.clone(),
+            text: bounded_reason(text),
+        });
+        self.acknowledge(note, Some(reply));
     }
 
     /// Answers with [`Answer::Retry`]. The delivery must be the first unacknowledged one; all deliveries after it are
@@ -345,9 +368,23 @@ impl Delivery {
     /// # Errors
     /// See [`AnswerError`]; no answer was given then.
     pub fn answer(&self, answer: Answer) -> Result<(), AnswerError> {
+        self.give(answer, None)
+    }
+
+    /// Like [`Delivery::answer`], for a consumer that forwards messages: it also says what the receiver replied, or that
+    /// it did not. The reply's body is cut after 16 KiB, and only readers get it. Leave this out for a plain acceptance.
+    /// Below feature level 5 the cluster ignores the reply.
+    ///
+    /// # Errors
+    /// See [`AnswerError`]; no answer was given then.
+    pub fn answer_with(&self, answer: Answer, reply: ReceiverReply) -> Result<(), AnswerError> {
+        self.give(answer, Some(bounded_reply(reply)))
+    }
+
+    fn give(&self, answer: Answer, reply: Option<ReceiverReply>) -> Result<(), AnswerError> {
         let kind = match answer {
             Answer::Ack => {
-                self.acknowledge(None);
+                self.acknowledge(None, reply);
                 return Ok(());
             }
             Answer::Retry { after, reason } => Kind::Retry(AnswerRetry {
@@ -378,15 +415,16 @@ impl Delivery {
             self.received.previous,
             sequence,
             kind,
+            reply,
         )?;
         self.shared.answers(&self.subscription, hint);
         Ok(())
     }
 
-    fn acknowledge(&self, reply: Option<AnswerAck>) {
+    fn acknowledge(&self, note: Option<AnswerAck>, reply: Option<ReceiverReply>) {
         let hint = self
             .subscription
-            .ack(self.received.grant, self.sequence(), reply);
+            .ack(self.received.grant, self.sequence(), note, reply);
         self.shared.answers(&self.subscription, hint);
     }
 }

@@ -10,6 +10,9 @@ use std::mem;
 use std::sync::Arc;
 use tokio::time::Instant;
 
+/// Bytes of receivers' whole replies at which a frame takes no further answers.
+const FRAME_REPLY_BYTES: usize = 1 << 20;
+
 #[derive(Clone, Copy)]
 struct Heartbeat {
     number: u64,
@@ -196,12 +199,17 @@ impl Outbox {
                 .subscribe
                 .push(subscription.subscribe(&self.consumer_id, &self.name));
         }
+        let mut reply_bytes = 0;
         while frame.answers.len() < FRAME_SUBSCRIPTIONS_MAX
+            && reply_bytes < FRAME_REPLY_BYTES
             && let Some(subscription) = self.answering.pop_front()
         {
+            let before = frame.answers.len();
             if subscription.answers(&mut frame.answers) {
                 self.answering.push_back(subscription);
             }
+            let replies = frame.answers[before..].iter().flat_map(|it| &it.reply);
+            reply_bytes += replies.map(|it| it.body.len()).sum::<usize>();
         }
         if self.answering.is_empty() {
             self.answer_at = None;

@@ -6,7 +6,9 @@ use crate::error::{AnswerError, ConsumeError, Refusal};
 use crate::{bounded_reason, pause_ms, uuid_of};
 use bytes::Bytes;
 use ordo_wire::v1::answer::Answer as Kind;
-use ordo_wire::v1::{self, AnswerAck, AnswerUnavailable, Reason, Subscribe, SubscriptionGranted};
+use ordo_wire::v1::{
+    self, AnswerAck, AnswerUnavailable, Reason, ReceiverReply, Subscribe, SubscriptionGranted,
+};
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,7 +17,7 @@ use uuid::Uuid;
 
 /// Number of sequences from which on an acknowledgement no longer waits for more.
 const ACK_MAX: u64 = 256;
-/// Most acknowledgements with a reply that one subscription adds to a frame.
+/// Most acknowledgements with a reply that one subscription adds to a frame. Each KiB of a whole reply counts as one.
 const FRAME_REPLIES_MAX: usize = 256;
 
 pub(super) struct SubscriptionState {
@@ -59,9 +61,9 @@ pub(super) struct SubscriptionInner {
     received: u64,
     acked: u64,
     /// The receiver's replies to handled deliveries after `acked`, by ascending sequence. The credits bound them.
-    replies: VecDeque<(u64, AnswerAck)>,
+    replies: VecDeque<(u64, AnswerAck, Option<ReceiverReply>)>,
     /// An answer other than an acknowledgement, waiting to be sent.
-    answer: Option<(u64, Kind)>,
+    answer: Option<(u64, Kind, Option<ReceiverReply>)>,
     /// Deliveries being handled.
     pub(super) in_hand: usize,
     /// The subscription was dropped: its grant is returned once nothing is in hand.
@@ -177,7 +179,7 @@ impl SubscriptionState {
         state.acked = granted.checkpoint;
         state
             .replies
-            .retain(|(sequence, _)| same.is_some() && *sequence > granted.checkpoint);
+            .retain(|(sequence, ..)| same.is_some() && *sequence > granted.checkpoint);
         let sequence = same
             .map_or(0, |handled| handled.sequence)
             .max(granted.checkpoint);
@@ -228,8 +230,14 @@ impl SubscriptionState {
         Some(next)
     }
 
-    /// Marks `through` and everything before it as handled. `reply` is about `through` alone.
-    pub(super) fn ack(&self, grant: Grant, through: u64, reply: Option<AnswerAck>) -> FlushHint {
+    /// Marks `through` and everything before it as handled. `note` and `reply` are about `through` alone.
+    pub(super) fn ack(
+        &self,
+        grant: Grant,
+        through: u64,
+        note: Option<AnswerAck>,
+        reply: Option<ReceiverReply>,
+    ) -> FlushHint {
         let mut state = self.state();
         // This counts for an epoch that is over, too: the receiver has the message, so it is acknowledged under the
         // next.
@@ -238,8 +246,10 @@ impl SubscriptionState {
             .filter(|handled| grant.covers(handled) && handled.sequence < through);
         if handled.is_some() {
             state.handled = Some(grant.position(through));
-            if let Some(reply) = reply {
-                state.replies.push_back((through, reply));
+            if note.is_some() || reply.is_some() {
+                state
+                    .replies
+                    .push_back((through, note.unwrap_or_default(), reply));
             }
             // The next grant may have delivered it again meanwhile.
             while state
@@ -258,6 +268,7 @@ impl SubscriptionState {
         previous: u64,
         sequence: u64,
         kind: Kind,
+        reply: Option<ReceiverReply>,
     ) -> Result<FlushHint, AnswerError> {
         let mut state = self.state();
         if state.void || state.grant != Some(grant) {
@@ -271,7 +282,7 @@ impl SubscriptionState {
         }
         state.void = true;
         state.queue.clear();
-        Ok(state.give(sequence, kind))
+        Ok(state.give(sequence, kind, reply))
     }
 
     /// Answers `sequence` once more, since the cluster can't record its refusal yet: it comes again after the pause.
@@ -282,7 +293,7 @@ impl SubscriptionState {
             reason: bounded_reason(reason),
             ..AnswerUnavailable::default()
         };
-        state.give(sequence, Kind::Unavailable(postponed))
+        state.give(sequence, Kind::Unavailable(postponed), None)
     }
 
     /// Where `sequence` stands, which was answered under `grant`.
@@ -371,31 +382,34 @@ impl SubscriptionState {
         let Some(grant) = state.grant else {
             return false;
         };
-        let mut push = |sequence, kind| {
+        let mut push = |sequence, kind, reply| {
             answers.push(v1::Answer {
                 subscription: self.number,
                 epoch: grant.epoch,
                 sequence,
                 answer: Some(kind),
+                reply,
             });
         };
         let through = state.ackable();
         let mut replies = 0;
-        while let Some((sequence, reply)) = state.replies.pop_front_if(|next| next.0 <= through) {
+        while let Some((sequence, note, reply)) =
+            state.replies.pop_front_if(|next| next.0 <= through)
+        {
             state.acked = sequence;
-            push(sequence, Kind::Ack(reply));
-            replies += 1;
-            if replies == FRAME_REPLIES_MAX {
+            replies += 1 + reply.as_ref().map_or(0, |it| it.body.len() >> 10);
+            push(sequence, Kind::Ack(note), reply);
+            if replies >= FRAME_REPLIES_MAX {
                 state.listed = true;
                 return true;
             }
         }
         if through > state.acked {
             state.acked = through;
-            push(through, Kind::Ack(AnswerAck::default()));
+            push(through, Kind::Ack(AnswerAck::default()), None);
         }
-        if let Some((sequence, kind)) = state.answer.take() {
-            push(sequence, kind);
+        if let Some((sequence, kind, reply)) = state.answer.take() {
+            push(sequence, kind, reply);
         }
         false
     }
@@ -468,8 +482,8 @@ impl SubscriptionInner {
     }
 
     /// Has an answer other than an acknowledgement sent at once.
-    fn give(&mut self, sequence: u64, kind: Kind) -> FlushHint {
-        self.answer = Some((sequence, kind));
+    fn give(&mut self, sequence: u64, kind: Kind, reply: Option<ReceiverReply>) -> FlushHint {
+        self.answer = Some((sequence, kind, reply));
         FlushHint {
             list: !std::mem::replace(&mut self.listed, true),
             urgent: true,
@@ -562,7 +576,7 @@ mod tests {
         let in_hand = next();
         subscription.stream_ended();
         deliver(2);
-        subscription.ack(in_hand.grant, 5, Some(reply(5)));
+        subscription.ack(in_hand.grant, 5, Some(reply(5)), None);
         assert_eq!(next().wire.sequence, 6);
         let mut answers = Vec::new();
         subscription.answers(&mut answers);
@@ -584,11 +598,12 @@ mod tests {
                 FIRST,
                 sequence,
                 (sequence % 2 == 0).then(|| reply(sequence)),
+                None,
             );
         }
         let reject = Kind::Reject(v1::AnswerReject::default());
         subscription
-            .answer(FIRST, 601, 602, reject.clone())
+            .answer(FIRST, 601, 602, reject.clone(), None)
             .unwrap();
 
         let mut answers = Vec::new();
@@ -634,7 +649,7 @@ mod tests {
         let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
         let presented = || subscription.subscribe(&Bytes::new(), "").position.unwrap();
         grant(&subscription, 1, 5);
-        subscription.ack(FIRST, 6, Some(reply(6)));
+        subscription.ack(FIRST, 6, Some(reply(6)), None);
         subscription.stream_ended();
         assert_eq!((presented().incarnation, presented().sequence), (1, 6));
         let epoch = 77 << 24;
@@ -646,7 +661,7 @@ mod tests {
         });
         assert!(subscription.is_revoked(1) && !subscription.is_revoked(epoch));
         assert_eq!(subscription.stands(FIRST, 7), Stands::Gone);
-        subscription.ack(FIRST, 7, Some(reply(7)));
+        subscription.ack(FIRST, 7, Some(reply(7)), None);
         assert!(subscription.state().replies.is_empty());
         assert_eq!((presented().incarnation, presented().sequence), (77, 4));
         let new = v1::Delivery {

@@ -6,10 +6,10 @@
 
 use super::dead_letter::Failure;
 use super::{CommandContext, InterfaceContext};
-use crate::command::{Answer, AnswerKind};
+use crate::command::{Answer, AnswerKind, ReceiverReply};
 use crate::config::OnFailure;
 use crate::ids::{DeadLetterKey, DestinationNumber, Epoch, Sequence};
-use crate::interface::{Destination, FailCause, Refused, Status, TryKind};
+use crate::interface::{Decider, Destination, FailCause, Refused, ReplyKind, Status, TryKind};
 use crate::invariants::UNFINISHED;
 use crate::level::FeatureLevel;
 use crate::limits::{HOLD_MS, SCREENED_AHEAD, TRIES_MAX};
@@ -19,13 +19,15 @@ use crate::reply::{Refusal, Reply};
 /// Takes the place of a reason that a consumer did not give.
 const NO_REASON: &str = "no reason given";
 /// Reason in the dead letter of a message that an operator gave up.
-pub(super) const GIVEN_UP: &str = "given up for this destination by a person";
+pub const GIVEN_UP: &str = "given up for this destination by a person";
 
 /// Who has given up a destination's head.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum RejectedBy {
     /// The receiver, or a limit.
     Failure,
+    /// The end of a timed hold.
+    Time,
     Operator,
 }
 
@@ -35,31 +37,8 @@ impl CommandContext<'_> {
         let (number, sequence) = (command.destination, command.sequence);
         context.check_answer(number, command.epoch, sequence)?;
         match command.kind {
-            AnswerKind::Ack => context.ack(number, sequence),
-            AnswerKind::Retry { after_ms, reason } => {
-                context.retry_delivery(number, sequence, after_ms, reason)?
-            }
-            AnswerKind::Reject { reason } => {
-                context.check_message_at_head(number, sequence)?;
-                let cause = FailCause::DeliveryRejected;
-                let attempts = context.destination(number).attempts + 1;
-                context.refuse_delivery(number, sequence, (cause, reason), attempts)?;
-            }
-            AnswerKind::Unavailable {
-                after_ms,
-                sent,
-                reason,
-            } => {
-                context.check_head(number, sequence)?;
-                let kind = match sent {
-                    true => TryKind::Sent,
-                    false => TryKind::Unavailable,
-                };
-                context.postpone(number, after_ms, kind, reason);
-                if after_ms == HOLD_MS {
-                    context.tell_held(sequence, Some(number));
-                }
-            }
+            AnswerKind::Ack => context.ack(number, sequence, command.reply),
+            kind => context.interrupt(number, sequence, kind, command.reply)?,
         }
         Ok(Reply::Answered {
             checkpoint: context.destination(number).checkpoint,
@@ -121,16 +100,105 @@ impl InterfaceContext<'_> {
         }
     }
 
-    fn ack(&mut self, number: DestinationNumber, through: Sequence) {
+    fn ack(
+        &mut self,
+        number: DestinationNumber,
+        through: Sequence,
+        reply: Option<Box<ReceiverReply>>,
+    ) {
         let checkpoint = self.destination(number).checkpoint;
         let moved = self.rules.checkpoint(checkpoint, through);
-        if moved != checkpoint {
-            self.acknowledge(number, moved);
+        if moved == checkpoint {
+            return;
+        }
+        self.acknowledge(number, moved, Decider::Receiver, reply.as_deref());
+        if let Some(reply) = reply {
+            self.keep_reply(number, through, ReplyKind::Accepted, *reply);
         }
     }
 
-    /// Moves a checkpoint because the receiver has everything through a sequence.
-    pub(super) fn acknowledge(&mut self, number: DestinationNumber, through: Sequence) {
+    /// Applies an answer other than an acknowledgment, and counts its attempt.
+    fn interrupt(
+        &mut self,
+        number: DestinationNumber,
+        sequence: Sequence,
+        kind: AnswerKind,
+        reply: Option<Box<ReceiverReply>>,
+    ) -> Result<(), Refusal> {
+        let is_absent = reply.as_ref().is_some_and(|it| it.is_absent);
+        let attempt = match kind {
+            AnswerKind::Unavailable { sent, .. } if is_absent || reply.is_none() => {
+                sent.then_some((true, ReplyKind::None))
+            }
+            _ if is_absent => Some((false, ReplyKind::None)),
+            AnswerKind::Unavailable {
+                after_ms: HOLD_MS, ..
+            } => Some((true, ReplyKind::Rejected)),
+            AnswerKind::Unavailable { .. } => Some((true, ReplyKind::Unavailable)),
+            AnswerKind::Retry { .. } => Some((true, ReplyKind::Error)),
+            AnswerKind::Reject { .. } | AnswerKind::Ack => Some((true, ReplyKind::Rejected)),
+        };
+        let before = self.destination(number).extension.replies.head;
+        if let Some((sent, kind)) = attempt {
+            // The attempt to which a late reply belongs may not have been reported.
+            let is_late =
+                reply.as_ref().is_some_and(|it| it.is_late) && before.is_some_and(|it| it.sent > 0);
+            self.count_attempt(number, sent && !is_late, kind);
+        }
+        let applied = self.apply_interruption(number, sequence, kind);
+        match (&applied, attempt.zip(reply)) {
+            (Ok(()), Some(((_, kind), reply))) => self.keep_reply(number, sequence, kind, *reply),
+            (Ok(()), None) => {}
+            (Err(_), _) => self.change_replies(number, |replies| replies.head = before),
+        }
+        applied
+    }
+
+    fn apply_interruption(
+        &mut self,
+        number: DestinationNumber,
+        sequence: Sequence,
+        kind: AnswerKind,
+    ) -> Result<(), Refusal> {
+        match kind {
+            AnswerKind::Ack => Ok(()),
+            AnswerKind::Retry { after_ms, reason } => {
+                self.retry_delivery(number, sequence, after_ms, reason)
+            }
+            AnswerKind::Reject { reason } => {
+                self.check_message_at_head(number, sequence)?;
+                let cause = FailCause::DeliveryRejected;
+                let attempts = self.destination(number).attempts + 1;
+                self.refuse_delivery(number, sequence, (cause, reason), attempts)
+            }
+            AnswerKind::Unavailable {
+                after_ms,
+                sent,
+                reason,
+            } => {
+                self.check_head(number, sequence)?;
+                let kind = match sent {
+                    true => TryKind::Sent,
+                    false => TryKind::Unavailable,
+                };
+                self.postpone(number, after_ms, kind, reason);
+                if after_ms == HOLD_MS {
+                    self.tell_held(sequence, Some(number));
+                }
+                Ok(())
+            }
+        }
+    }
+
+    /// Moves a checkpoint because the receiver has everything through a sequence, to which it gave `reply`.
+    pub(super) fn acknowledge(
+        &mut self,
+        number: DestinationNumber,
+        through: Sequence,
+        by: Decider,
+        reply: Option<&ReceiverReply>,
+    ) {
+        self.settle_acknowledged(number, through, by, reply);
         self.note_repeats(number);
         let destination = self.destination(number);
         if destination.extension.failures_in_a_row > 0 {
@@ -142,7 +210,7 @@ impl InterfaceContext<'_> {
                 self.set_failures_in_a_row(number, 0);
             }
         }
-        self.advance(number, through);
+        self.advance(number, through, by);
     }
 
     pub(super) fn set_failures_in_a_row(&mut self, number: DestinationNumber, failures: u32) {
@@ -326,12 +394,21 @@ impl InterfaceContext<'_> {
         let (losses, failures) = (extension.losses, extension.failures_in_a_row);
         self.keep_dead_letter(key, failure, attempts, losses);
         match by {
-            RejectedBy::Failure => {
+            RejectedBy::Failure | RejectedBy::Time => {
                 self.set_failures_in_a_row(number, failures.saturating_add(1));
                 self.hold_refused_key(number, sequence);
             }
             RejectedBy::Operator => self.set_failures_in_a_row(number, 0),
         }
+        let has_replied = self.destination(number).head_attempts().is_refused();
+        let by = match by {
+            RejectedBy::Operator => Decider::Operator,
+            RejectedBy::Time => Decider::TimeLimit,
+            RejectedBy::Failure if cause != FailCause::DeliveryRejected => Decider::AttemptLimit,
+            RejectedBy::Failure if has_replied => Decider::Receiver,
+            RejectedBy::Failure => Decider::Consumer,
+        };
+        self.settle_head(number, by);
         self.interface.touch_slot(sequence);
         let place = self.interface.destination_name(number).to_owned();
         self.event(sequence, EventKind::DeliveryRejected, place, reason);
@@ -339,7 +416,7 @@ impl InterfaceContext<'_> {
         let destination = self.destination(number);
         destination.turn = destination.turn.next();
         destination.epoch = rules.next_epoch(destination.epoch);
-        self.advance(number, sequence);
+        self.advance(number, sequence, by);
         Ok(())
     }
 }

@@ -43,6 +43,7 @@ impl CommandContext<'_> {
             | Reply::Changed { changed } => changed,
             Reply::OperatorHolds { ref destinations } => !destinations.is_empty(),
             Reply::Released { interfaces } => interfaces > 0,
+            Reply::Dismissed { dismissed, .. } => dismissed > 0,
             Reply::AuditRetention { previous_days } => {
                 previous_days != self.state.audit.retention_days
             }
@@ -157,6 +158,10 @@ impl CommandContext<'_> {
             Command::RepairInterface(_) => ("repair", String::new()),
             Command::DiscardDeadLetter(c) => ("discard", dead_letters(&[c.key])),
             Command::DiscardDeadLetters(c) => ("discard", dead_letters(&c.keys)),
+            Command::RedriveDeadLetter(c) if c.edit.as_ref().is_some_and(|it| it.is_original) => (
+                "redrive",
+                format!("the original of {}", dead_letters(&[c.key])),
+            ),
             Command::RedriveDeadLetter(c) => ("redrive", dead_letters(&[c.key])),
             Command::RedriveDeadLetters(c) => ("redrive", dead_letters(&c.keys)),
             Command::Resolve(c) => (decision(&c.decision), at(c.sequence, c.destination)),
@@ -179,6 +184,17 @@ impl CommandContext<'_> {
                 let to = name(c.destination);
                 ("resend", format!("sequences {first} to {last} to {to}"))
             }
+            Command::Reprocess(c) => {
+                let sequences = || c.messages.iter().map(|(message, _)| message.sequence);
+                let (first, last) = (sequences().min(), sequences().max());
+                let (first, last) = (first.unwrap_or_default(), last.unwrap_or_default());
+                let to = Vec::from_iter(c.destinations.numbers().map(name)).join(", ");
+                ("reprocess", format!("sequences {first} to {last} for {to}"))
+            }
+            Command::DismissRejections(c) => (
+                "dismiss",
+                format!("late rejections of {}", name(c.destination)),
+            ),
             Command::SkipDelivery(c) => ("skip", at(c.sequence, Some(c.destination))),
             Command::ResumeDelivery(c) => {
                 ("resume", format!("deliveries to {}", name(c.destination)))
@@ -290,6 +306,7 @@ fn came_of(reply: &Reply) -> String {
         } if *messages > 0 => {
             format!(", {messages} of them as sequences {first} and after")
         }
+        Reply::Dismissed { dismissed, left } => format!(": {dismissed} dismissed, {left} left"),
         Reply::Resolved { released, .. } if *released > 0 => {
             format!(", which released {released}")
         }

@@ -107,7 +107,10 @@ impl InterfaceContext<'_> {
         if interface.has_body(BodyId::of(origin)) {
             return;
         }
-        let Some(edits) = interface.edits.get(&origin).copied() else {
+        if origin <= interface.originals_through {
+            self.delete_body(BodyId::of(origin).original(), 0);
+        }
+        let Some(edits) = self.interface.edits.get(&origin).copied() else {
             return self.delete_body(BodyId::of(origin), header_rows);
         };
         self.forget_edits(origin);

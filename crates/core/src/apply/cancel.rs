@@ -8,7 +8,7 @@ use super::report::Assigned;
 use super::{CommandContext, InterfaceContext};
 use crate::command::Cancel;
 use crate::ids::{DeadLetterKey, DestinationNumber, Sequence};
-use crate::interface::Status;
+use crate::interface::{Decider, Status};
 use crate::invariants::{COUNTED, UNFINISHED};
 use crate::mutation::EventKind;
 use crate::reply::{Refusal, Reply};
@@ -117,6 +117,7 @@ impl InterfaceContext<'_> {
         if sequence == checkpoint.next() {
             // Nothing is noted about a skip marker, which is refused below.
             self.note_attempts(number);
+            self.settle_head(number, Decider::Operator);
         }
         let Some(slot) = self.interface.slot_mut(sequence) else {
             self.broken(UNFINISHED);

@@ -6,7 +6,7 @@
 
 use super::InterfaceContext;
 use crate::ids::{BodyId, DestinationNumber, Sequence};
-use crate::interface::{Saved, Slot, Status};
+use crate::interface::{Decider, Saved, Slot, Status, Unlisted};
 use crate::invariants::UNFINISHED;
 use crate::level::FeatureLevel;
 use crate::limits::PASSED_AT_ONCE;
@@ -17,8 +17,8 @@ use smallvec::SmallVec;
 impl InterfaceContext<'_> {
     /// Marks all sequences up to `through`, which is released, as done for a destination. The checkpoint moves at once,
     /// however far that is; what follows from it may take further entries.
-    pub(super) fn advance(&mut self, number: DestinationNumber, through: Sequence) {
-        if !self.report_outcomes(number, through) {
+    pub(super) fn advance(&mut self, number: DestinationNumber, through: Sequence, by: Decider) {
+        if !self.report_outcomes(number, through, Some(by)) {
             return;
         }
         self.note_attempts(number);
@@ -34,12 +34,13 @@ impl InterfaceContext<'_> {
         self.release();
     }
 
-    /// Counts and reports outcomes up to what is, or is about to be, a destination's checkpoint. Returns false if a slot
-    /// is missing.
+    /// Counts and reports outcomes up to what is, or is about to be, a destination's checkpoint. `by` has moved it, if it
+    /// is about to move. Returns false if a slot is missing.
     pub(super) fn report_outcomes(
         &mut self,
         number: DestinationNumber,
         checkpoint: Sequence,
+        by: Option<Decider>,
     ) -> bool {
         let from = self.destination(number).reported_through();
         let wanted = checkpoint.0.saturating_sub(from.0);
@@ -62,6 +63,7 @@ impl InterfaceContext<'_> {
                 self.interface.rare.redelivered.remove(&entry);
             }
         }
+        self.settle_reported(number, (from, Sequence(from.0 + count), checkpoint), by);
         let delivered = outcomes
             .iter()
             .filter(|outcome| outcome.kind == WatchKind::Delivered);
@@ -184,6 +186,11 @@ impl InterfaceContext<'_> {
             body: (slot.body != BodyId::of(sequence)).then_some(slot.body),
             details: slot.details,
             header_rows: slot.header_rows,
+            unlisted: match self.interface.destinations.len() {
+                _ if self.level < FeatureLevel::V5 => Unlisted::NotRecorded,
+                1 => Unlisted::Acknowledged,
+                _ => Unlisted::Unknown,
+            },
         };
         self.index_outcomes(sequence, &record);
         self.put(Key::Record(id, sequence), Row::Record(record));

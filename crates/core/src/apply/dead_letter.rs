@@ -6,7 +6,7 @@
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::RedriveDeadLetter;
-use crate::ids::{DeadLetterKey, DestinationSet, MessageId, Sequence};
+use crate::ids::{DeadLetterKey, DestinationSet, MessageId, Sequence, StageNumber};
 use crate::interface::{DeadLetter, DeadLetterSummary, FailCause, Slot, Status};
 use crate::invariants::{COUNTED, UNFINISHED};
 use crate::level::FeatureLevel;
@@ -57,6 +57,23 @@ impl CommandContext<'_> {
         // A smaller payload may have freed capacity among the dead letters.
         context.release();
         Ok(Reply::Redriven { in_place, sequence })
+    }
+}
+
+impl DeadLetter {
+    /// Makes its redrive begin at the first stage. The dead letter of a destination stays meant for that one alone.
+    pub(super) fn restart_stages(&mut self, at: DeadLetterKey) {
+        let details = self.details.get_or_insert_default();
+        details.defer_state = Box::default();
+        if at.destination.is_some() {
+            details.only_for = self.destinations;
+        }
+        self.destinations = match details.only_for {
+            DestinationSet::NONE => DestinationSet::ALL,
+            named => named,
+        };
+        self.stage = StageNumber(0);
+        self.stage_times.clear();
     }
 }
 
@@ -169,15 +186,25 @@ impl InterfaceContext<'_> {
     /// released yet. It is an operator's decision, so failures in a row are counted from zero again.
     pub(super) fn redrive_in_place(&mut self, key: DeadLetterKey) {
         self.redrives(key, key.sequence);
-        let contents = self
-            .dead_letter(key)
-            .ok()
-            .map(|dead_letter| dead_letter.contents());
-        let (Some(slot), Some(contents)) = (self.interface.slot_mut(key.sequence), contents) else {
+        let dead_letter = self.dead_letter(key).ok();
+        let (Some(slot), Some(dead_letter)) = (self.interface.slot(key.sequence), dead_letter)
+        else {
             return self.broken(UNFINISHED);
         };
-        slot.set_contents(contents);
-        slot.restart(key);
+        let goes_back = self.level >= FeatureLevel::V5 && dead_letter.stage < slot.stage;
+        let outages = self.interface.outages_over(dead_letter.stage);
+        self.interface.change_made(key.sequence, |slot| {
+            slot.set_contents(dead_letter.contents());
+            slot.restart(key);
+            if goes_back {
+                (slot.stage, slot.destinations) = (dead_letter.stage, dead_letter.destinations);
+                slot.details_mut().defer_state = Box::default();
+                slot.past.change(|past| {
+                    past.stage_times.clear();
+                    past.outages_before = outages;
+                });
+            }
+        });
         self.interface.touch_slot(key.sequence);
         self.work(key.sequence);
         self.decided_by_an_operator(key.sequence);
@@ -256,6 +283,10 @@ impl InterfaceContext<'_> {
                 .saturating_sub(slot.outages_before()),
             details: slot.details.clone().map(|mut details| {
                 details.parked_for = DestinationSet::NONE;
+                (details.made_at, details.settlements) = Default::default();
+                if key.destination.is_some() {
+                    details.only_for = DestinationSet::NONE;
+                }
                 details
             }),
             parked: failure.cause == FailCause::HeldKey,

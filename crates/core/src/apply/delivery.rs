@@ -7,7 +7,8 @@ use super::answer::{GIVEN_UP, RejectedBy};
 use super::{CommandContext, InterfaceContext};
 use crate::command::{NoteDelivery, ResumeDelivery, SkipDelivery};
 use crate::ids::{DestinationNumber, Turn};
-use crate::interface::FailCause;
+use crate::interface::{FailCause, ReplyKind};
+use crate::level::FeatureLevel;
 use crate::mutation::EventKind;
 use crate::reply::{Refusal, Reply};
 
@@ -58,7 +59,18 @@ impl CommandContext<'_> {
         }
         let place = context.interface.destination_name(number).to_owned();
         let said = note_text(&command.code, &command.text);
-        context.event(sequence, EventKind::Noted, place, said);
+        let is_rejection = command.is_rejection && context.level >= FeatureLevel::V5;
+        let (event, kind) = match is_rejection {
+            true => (EventKind::RejectedLate, ReplyKind::Rejected),
+            false => (EventKind::Noted, ReplyKind::Accepted),
+        };
+        if context.level >= FeatureLevel::V5 {
+            context.reply_came_late(number, sequence, is_rejection.then_some(&*said));
+        }
+        if let Some(reply) = command.reply {
+            context.keep_reply(number, sequence, kind, *reply);
+        }
+        context.event(sequence, event, place, said);
         Ok(Reply::Done)
     }
 }

@@ -7,7 +7,7 @@
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Grant, GrantEnd};
 use crate::ids::{DestinationNumber, Incarnation, Sequence};
-use crate::interface::{Destination, FailCause, Holder, TryKind};
+use crate::interface::{Decider, Destination, FailCause, Holder, ReplyKind, TryKind};
 use crate::level::FeatureLevel;
 use crate::reply::{Refusal, Reply};
 
@@ -23,7 +23,7 @@ impl CommandContext<'_> {
             Some((incarnation, sequence)) => {
                 context.check_position(incarnation, sequence)?;
                 if sequence > checkpoint {
-                    context.acknowledge(number, sequence);
+                    context.acknowledge(number, sequence, Decider::StoredPosition, None);
                 }
             }
             None => {}
@@ -90,6 +90,7 @@ impl InterfaceContext<'_> {
             "consumer {} {cause} with the message in flight",
             holder.name
         );
+        self.count_attempt(number, true, ReplyKind::None);
         let at = self.clock.wall_time;
         let max_losses = self.interface.config.destinations[usize::from(number.0)].max_losses;
         let destination = self.destination(number);

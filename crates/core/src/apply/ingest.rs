@@ -195,6 +195,10 @@ impl InterfaceContext<'_> {
         let id = self.interface.id;
         let terms = self.terms_of(&command);
         self.index(sequence, terms);
+        if self.level >= FeatureLevel::V5 {
+            self.interface
+                .note_message_time(sequence, self.clock.wall_time, false);
+        }
         if self.level >= FeatureLevel::V3 {
             self.interface.activity.accepted_at = self.clock.wall_time;
         }
@@ -204,6 +208,12 @@ impl InterfaceContext<'_> {
             row: 0,
             payload: command.payload,
         };
+        // Only a stage replaces a payload. The ingested headers are never replaced.
+        if self.interface.config.keep_original && !self.interface.config.stages.is_empty() {
+            self.interface.originals_through = sequence;
+            let original = Key::Payload(id, BodyId::of(sequence).original());
+            self.put(original, Row::Payload(payload.clone()));
+        }
         self.put(
             Key::Payload(id, BodyId::of(sequence)),
             Row::Payload(payload),
@@ -277,6 +287,10 @@ impl InterfaceContext<'_> {
         let origin = slot.origin();
         let mut terms = Vec::new();
         if origin != sequence {
+            if self.level >= FeatureLevel::V5 {
+                slot.details_mut().made_at = self.clock.wall_time;
+                interface.note_message_time(sequence, self.clock.wall_time, true);
+            }
             interface.retain_body(origin);
             let starts_screening = slot.redrive_of().and_then(|at| at.destination);
             let starts_screening = starts_screening.filter(|number| !interface.screens(*number));

@@ -22,6 +22,9 @@ impl CommandContext<'_> {
         if let Some(setting) = setting.or_else(|| command.config.setting_of_level_4()) {
             self.check_level(FeatureLevel::V4, setting)?;
         }
+        if let Some(setting) = command.config.setting_of_level_5() {
+            self.check_level(FeatureLevel::V5, setting)?;
+        }
         if self.state.names.contains_key(command.name.as_str()) {
             return Err(Refusal::InterfaceExists(command.name));
         }
@@ -55,6 +58,9 @@ impl CommandContext<'_> {
     pub(super) fn update_interface(&mut self, command: UpdateInterface) -> Result<Reply, Refusal> {
         if let Some(setting) = command.config.setting_of_level_4() {
             self.check_level(FeatureLevel::V4, setting)?;
+        }
+        if let Some(setting) = command.config.setting_of_level_5() {
+            self.check_level(FeatureLevel::V5, setting)?;
         }
         let mut context = self.interface(command.interface)?;
         let (level, now) = (context.level, context.clock.cluster_time);

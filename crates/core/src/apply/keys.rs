@@ -350,6 +350,10 @@ impl InterfaceContext<'_> {
         self.interface.change_made(sequence, |old| {
             old.past.change(|past| past.redrive_of = None)
         });
+        // It stays until the copy has its own, so that the destination does not stop screening.
+        if let Some(entry) = &redelivered {
+            self.interface.rare.redelivered.insert(entry.clone());
+        }
         slot.message_id = message_id;
         slot.session = None;
         slot.saved = Saved::Never;

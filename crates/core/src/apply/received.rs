@@ -6,7 +6,7 @@
 use super::{CommandContext, InterfaceContext};
 use crate::command::MarkReceived;
 use crate::ids::{ClusterTime, DestinationNumber, Incarnation, Sequence};
-use crate::interface::{Branch, Receiver, ReceiverAhead, destination_number};
+use crate::interface::{Branch, Decider, Receiver, ReceiverAhead, destination_number};
 use crate::level::FeatureLevel;
 use crate::reply::{Refusal, Reply};
 
@@ -26,7 +26,7 @@ impl CommandContext<'_> {
             context.end_ahead_hold(number);
             // The consumer drops the deliveries that it has not begun.
             context.begin_epoch(number);
-            context.set_received_through(number, through);
+            context.set_received_through(number, through, false);
         }
         let destination = context.destination(number);
         Ok(Reply::Received {
@@ -55,7 +55,7 @@ impl InterfaceContext<'_> {
         let destination = self.destination(number);
         let before = destination.extension.receiver;
         if through > destination.checkpoint.max(before.received_through) {
-            self.set_received_through(number, through);
+            self.set_received_through(number, through, true);
         }
         let covers =
             |old: ReceiverAhead| old.incarnation == incarnation && sequence <= old.sequence;
@@ -94,7 +94,13 @@ impl InterfaceContext<'_> {
         self.deliver_again(number);
     }
 
-    fn set_received_through(&mut self, number: DestinationNumber, through: Sequence) {
+    fn set_received_through(
+        &mut self,
+        number: DestinationNumber,
+        through: Sequence,
+        is_position: bool,
+    ) {
+        self.change_replies(number, |replies| replies.mark_is_position = is_position);
         self.change_receiver(number, |receiver| receiver.received_through = through);
         self.release();
     }
@@ -118,10 +124,15 @@ impl InterfaceContext<'_> {
         let through = mark.min(self.interface.sendable_through(number));
         let before = self.destination(number).checkpoint;
         if through > before {
-            self.acknowledge(number, through);
+            let by = match self.destination(number).extension.replies.mark_is_position {
+                true => Decider::StoredPosition,
+                false => Decider::Operator,
+            };
+            self.acknowledge(number, through, by, None);
         }
         let checkpoint = self.destination(number).checkpoint;
         if checkpoint >= mark {
+            self.change_replies(number, |replies| replies.mark_is_position = false);
             self.change_receiver(number, |receiver| {
                 receiver.received_through = Sequence::ZERO;
             });

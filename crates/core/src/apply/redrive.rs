@@ -1,16 +1,18 @@
-//! `RedriveDeadLetters` and `Resend`: deliver many messages again.
+//! `RedriveDeadLetters`, `Resend` and `Reprocess`: deliver many messages again.
 //!
 //! Those that go to the tail are appended by one command, so no new message comes between them. Everything is checked
-//! first, so the command takes all of them or none. They share the bodies of their origins, so no payload is copied.
+//! first, so the command takes all of them or none. Redrives and resends share the bodies of their origins.
 
 use super::dead_letter::made_text;
 use super::{CommandContext, InterfaceContext};
-use crate::command::{RedriveDeadLetters, Resend, ResendMessage};
-use crate::ids::{DeadLetterKey, DestinationNumber, MessageId, StageNumber, Turn};
+use crate::command::{RedriveDeadLetters, Reprocess, Resend, ResendMessage};
+use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, MessageId, StageNumber, Turn};
 use crate::interface::{Details, Saved, Slot, SlotHistory, Status};
 use crate::level::FeatureLevel;
+use crate::limits::EDITS_MAX;
 use crate::mutation::EventKind;
 use crate::reply::{Refusal, Reply};
+use std::collections::BTreeSet;
 
 impl CommandContext<'_> {
     /// Redrives all of them or none.
@@ -51,17 +53,9 @@ impl CommandContext<'_> {
 
     pub(super) fn resend(&mut self, command: Resend) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
-        let checkpoint = context.known_destination(command.destination)?.checkpoint;
-        context.interface.check_not_forwarding()?;
+        context.check_done_with(command.destination, command.messages.iter())?;
         for message in &command.messages {
-            if message.sequence > checkpoint {
-                return Err(Refusal::NotFinished(message.sequence));
-            }
-            // Its record may have gone since the leader read it, and nothing is noted about a message without one.
             let interface = &*context.interface;
-            if !interface.has_body(message.body) || !interface.has_history(message.sequence) {
-                return Err(Refusal::Trimmed(message.sequence));
-            }
             let follows_held = |scope| {
                 let key = message
                     .key
@@ -73,14 +67,20 @@ impl CommandContext<'_> {
                 return Err(Refusal::OvertakesHeld(message.sequence));
             }
         }
-        context.check_capacity(command.messages.len())?;
-        let ids = command.messages.iter();
-        let ids = ids.map(|message| context.derived_id(message.message_id));
-        let ids: Vec<MessageId> = ids.collect::<Result<_, _>>()?;
+        let ids = context.ids_of_copies(command.messages.iter())?;
         let first = context.interface.last_sequence.next();
+        let (number, stages) = (command.destination, context.interface.config.stages.len());
+        let sequences = BTreeSet::from_iter(command.messages.iter().map(|it| it.sequence));
+        context.close_rejections(number, false, &sequences);
         context.as_one_block(|context| {
             for (message, message_id) in command.messages.iter().zip(ids) {
-                context.resend_one(command.destination, message, message_id);
+                let place = context.interface.destination_name(number).to_owned();
+                let made = made_text(context.interface.last_sequence.next());
+                context.event(message.sequence, EventKind::Resent, place, made);
+                let mut slot = context.copy_of(message, message_id, [number].into_iter().collect());
+                slot.stage =
+                    StageNumber(u8::try_from(stages).expect("an interface has at most 32 stages"));
+                context.append(slot);
             }
         });
         Ok(Reply::Reentered {
@@ -88,20 +88,91 @@ impl CommandContext<'_> {
             messages: command.messages.len() as u64,
         })
     }
+
+    /// Appends the next edit of each origin, with the original as its contents. Held keys park it like any message.
+    pub(super) fn reprocess(&mut self, command: Reprocess) -> Result<Reply, Refusal> {
+        self.check_level(FeatureLevel::V5, "reprocessing")?;
+        let mut context = self.interface(command.interface)?;
+        let (destinations, mut block) = (command.destinations, command.messages);
+        block.sort_by_key(|(message, _)| message.body.origin());
+        block.dedup_by_key(|(message, _)| message.body.origin());
+        let messages = || block.iter().map(|(message, _)| message);
+        for number in destinations.numbers() {
+            context.check_done_with(number, messages())?;
+        }
+        let edits = |it: &ResendMessage| context.interface.edits.get(&it.body.origin()).copied();
+        if messages().any(|it| edits(it) >= Some(EDITS_MAX)) {
+            return Err(Refusal::EditsFull(EDITS_MAX));
+        }
+        let ids = context.ids_of_copies(messages())?;
+        let sequences = BTreeSet::from_iter(messages().map(|it| it.sequence));
+        for number in destinations.numbers() {
+            context.close_rejections(number, false, &sequences);
+        }
+        let (first, messages) = (context.interface.last_sequence.next(), block.len() as u64);
+        context.as_one_block(|context| {
+            for ((message, original), message_id) in block.into_iter().zip(ids) {
+                let next = context.interface.last_sequence.next();
+                let terms = context.terms_of_edit(&original);
+                // The number of edits was checked.
+                let Ok(contents) = context.store_edit(next, message.body.origin(), original) else {
+                    continue;
+                };
+                context.event(
+                    message.sequence,
+                    EventKind::Reprocessed,
+                    String::new(),
+                    made_text(next),
+                );
+                context.index(next, terms);
+                let mut slot = context.copy_of(&message, message_id, destinations);
+                slot.set_contents(contents);
+                slot.details_mut().only_for = destinations;
+                context.append(slot);
+            }
+        });
+        Ok(Reply::Reentered { first, messages })
+    }
 }
 
 impl InterfaceContext<'_> {
-    fn resend_one(
+    /// Refuses messages that a destination is not done with, or that are no longer kept.
+    fn check_done_with<'a>(
+        &self,
+        number: DestinationNumber,
+        messages: impl Iterator<Item = &'a ResendMessage>,
+    ) -> Result<(), Refusal> {
+        let (checkpoint, interface) =
+            (self.known_destination(number)?.checkpoint, &*self.interface);
+        interface.check_not_forwarding()?;
+        for message in messages {
+            if message.sequence > checkpoint {
+                return Err(Refusal::NotFinished(message.sequence));
+            }
+            // Its record may have gone since the leader read it, and nothing is noted about a message without one.
+            if !interface.has_body(message.body) || !interface.has_history(message.sequence) {
+                return Err(Refusal::Trimmed(message.sequence));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that copies of these messages fit the backlog, and gives them their ids.
+    fn ids_of_copies<'a>(
         &mut self,
-        destination: DestinationNumber,
+        messages: impl ExactSizeIterator<Item = &'a ResendMessage>,
+    ) -> Result<Vec<MessageId>, Refusal> {
+        self.check_capacity(messages.len())?;
+        messages.map(|it| self.derived_id(it.message_id)).collect()
+    }
+
+    /// A copy of a finished message, in the first stage.
+    fn copy_of(
+        &self,
         message: &ResendMessage,
         message_id: MessageId,
-    ) {
-        let next = self.interface.last_sequence.next();
-        let place = self.interface.destination_name(destination).to_owned();
-        let reason = made_text(next);
-        self.event(message.sequence, EventKind::Resent, place, reason);
-        let stages = self.interface.config.stages.len();
+        destinations: DestinationSet,
+    ) -> Slot {
         let details = Details {
             resend_of: Some(message.sequence),
             key: message
@@ -110,10 +181,13 @@ impl InterfaceContext<'_> {
                 .filter(|_| self.level >= FeatureLevel::V3),
             ..Details::default()
         };
-        self.append(Slot {
+        Slot {
             message_id,
             digest: message.digest,
-            accepted_at: message.accepted_at,
+            accepted_at: match self.level >= FeatureLevel::V5 {
+                true => self.clock.wall_time,
+                false => message.accepted_at,
+            },
             body: message.body,
             past: SlotHistory::default(),
             turn: Turn(1),
@@ -121,12 +195,12 @@ impl InterfaceContext<'_> {
             header_rows: message.header_rows,
             header_bytes: 0,
             header_count: 0,
-            stage: StageNumber(u8::try_from(stages).expect("an interface has at most 32 stages")),
-            status: Status::Ready,
-            destinations: [destination].into_iter().collect(),
+            stage: StageNumber(0),
+            status: Status::Pending,
+            destinations,
             session: None,
             details: Some(Box::new(details)),
             saved: Saved::Never,
-        });
+        }
     }
 }

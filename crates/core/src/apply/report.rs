@@ -18,6 +18,9 @@ use crate::reply::{Refusal, Reply};
 use bytes::Bytes;
 use std::sync::Arc;
 
+/// Reason why a reprocessed message is filtered.
+const NONE_NAMED: &str = "the stage chose none of the destinations that the operator had named";
+
 /// The assignment that a report is about.
 #[derive(Clone, Copy)]
 pub(super) struct Assigned {
@@ -151,6 +154,14 @@ impl InterfaceContext<'_> {
         if count > HEADERS_MAX || bytes > HEADER_BYTES_MAX {
             return Err(Refusal::HeadersFull { count, bytes });
         }
+        let mut chosen = destinations.iter().copied().collect::<DestinationSet>();
+        if let Some(named) = slot.only_for().filter(|_| !destinations.is_empty()) {
+            chosen = chosen.intersection(named);
+            if chosen == DestinationSet::NONE {
+                let turn = slot.turn;
+                return self.filter(Assigned { turn, ..assigned }, NONE_NAMED.to_owned());
+            }
+        }
         let (slot, block) = match &key {
             Some(key) => {
                 let block = self.block_behind(assigned, key)?;
@@ -169,7 +180,7 @@ impl InterfaceContext<'_> {
                 u32::try_from(payload.len()).expect("a payload is within its limit when proposed");
         }
         if !destinations.is_empty() {
-            slot.destinations = destinations.iter().copied().collect::<DestinationSet>();
+            slot.destinations = chosen;
         }
         let entered = slot.last_progress();
         let ended = in_chain.map_or(now, |in_chain| in_chain.ended.max(entered));

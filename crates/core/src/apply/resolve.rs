@@ -155,14 +155,18 @@ impl InterfaceContext<'_> {
         edit: Edit,
     ) -> Result<Vec<IndexKey>, Refusal> {
         let mut dead_letter = self.dead_letter(at)?;
-        let terms = self.terms_of_edit(&edit);
+        let (terms, place) = (self.terms_of_edit(&edit), self.place_of(at));
+        let mut reason = String::new();
+        if edit.is_original && self.level >= FeatureLevel::V5 {
+            dead_letter.restart_stages(at);
+            reason = "its original, from the first stage".to_owned();
+        }
         let contents = self.store_edit(at.sequence, dead_letter.body.origin(), edit)?;
         let bytes = &mut self.interface.rare.dead_letter_bytes;
         *bytes = *bytes - u64::from(dead_letter.payload_bytes) + u64::from(contents.payload_bytes);
         dead_letter.set_contents(contents);
         self.put_dead_letter(at, dead_letter);
-        let place = self.place_of(at);
-        self.event(at.sequence, EventKind::Edited, place, String::new());
+        self.event(at.sequence, EventKind::Edited, place, reason);
         Ok(terms)
     }
 
@@ -199,7 +203,7 @@ impl InterfaceContext<'_> {
                     sequence,
                     (refused.cause, reason),
                     attempts,
-                    RejectedBy::Failure,
+                    RejectedBy::Time,
                 )?;
             }
         }

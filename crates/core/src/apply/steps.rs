@@ -46,7 +46,7 @@ impl CommandContext<'_> {
         context.interface.rare.has_work_left = false;
         for number in (0..context.interface.destinations.len()).map(destination_number) {
             let checkpoint = context.destination(number).checkpoint;
-            context.report_outcomes(number, checkpoint);
+            context.report_outcomes(number, checkpoint, None);
             context.pass_over(number);
             context.destination_changed(number);
         }

@@ -59,7 +59,16 @@ impl InterfaceContext<'_> {
             return;
         }
         let mut terms = Vec::new();
-        for term in record.undelivered_anywhere().map(IndexKey::outcome) {
+        let settlements = record.details.iter().flat_map(|it| &it.settlements);
+        let replies = settlements.filter_map(|it| match it.attempts {
+            attempts if attempts.is_unacknowledged() => Some(IndexKey::UNACKNOWLEDGED),
+            attempts => attempts.is_refused().then_some(IndexKey::REJECTED),
+        });
+        for term in record
+            .undelivered_anywhere()
+            .map(IndexKey::outcome)
+            .chain(replies)
+        {
             if !terms.contains(&term) {
                 terms.push(term);
             }

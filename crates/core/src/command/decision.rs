@@ -4,9 +4,10 @@
 
 use super::Header;
 use crate::ids::{
-    BodyId, DeadLetterKey, DestinationNumber, Digest, InterfaceId, MessageId, MessageKey, Sequence,
-    Turn, WallTime,
+    BodyId, DeadLetterKey, DestinationNumber, DestinationSet, Digest, InterfaceId, MessageId,
+    MessageKey, Sequence, Turn, WallTime,
 };
+use crate::interface::Slot;
 use crate::mutation::Record;
 use bytes::Bytes;
 use std::fmt;
@@ -47,6 +48,8 @@ pub struct Edit {
     pub payload: Bytes,
     /// The headers.
     pub headers: Vec<Header>,
+    /// True if these are the message's original, which begins again at the first stage. Since feature level 5.
+    pub is_original: bool,
 }
 
 impl fmt::Debug for Edit {
@@ -137,6 +140,17 @@ pub struct Resend {
     pub messages: Vec<ResendMessage>,
 }
 
+/// Sends the originals of finished messages through the stages again, as one block at the tail.
+#[derive(Clone, Debug)]
+pub struct Reprocess {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The only destinations that may get them.
+    pub destinations: DestinationSet,
+    /// The messages with their originals, which the leader has read: apply reads no bodies.
+    pub messages: Vec<(ResendMessage, Edit)>,
+}
+
 /// What the record of a delivered message says that is needed to send it again: apply reads no records.
 #[derive(Clone, Debug)]
 pub struct ResendMessage {
@@ -159,6 +173,21 @@ pub struct ResendMessage {
 }
 
 impl ResendMessage {
+    /// What the slot of an unfinished message says.
+    #[must_use]
+    pub fn of_slot(sequence: Sequence, slot: &Slot) -> Self {
+        Self {
+            sequence,
+            message_id: slot.message_id,
+            digest: slot.digest,
+            accepted_at: slot.accepted_at,
+            body: slot.body,
+            payload_bytes: slot.payload_bytes,
+            header_rows: slot.header_rows,
+            key: slot.key().cloned(),
+        }
+    }
+
     /// What the record of a finished message says.
     #[must_use]
     pub fn of(sequence: Sequence, record: &Record) -> Self {

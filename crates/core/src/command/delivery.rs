@@ -3,6 +3,7 @@
 //! They can arrive late, so answers name the epoch of their grant, and decisions the destination's turn.
 
 use crate::ids::{ConsumerId, DestinationNumber, Epoch, Incarnation, InterfaceId, Sequence, Turn};
+use bytes::Bytes;
 use std::fmt;
 
 /// Makes a consumer the holder of an (interface, destination), under a new epoch.
@@ -48,6 +49,30 @@ pub struct Answer {
     pub sequence: Sequence,
     /// The answer itself.
     pub kind: AnswerKind,
+    /// The receiver's reply to this very sequence, unless it was a plain acceptance. Since feature level 5.
+    pub reply: Option<Box<ReceiverReply>>,
+}
+
+/// What a consumer knows about its receiver's reply.
+#[derive(Clone, Default)]
+pub struct ReceiverReply {
+    /// The reply's code.
+    pub code: String,
+    /// The reply, cut at [`REPLY_BYTES_MAX`](crate::limits::REPLY_BYTES_MAX).
+    pub body: Bytes,
+    /// Length of the reply, if `body` is cut.
+    pub body_bytes: u32,
+    /// True if the receiver did not reply, and the consumer has decided.
+    pub is_absent: bool,
+    /// True if the reply belongs to the previous attempt, and the message was not sent again.
+    pub is_late: bool,
+}
+
+impl fmt::Debug for ReceiverReply {
+    // The body is contents.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ReceiverReply({} {} bytes)", self.code, self.body.len())
+    }
 }
 
 /// The kinds of answers.
@@ -117,6 +142,10 @@ pub struct NoteDelivery {
     pub code: String,
     /// Text of the reply.
     pub text: String,
+    /// True if the reply rejects the message. Since feature level 5, like the next one.
+    pub is_rejection: bool,
+    /// The whole reply.
+    pub reply: Option<Box<ReceiverReply>>,
 }
 
 impl fmt::Debug for NoteDelivery {
@@ -128,4 +157,15 @@ impl fmt::Debug for NoteDelivery {
             self.interface, self.destination, self.sequence, self.code
         )
     }
+}
+
+/// Records that an operator has dealt with late rejections.
+#[derive(Clone, Debug)]
+pub struct DismissRejections {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The destination.
+    pub destination: DestinationNumber,
+    /// The rejected messages; empty for all.
+    pub sequences: Vec<Sequence>,
 }

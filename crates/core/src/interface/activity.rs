@@ -4,7 +4,7 @@
 //! them when it is read, and needs no timer or command.
 
 use super::Interface;
-use crate::ids::WallTime;
+use crate::ids::{Sequence, WallTime};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -20,7 +20,55 @@ pub struct Activity {
     pub expecting_since: WallTime,
 }
 
+/// How far the times of an interface's messages are out of order, because the leader's clock was set back. A search by
+/// time widens its range by that much. Since feature level 5.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimeOrder {
+    /// Sum of the steps back from one message to the next, in milliseconds.
+    pub fallen_ms: u64,
+    /// The last message that was earlier than the one before it.
+    pub fell_at: Sequence,
+    /// Time of the last message, if that is a copy; else 0.
+    pub copied_at: WallTime,
+}
+
 impl Interface {
+    /// Time of its last message, be it new or a copy; 0 if it has not noted that.
+    #[must_use]
+    pub fn last_message_at(&self) -> WallTime {
+        match self.time_order.copied_at {
+            WallTime(0) => self.activity.accepted_at,
+            at => at,
+        }
+    }
+
+    /// No message that is kept is earlier than one before it by more than this many milliseconds.
+    #[must_use]
+    pub fn time_disorder_ms(&self) -> u64 {
+        let order = &self.time_order;
+        let has_dead_letter = || {
+            let first = self.dead_letters.iter().next();
+            first.is_some_and(|it| it.sequence < order.fell_at)
+        };
+        match order.fell_at > self.forgotten_through || has_dead_letter() {
+            true => order.fallen_ms,
+            false => 0,
+        }
+    }
+
+    /// Notes the time of the message that gets `sequence`, before [`Activity::accepted_at`] does.
+    pub(crate) fn note_message_time(&mut self, sequence: Sequence, now: WallTime, is_copy: bool) {
+        let fallen_ms = self.last_message_at().0.saturating_sub(now.0);
+        if fallen_ms > 0 {
+            self.rare.time_order.fallen_ms = self.time_disorder_ms().saturating_add(fallen_ms);
+            self.rare.time_order.fell_at = sequence;
+        }
+        let copied_at = if is_copy { now } else { WallTime(0) };
+        if self.time_order.copied_at != copied_at {
+            self.rare.time_order.copied_at = copied_at;
+        }
+    }
+
     /// The time for which the interface has waited for a message, if that is at least its `silence_ms`. It counts from
     /// the last message, or from when the interface began to expect messages if that is later. `age_ms` gives the age of a
     /// recorded time.

@@ -3,7 +3,7 @@
 //! The attempts are replicated, so that a new leader neither resets their count nor sends during a pause. What only a
 //! failing destination needs is boxed, which keeps the others at two cache lines.
 
-use super::{Contents, FailCause, Receiver};
+use super::{Contents, DestinationReplies, FailCause, Receiver};
 use crate::ids::{ClusterTime, ConsumerId, DestinationNumber, Epoch, Sequence, Turn, WallTime};
 use crate::limits::{RENUMBERINGS_MAX, TRIES_MAX, TRY_REASON_BYTES_MAX};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -76,6 +76,9 @@ pub struct DestinationExtension {
     /// Since feature level 4. A row has it only where it is set.
     #[serde(skip)]
     pub operator_hold: Option<OperatorHold>,
+    /// Since feature level 5. A row has it only where it is not the default.
+    #[serde(skip)]
+    pub replies: DestinationReplies,
 }
 
 /// An operator has stopped the deliveries to a destination.
@@ -115,6 +118,7 @@ static NONE: DestinationDetails = DestinationDetails {
             ahead: None,
         },
         operator_hold: None,
+        replies: DestinationReplies::NONE,
     },
 };
 
@@ -270,6 +274,7 @@ impl Destination {
         self.reason = String::new();
         if self.details.is_some() {
             self.change_details(|details| {
+                details.extension.replies.head = None;
                 *details = DestinationDetails {
                     since: details.since,
                     extension: DestinationExtension {

@@ -2,7 +2,8 @@
 //!
 //! They are boxed together, so that each of the millions of other messages pays for one pointer only.
 
-use crate::ids::{DestinationSet, MessageKey, Sequence};
+use super::Settlement;
+use crate::ids::{DestinationSet, MessageKey, Sequence, WallTime};
 use serde::{Deserialize, Serialize};
 
 /// Parts of a message that most have not, kept apart so that the others need no memory for them.
@@ -31,6 +32,16 @@ pub struct Details {
     /// Destinations for which it was parked after its release. Since feature level 3.
     #[serde(skip)]
     pub parked_for: DestinationSet,
+    /// The only destinations that its stages may choose, if it runs an original through them again; else none. Since
+    /// feature level 5, like the next two.
+    #[serde(skip)]
+    pub only_for: DestinationSet,
+    /// When the system made it from another message; 0 for other messages.
+    #[serde(skip)]
+    pub made_at: WallTime,
+    /// How destinations were done with it.
+    #[serde(skip)]
+    pub settlements: Box<[Settlement]>,
 }
 
 /// Who gave up a failed message.
@@ -45,6 +56,12 @@ pub enum GivenUp {
 }
 
 impl Details {
+    /// The time by which a copy is listed, if it has one of its own.
+    #[must_use]
+    pub fn made_at(&self) -> Option<WallTime> {
+        Some(self.made_at).filter(|at| at.0 > 0)
+    }
+
     /// Forgets what counted in one stage only. The state of a deferral stays for a redrive, and goes with the stage.
     pub(crate) fn begin_again(&mut self) {
         self.timeouts = 0;

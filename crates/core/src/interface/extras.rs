@@ -6,8 +6,10 @@
 use super::held_keys::ParkedByKey;
 use super::kept_bodies::KeptBodies;
 use super::reentered::Reentered;
-use super::{DeadLetters, HeldKey, Interface, Order, Producer, Quarantine, StageState};
-use crate::ids::{DestinationNumber, Incarnation, MessageId, MessageKey, Sequence, StageNumber};
+use super::{DeadLetters, HeldKey, Interface, Order, Producer, Quarantine, StageState, TimeOrder};
+use crate::ids::{
+    DestinationNumber, Incarnation, MessageId, MessageKey, Sequence, StageNumber, WallTime,
+};
 use crate::variants::Variants;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -59,6 +61,8 @@ pub struct InterfaceExtras {
     pub key_holds: u64,
     /// Number of ids derived so far for messages that the system made.
     pub redrives: u64,
+    /// How far the times of its messages are out of order.
+    pub time_order: TimeOrder,
     /// Set while the interface is quarantined, on every replica alike, because an invariant does not hold.
     pub quarantine: Option<Box<Quarantine>>,
     /// An invariant that did not hold when this replica loaded its state: the leader's loops leave the interface alone
@@ -89,6 +93,11 @@ static NONE: InterfaceExtras = InterfaceExtras {
     redelivered: BTreeSet::new(),
     key_holds: 0,
     redrives: 0,
+    time_order: TimeOrder {
+        fallen_ms: 0,
+        fell_at: Sequence::ZERO,
+        copied_at: WallTime(0),
+    },
     quarantine: None,
     suspect: None,
 };
@@ -196,6 +205,7 @@ mod tests {
                 epoch: Epoch(1),
                 sequence,
                 kind: AnswerKind::Ack,
+                reply: None,
             }),
         ];
         let entry = Entry {
@@ -209,7 +219,10 @@ mod tests {
             commands,
             level: crate::FeatureLevel::BASE,
         };
-        let mut state = State::default();
+        let mut state = State {
+            level: crate::FeatureLevel::LATEST,
+            ..State::default()
+        };
         state.apply(&Production, 1, entry, &mut Vec::new());
         let there = state.interface(interface).unwrap();
         assert_eq!(there.finished_through(), sequence);

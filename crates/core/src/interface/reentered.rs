@@ -74,17 +74,24 @@ impl Interface {
         }
     }
 
-    /// Changes an unreleased message in a way that may move it within [`InterfaceExtras::made`](super::InterfaceExtras::made).
+    /// Changes an unreleased message in a way that may move it within the indexes.
     pub(crate) fn change_made(&mut self, sequence: Sequence, change: impl FnOnce(&mut Slot)) {
-        let entry = |of: &Self| of.made_as(sequence, of.slot(sequence)?);
-        if let Some(before) = entry(self) {
+        let made = |of: &Self| of.made_as(sequence, of.slot(sequence)?);
+        let redelivered = |of: &Self| of.redelivered_as(sequence, of.slot(sequence)?);
+        if let Some(before) = made(self) {
             self.rare.made.remove(&before);
+        }
+        if let Some(before) = redelivered(self) {
+            self.rare.redelivered.remove(&before);
         }
         if let Some(slot) = self.slot_mut(sequence) {
             change(slot);
         }
-        if let Some(after) = entry(self) {
+        if let Some(after) = made(self) {
             self.rare.made.insert(after);
+        }
+        if let Some(after) = redelivered(self) {
+            self.rare.redelivered.insert(after);
         }
     }
 
@@ -135,7 +142,7 @@ impl Interface {
             let slot = self
                 .slot(entry.sequence)
                 .filter(|_| entry.sequence > sequence);
-            slot.is_some_and(|slot| slot.is_message_for(number))
+            slot.is_some_and(|slot| slot.is_message_for(number) || slot.status == Status::Pending)
         }))
     }
 

@@ -221,17 +221,31 @@ impl Slot {
         self.destinations.contains(destination) && self.status_for(destination) == Status::Ready
     }
 
-    /// True if it was made for one destination, which had refused, parked or received it before.
+    /// True if it was made for one destination, which had refused, parked or received it before, and passes no stage.
     pub(crate) fn is_second_delivery(&self) -> bool {
-        self.redrive_of()
-            .is_some_and(|key| key.destination.is_some())
-            || self.is_resend()
+        let is_for_one = self
+            .redrive_of()
+            .is_some_and(|key| key.destination.is_some());
+        is_for_one && self.only_for().is_none() || self.is_resend()
     }
 
     pub(crate) fn is_resend(&self) -> bool {
-        self.details
-            .as_deref()
-            .is_some_and(|details| details.resend_of.is_some())
+        let details = self.details.as_deref();
+        details.is_some_and(|details| details.resend_of.is_some()) && self.only_for().is_none()
+    }
+
+    /// The only destinations that its stages may choose, if an operator has named them.
+    pub(crate) fn only_for(&self) -> Option<DestinationSet> {
+        Some(self.details.as_deref()?.only_for).filter(|it| *it != DestinationSet::NONE)
+    }
+
+    /// The time by which it is listed, if it has `sequence`. A copy from below feature level 5 has none.
+    #[must_use]
+    pub fn listed_at(&self, sequence: Sequence) -> Option<WallTime> {
+        match self.origin() == sequence {
+            true => Some(self.accepted_at),
+            false => self.details.as_deref()?.made_at(),
+        }
     }
 
     /// False if it surely has no dead letter, whatever its status is now: one that was parked or failed in a stage has

@@ -81,6 +81,7 @@ impl Operator<'_> {
         let edit = MessageEdit {
             payload: completed(&dead_letter.payload),
             headers: dead_letter.headers,
+            from_original: false,
         };
         self.screen.note(&format!("$ {}", resolve_command(held)));
         let did = match held.key.is_empty() {

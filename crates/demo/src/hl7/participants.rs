@@ -148,6 +148,7 @@ fn interface_config(index: usize, has_story: bool) -> proto::InterfaceConfig {
         hold_key: has_story && index == WARDS,
         indexed_headers: names.clone(),
         kept_headers: Some(proto::KeptHeaders { names }),
+        keep_original: Some(true),
         keep_payload_hours: KEEP_PAYLOAD_HOURS,
         ..Default::default()
     }

@@ -43,7 +43,27 @@ impl GatewayConfig {
         self.check_send(&mut problems);
         self.check_stages(&mut problems);
         self.check_limits(&mut problems);
+        self.check_refused_interface(&mut problems);
         problems
+    }
+
+    /// Everything in that interface is filtered, so no order may get there.
+    fn check_refused_interface(&self, problems: &mut Vec<Problem>) {
+        let (Some(name), key) = (&self.inbound.refused_interface, "inbound.refused_interface")
+        else {
+            return;
+        };
+        check_name(key.to_owned(), name, problems);
+        let is_sent = |to: &SendConfig| {
+            to.prefix()
+                .map_or(to.interface == *name, |prefix| name.starts_with(prefix))
+        };
+        let is_used =
+            self.listen.iter().any(|it| it.interface == *name) || self.send.iter().any(is_sent);
+        if is_used {
+            let allowed = "the name of an interface that no [[listen]] and no [[send]] uses";
+            problems.push(Problem::new(key, format!("{name:?}"), allowed));
+        }
     }
 
     fn check_listen(&self, problems: &mut Vec<Problem>) {

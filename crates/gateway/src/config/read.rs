@@ -132,6 +132,10 @@ fn read_inbound(mut table: Table<'_>, inbound: &mut InboundConfig) {
     if let Some(bytes) = table.size("payload_bytes", ANY) {
         inbound.payload_bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
     }
+    inbound.refused_interface = table.get("refused_interface", "the name of an interface");
+    if let Some(bytes) = table.size("refused_bytes_per_hour", ANY) {
+        inbound.refused_bytes_per_hour = usize::try_from(bytes).unwrap_or(usize::MAX);
+    }
     set_time(&mut table, "idle_ms", &mut inbound.idle);
     set_time(&mut table, "frame_ms", &mut inbound.frame);
     set_time(&mut table, "frame_end_ms", &mut inbound.frame_end);

@@ -61,6 +61,8 @@ payload_bytes = 4096
 idle_ms = 1000
 frame_ms = 200
 frame_end_ms = 30
+refused_interface = "refused"
+refused_bytes_per_hour = "2KiB"
 
 [outbound]
 connect_ms = 100
@@ -136,6 +138,8 @@ fn every_key_is_read() {
         idle: Duration::from_secs(1),
         frame: Duration::from_millis(200),
         frame_end: Duration::from_millis(30),
+        refused_interface: Some("refused".to_owned()),
+        refused_bytes_per_hour: 2048,
     };
     assert_eq!(config.inbound, inbound);
     let outbound = OutboundConfig {

@@ -58,16 +58,20 @@ impl<K: Sink> Inbound<K> {
         let first = identified.peek().copied();
         // The reply to the first message, or to nobody if the frame was cut within its header.
         let addressed = first.map_or(&[][..], |first| first);
-        self.note(&self.interface, addressed, &outcome, peer);
+        let refused = self.note(&self.interface, addressed, &outcome, peer);
         // Their numbers are not used up: they may come again, or one by one.
         let reply = |message: &[u8]| self.reply(message, &outcome, None);
         let splits = self.messages.batch == Batch::Split && frame.messages.len() <= MESSAGES_MAX;
-        if !splits || first.is_none() {
-            return reply(addressed).into_iter().collect();
-        }
-        // The sender expects a reply to each message.
-        let replies = identified.filter_map(|message| reply(message));
-        self.enveloped(&frame, replies.collect())
+        let replies = match splits && first.is_some() {
+            // The sender expects a reply to each message.
+            true => self.enveloped(
+                &frame,
+                identified.filter_map(|message| reply(message)).collect(),
+            ),
+            false => reply(addressed).into_iter().collect(),
+        };
+        self.keep(payload, refused, replies.first());
+        replies
     }
 
     /// Puts the replies to a frame's messages into an envelope, if the frame had one.
@@ -89,9 +93,11 @@ impl<K: Sink> Inbound<K> {
     async fn answer_message(&self, payload: &Bytes, peer: Peer<'_>) -> Option<Bytes> {
         let (outcome, interface) = self.hand_over(payload, peer).await;
         let interface = interface.as_deref().unwrap_or(&self.interface);
-        self.note(interface, payload, &outcome, peer);
+        let refused = self.note(interface, payload, &outcome, peer);
         let expected = self.expected(payload, outcome.verdict()).await;
-        self.reply(payload, &outcome, expected)
+        let reply = self.reply(payload, &outcome, expected);
+        self.keep(payload, refused, reply.as_ref());
+        reply
     }
 
     /// Hands a message over; returns its outcome, and its interface if that is known.
@@ -232,21 +238,21 @@ impl<K: Sink> Inbound<K> {
         self.metrics.refused(&self.interface, "FRAMING");
         let outcome = replies::of_broken_frame(error);
         let broken = broken.unwrap_or_default();
-        if self.identified(&broken).is_some() {
-            self.note(&self.interface, &broken, &outcome, peer);
-            // What was broken off by another frame is being sent again: its number is still to come.
-            let verdict = match error {
-                ReadError::Frame(FrameError::StartInsideFrame { .. }) => Verdict::Error,
-                _ => outcome.verdict(),
-            };
-            let expected = self.expected(&broken, verdict).await;
-            return self
-                .reply(&broken, &outcome, expected)
-                .into_iter()
-                .collect();
-        }
-        self.note(&self.interface, &[], &outcome, peer);
-        self.reply(&[], &outcome, None).into_iter().collect()
+        let known = self.identified(&broken).is_some();
+        let header = if known { &broken[..] } else { &[] };
+        let refused = self.note(&self.interface, header, &outcome, peer);
+        // What was broken off by another frame is being sent again: its number is still to come.
+        let verdict = match error {
+            ReadError::Frame(FrameError::StartInsideFrame { .. }) => Verdict::Error,
+            _ => outcome.verdict(),
+        };
+        let expected = match known {
+            true => self.expected(header, verdict).await,
+            false => None,
+        };
+        let reply = self.reply(header, &outcome, expected);
+        self.keep(&broken, refused, reply.as_ref());
+        reply.into_iter().collect()
     }
 
     /// Replies to a frame after which the connection can't be understood, if it says whom to reply to.
@@ -259,12 +265,17 @@ impl<K: Sink> Inbound<K> {
         let outcome = replies::of_broken_frame(error);
         let known = self.identified(broken).is_some();
         let header = if known { broken } else { &[] };
-        self.note(&self.interface, header, &outcome, peer);
-        if !known {
-            return None;
-        }
-        let expected = self.expected(broken, outcome.verdict()).await;
-        self.reply(broken, &outcome, expected)
+        let refused = self.note(&self.interface, header, &outcome, peer);
+        let reply = match known {
+            true => self.reply(
+                broken,
+                &outcome,
+                self.expected(broken, outcome.verdict()).await,
+            ),
+            false => None,
+        };
+        self.keep(broken, refused, reply.as_ref());
+        reply
     }
 
     /// Header of a broken frame, if it is complete and names its message. A header cut within MSH-10 would name
@@ -277,10 +288,14 @@ impl<K: Sink> Inbound<K> {
     }
 
     /// Logs a refusal and adds it to the list of refusals. Only the list gets the control id, which is content.
-    fn note(&self, interface: &str, payload: &[u8], outcome: &Outcome, peer: Peer<'_>) {
-        let Some(refusal) = outcome.refusal() else {
-            return;
-        };
+    fn note(
+        &self,
+        interface: &str,
+        payload: &[u8],
+        outcome: &Outcome,
+        peer: Peer<'_>,
+    ) -> Option<Refused> {
+        let refusal = outcome.refusal()?;
         let reason = refusal.text.as_str();
         let control_id = self
             .addressed(payload)
@@ -294,13 +309,22 @@ impl<K: Sink> Inbound<K> {
         let since = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
-        self.refusals.add(Refused {
+        let refused = Refused {
             unix_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
             interface: interface.to_owned(),
             peer: peer.to_string(),
             control_id,
             reason: reason.to_owned(),
-        });
+        };
+        self.refusals.add(refused.clone());
+        Some(refused)
+    }
+
+    /// Has a frame stored if it was refused, and if the gateway is configured to.
+    fn keep(&self, frame: &[u8], refused: Option<Refused>, reply: Option<&Bytes>) {
+        if let Some((frames, refused)) = self.refused_frames.as_ref().zip(refused) {
+            frames.add(frame, &refused, reply.map_or(&[], |reply| reply));
+        }
     }
 }
 

@@ -130,6 +130,7 @@ impl Bench {
             stop: CancellationToken::new(),
             abort,
             tasks,
+            refused_frames: Default::default(),
         };
         Self {
             inbound: Arc::new(inbound),

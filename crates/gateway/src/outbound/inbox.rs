@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ordo_client::{Position, Uuid};
+use ordo_hl7::ack::AckCode;
 use ordo_tls::{Cause, HandshakeError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
@@ -52,6 +53,8 @@ pub(super) struct Inbox {
     pub(super) to: SendConfig,
     /// The message of each interface that was sent last and is not settled.
     pub(super) heads: HashMap<Uuid, Head>,
+    /// The reply to the message that was last removed from `heads`, if it had one.
+    pub(super) last_frame: Option<Bytes>,
     /// Replies that arrived for messages already settled.
     pub(super) notes: Vec<Note>,
     /// Messages that a reply has settled, whether somebody waited for it or not.
@@ -73,6 +76,8 @@ pub(super) struct Head {
     pub(super) held_at: Option<u32>,
     pub(super) expect: Expect,
     pub(super) state: HeadState,
+    /// The reply that `state` comes from.
+    frame: Option<Bytes>,
 }
 
 /// Replies received for it so far.
@@ -126,6 +131,7 @@ impl Inbox {
         Self {
             to,
             heads: HashMap::new(),
+            last_frame: None,
             notes: Vec::new(),
             settled: Vec::new(),
             surplus: 0,
@@ -141,18 +147,19 @@ impl Inbox {
             held_at: None,
             expect,
             state: HeadState::Out,
+            frame: None,
         };
         self.heads.insert(message.position.interface_id, head);
     }
 
     /// Processes what was read; `None` if the connection has ended.
     pub(super) fn take<S>(&mut self, session: &mut MllpSession<S>, read: Read) -> Option<Reply> {
-        let reply = match read {
+        let (reply, frame) = match read {
             Read::Frame(frame) => {
                 session.replied = Some(Instant::now());
-                session.sent_messages.receive(&frame)
+                (session.sent_messages.receive(&frame), frame)
             }
-            Read::Broken(why) => Reply::Unrecognized(why),
+            Read::Broken(why) => (Reply::Unrecognized(why), Bytes::new()),
             Read::End(_) => {
                 self.closes |= session.replied.is_some_and(|at| at.elapsed() < SHORTLY);
                 return None;
@@ -161,11 +168,18 @@ impl Inbox {
         self.nameless |= session.sent_messages.is_nameless();
         match &reply {
             Reply::Settles(position, acknowledgement) => {
-                self.set(*position, HeadState::Settled(acknowledgement.clone()));
+                self.set(
+                    *position,
+                    HeadState::Settled(acknowledgement.clone()),
+                    frame,
+                );
                 self.settled.push(*position);
             }
-            Reply::Commits(position) => self.set(*position, HeadState::Committed),
-            Reply::Follows(note) => self.notes.push(note.clone()),
+            Reply::Commits(position) => self.set(*position, HeadState::Committed, frame),
+            Reply::Follows(note) => self.notes.push(Note {
+                frame,
+                ..note.clone()
+            }),
             Reply::Repeated => self.surplus(session, "it duplicates an earlier reply"),
             Reply::Unrecognized(why) => self.surplus(session, why),
         }
@@ -193,10 +207,19 @@ impl Inbox {
         }
     }
 
-    fn set(&mut self, position: Position, state: HeadState) {
+    fn set(&mut self, position: Position, state: HeadState, frame: Bytes) {
         if let Some(head) = self.heads.get_mut(&position.interface_id)
             && head.position == position
         {
+            // The remark of a CA stands after a plain AA.
+            let is_of_commit = matches!(
+                state,
+                HeadState::Settled(Acknowledgement::Remarked {
+                    code: AckCode::CommitAccept,
+                    ..
+                })
+            );
+            head.frame = head.frame.take().filter(|_| is_of_commit).or(Some(frame));
             head.state = state;
         }
     }
@@ -243,14 +266,18 @@ impl Inbox {
 
     /// Stops waiting for replies for this message's interface.
     pub(super) fn forget(&mut self, position: Position) {
-        self.heads.remove(&position.interface_id);
+        let head = self.heads.remove(&position.interface_id);
+        self.last_frame = head.and_then(|head| head.frame);
     }
 
     /// Takes the reply that settled the message; returns it only once.
     pub(super) fn take_settled(&mut self, position: Position) -> Option<Acknowledgement> {
         let head = self.heads.remove(&position.interface_id)?;
         match head.state {
-            HeadState::Settled(acknowledgement) => Some(acknowledgement),
+            HeadState::Settled(acknowledgement) => {
+                self.last_frame = head.frame;
+                Some(acknowledgement)
+            }
             HeadState::Out | HeadState::Committed => {
                 self.heads.insert(position.interface_id, head);
                 None

@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use ordo_client::Position;
+use ordo_client::{Position, ReceiverReply};
 use ordo_hl7::msh::{Msh, MshError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::yield_now;
@@ -207,6 +207,26 @@ impl<D: Dial> ReceiverClient<D> {
     /// Messages that were settled since this was asked last.
     pub(super) fn take_settled(&mut self) -> Vec<Position> {
         std::mem::take(&mut self.inbox.settled)
+    }
+
+    /// What the cluster has to know of the reply behind the last delivery's outcome; `None` for a plain acceptance, and
+    /// if the message is not settled.
+    pub(super) fn take_reply(&mut self, outcome: &SendOutcome) -> Option<ReceiverReply> {
+        use Acknowledgement::{Accepted, Error, Outage, Rejected, Remarked};
+        let (frame, mut reply) = (self.inbox.last_frame.take(), ReceiverReply::default());
+        reply.is_late = !self.written;
+        match outcome {
+            SendOutcome::Nothing { .. } | SendOutcome::Unanswered { .. } => return None,
+            SendOutcome::Unsendable { .. } => reply.is_absent = true,
+            SendOutcome::Acknowledged(Accepted) => reply.is_absent = frame.is_none(),
+            SendOutcome::Acknowledged(
+                Remarked { code, .. }
+                | Error { code, .. }
+                | Rejected { code, .. }
+                | Outage { code, .. },
+            ) => (reply.code, reply.body) = (code.as_str().to_owned(), frame.unwrap_or_default()),
+        }
+        (reply != ReceiverReply::default()).then_some(reply)
     }
 
     /// Takes the replies that arrived for messages already settled.

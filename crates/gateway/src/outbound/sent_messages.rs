@@ -13,6 +13,7 @@ use std::collections::{HashSet, VecDeque};
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use ordo_client::Position;
 use ordo_hl7::ack::{AckCode, AckError, ReceivedAck, Verdict};
 use ordo_hl7::msh::is_blank;
@@ -79,6 +80,8 @@ pub(super) struct Note {
     pub(super) code: AckCode,
     /// The receiver's own words.
     pub(super) text: String,
+    /// The whole reply, which the inbox adds.
+    pub(super) frame: Bytes,
 }
 
 /// Meaning of a reply.
@@ -258,6 +261,7 @@ impl SentMessages {
                     message: sent.message.clone(),
                     code,
                     text: ack.text,
+                    frame: Bytes::new(),
                 })
             }
             State::Refused => Reply::Repeated,

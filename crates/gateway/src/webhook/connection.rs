@@ -20,7 +20,7 @@ use tokio::time::{Instant, timeout};
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Limit for a response's status line and headers.
 const HEAD_BYTES_MAX: usize = 128 << 10;
-/// Limits for reading a body only so that the connection can be used again.
+/// Limits for reading a body that nothing depends on: it is only kept as a reply, and frees the connection.
 const DISCARD_BYTES_MAX: usize = 64 << 10;
 const DISCARD_WITHIN: Duration = Duration::from_millis(100);
 
@@ -89,9 +89,9 @@ impl Connection {
     }
 
     /// Skips a body and returns its length; `None` if it is large or slow, and the connection must be closed instead.
-    pub(super) async fn discard(&mut self, body: Incoming) -> Option<usize> {
+    pub(super) async fn discard(&mut self, body: Incoming) -> Option<Bytes> {
         let read = timeout(DISCARD_WITHIN, self.read(body, DISCARD_BYTES_MAX));
-        Some(read.await.ok()?.ok()??.len())
+        read.await.ok()?.ok()?
     }
 
     async fn drive<T>(&mut self, work: impl Future<Output = T>) -> T {

@@ -60,6 +60,8 @@ pub(super) struct Response {
     pub(super) body: Option<Bytes>,
     /// It had a body that was not wanted.
     pub(super) is_body_discarded: bool,
+    /// That body, if it was short and came at once.
+    pub(super) unwanted_body: Bytes,
 }
 
 impl Response {
@@ -249,6 +251,7 @@ impl Slot<'_> {
                 }
                 None => broken(error),
             })?;
+        let mut unwanted_body = Bytes::new();
         let (body, is_reusable, is_body_discarded) = if wants_body && head.status == StatusCode::OK
         {
             let body = timeout_at(deadline, connection.read(head.body, BODY_BYTES_MAX)).await;
@@ -256,7 +259,9 @@ impl Slot<'_> {
             let is_complete = body.is_some();
             (body, is_complete, false)
         } else {
-            let bytes = connection.discard(head.body).await;
+            let body = connection.discard(head.body).await;
+            let bytes = body.as_ref().map(Bytes::len);
+            unwanted_body = body.unwrap_or_default();
             (Some(Bytes::new()), bytes.is_some(), bytes != Some(0))
         };
         // After an early response, a part of the request may still be unwritten. Then the connection is closed.
@@ -268,6 +273,7 @@ impl Slot<'_> {
             headers: head.headers,
             body,
             is_body_discarded,
+            unwanted_body,
         })
     }
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use aws_lc_rs::digest::{SHA256, digest};
 use ordo_client::proto::DeliveredMessage;
 use ordo_client::{
-    Admin, Answer, CallError, ConsumeError, Consumer, Delivery, Position, SubscribeTo,
-    Subscription, Uuid,
+    Admin, Answer, CallError, ConsumeError, Consumer, Delivery, Position, ReceiverReply,
+    SubscribeTo, Subscription, Uuid,
 };
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -47,6 +47,8 @@ pub(crate) struct Sender {
     head: Option<Head>,
     /// Interface id and epoch of the last acknowledged message.
     acknowledged_in: Option<(Uuid, u64)>,
+    /// The response to the last try, until it goes with the answer.
+    reply: Option<ReceiverReply>,
     stop: CancellationToken,
 }
 
@@ -67,6 +69,7 @@ impl Receiver {
             backoff: Backoff::new(self.limits.pause_min, self.limits.pause_max),
             head: None,
             acknowledged_in: None,
+            reply: None,
             stop,
         }
     }
@@ -128,7 +131,11 @@ impl Sender {
             };
             let Some(answer) = answer else { break };
             self.record(&answer);
-            if let Err(error) = delivery.answer(answer) {
+            let answered = match self.reply.take() {
+                Some(reply) => delivery.answer_with(answer, reply),
+                None => delivery.answer(answer),
+            };
+            if let Err(error) = answered {
                 tracing::info!(?delivery, %error, "the grant has ended; the message will be delivered again");
             }
         }
@@ -179,13 +186,19 @@ impl Sender {
                 "the endpoint did not accept a message"
             );
         }
+        let reply = ReceiverReply {
+            code: status.to_string(),
+            body: response.unwanted_body.clone(),
+            ..ReceiverReply::default()
+        };
+        self.reply = (meaning != OnStatus::Ack).then(|| reply.clone());
         match meaning {
             OnStatus::Ack => {
                 self.acknowledged_in = Some(grant_of(delivery));
                 let (status, reason) = (response.status, response.own_reason());
                 if reason.is_some() || !status.is_success() {
                     let text = reason.or(status.canonical_reason());
-                    delivery.ack_with(status.as_str(), text.unwrap_or_default());
+                    delivery.ack_with_reply(text.unwrap_or_default(), reply);
                 }
                 Answer::Ack
             }

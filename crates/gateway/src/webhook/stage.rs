@@ -355,6 +355,7 @@ mod tests {
                     headers,
                     body,
                     is_body_discarded: false,
+                    unwanted_body: Default::default(),
                 },
                 String::new(),
                 Duration::ZERO,
@@ -413,6 +414,7 @@ mod tests {
                 headers,
                 body: body.map(Into::into),
                 is_body_discarded: false,
+                unwanted_body: Default::default(),
             };
             let error = outcome_of(response, String::new(), Duration::ZERO).expect_err(expected);
             assert!(

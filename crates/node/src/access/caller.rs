@@ -211,6 +211,11 @@ impl Caller {
         !self.is_enforced() || self.has(role, interface, "")
     }
 
+    /// Returns true if it needs the role `reader` for the texts that workers and receivers wrote.
+    pub(crate) fn needs_reader_for_reasons(&self) -> bool {
+        self.gate.hides_reasons
+    }
+
     /// Returns true if `interface` belongs in a list that this RPC returns.
     pub(crate) fn sees(&self, interface: &str) -> bool {
         !self.is_enforced() || self.is_in_scope(interface)

@@ -32,6 +32,8 @@ const DESCRIBED_GRANTS_MAX: usize = 4_000;
 /// Decides who a caller is, and keeps account of refusals.
 pub(crate) struct Gate {
     pub(crate) mode: AccessMode,
+    /// Only readers get the texts that workers and receivers wrote.
+    pub(super) hides_reasons: bool,
     /// The admins from the configuration, which count only until the state has one.
     pub(crate) first_admins: Vec<(String, Option<TokenHash>)>,
     /// Callers that have seen a higher incarnation are refused.
@@ -72,6 +74,7 @@ impl Gate {
         let certificate = certificate.map(|name| (format!("{CERTIFICATE_PREFIX}{name}"), None));
         Ok(Arc::new(Self {
             mode: config.mode,
+            hides_reasons: config.hide_reasons,
             is_awaited: AtomicBool::new(false),
             first_admins: token.into_iter().chain(certificate).collect(),
             restores: Restores::new(Arc::clone(&metrics)),

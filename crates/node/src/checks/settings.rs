@@ -45,7 +45,12 @@ pub(crate) fn of(config: &Config, circumstances: &Circumstances) -> Vec<SharedSe
         setting("raft.election_ms_min", raft.election_ms_min),
         setting("raft.election_ms_max", raft.election_ms_max),
         setting("raft.compare_interval_ms", raft.compare_interval_ms),
+        setting(
+            "storage.erase_within_ms",
+            optional(config.storage.erase_within_ms),
+        ),
         setting("access.mode", access.mode.as_str()),
+        setting("access.hide_reasons", access.hide_reasons),
         setting(
             "access.connections_per_identity",
             access.connections_per_identity,

@@ -41,6 +41,8 @@ impl AccessMode {
 pub struct AccessConfig {
     /// Whether callers need a role.
     pub mode: AccessMode,
+    /// Whether only readers get the texts that workers and receivers wrote.
+    pub hide_reasons: bool,
     /// File with the token of the first admin, `token:admin`.
     pub admin_token_file: Option<PathBuf>,
     /// Common name of the first admin's client certificate.
@@ -57,6 +59,7 @@ impl Default for AccessConfig {
     fn default() -> Self {
         Self {
             mode: AccessMode::Off,
+            hide_reasons: false,
             admin_token_file: None,
             admin_certificate_name: None,
             connections_per_identity: 2_000,
@@ -69,6 +72,7 @@ impl Default for AccessConfig {
 impl AccessConfig {
     pub(super) fn read(mut table: Table<'_>) -> Self {
         let mode = table.get("mode", "\"off\", \"log\" or \"required\"");
+        let hide_reasons = table.get("hide_reasons", "true or false");
         let admin_token_file = table.path("admin_token_file", TOKEN_FILE);
         let names = format!(
             "a certificate's common name, without \"cert:\": 1 to {NAME_CHARS_MAX} printable characters"
@@ -85,6 +89,7 @@ impl AccessConfig {
         let default = Self::default();
         Self {
             mode: mode.unwrap_or_default(),
+            hide_reasons: hide_reasons.unwrap_or(false),
             admin_token_file,
             admin_certificate_name,
             connections_per_identity: connections.map_or(default.connections_per_identity, narrow),

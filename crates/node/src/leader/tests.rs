@@ -441,6 +441,7 @@ impl World {
             epoch,
             sequence: Sequence(sequence),
             kind,
+            reply: None,
         };
         self.apply(vec![Command::Answer(answer)]).remove(0)
     }

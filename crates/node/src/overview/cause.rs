@@ -34,6 +34,8 @@ impl ProblemId {
             // There may be hundreds of thousands, and the group's id already covers the place.
             Reason::Group(group, _) => return Self(group.number()),
             Reason::DeadLetter(_, group) => hash.update(group.number().to_be_bytes()),
+            // Only the newest rejection's text is kept, and it says nothing of the others.
+            Reason::Text(_) if kind == ProblemKind::RejectedLate => {}
             // An operator's words: "batch 1" and "batch 2" are different holds.
             Reason::Text(text) if kind == ProblemKind::OperatorHold => hash.update(&**text),
             Reason::Text(text) => {
@@ -103,6 +105,7 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
         | ProblemKind::WindowFull
         | ProblemKind::BacklogFull
         | ProblemKind::SenderRefused
+        | ProblemKind::RejectedLate
         | ProblemKind::RestoreHold => Severity::Critical,
     }
 }

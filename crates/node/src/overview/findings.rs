@@ -93,6 +93,7 @@ impl Examination<'_> {
         for (number, destination) in destinations {
             found.extend(self.operator_hold(number, destination));
             found.extend(self.destination(number, destination));
+            found.extend(self.late_rejections(number, destination));
         }
         found.extend(self.dead_letter_cap());
         found.extend(self.full());
@@ -249,6 +250,23 @@ impl Examination<'_> {
             place: Some(DeadLetterPlace::Destination(number)),
             head: (destination.checkpoint.next(), destination.turn.0),
             ..finding
+        })
+    }
+
+    fn late_rejections(
+        &self,
+        number: DestinationNumber,
+        destination: &Destination,
+    ) -> Option<Finding> {
+        let replies = &destination.extension.replies;
+        let count = Some(replies.late_rejections()).filter(|count| *count > 0)?;
+        let oldest = replies.late.first();
+        let since_ms = oldest.map_or(0, |(_, at)| self.view.time_ms(*at));
+        let finding = Finding::new(ProblemKind::RejectedLate, since_ms, 0).counting(count);
+        Some(Finding {
+            place: Some(DeadLetterPlace::Destination(number)),
+            head: (oldest.map_or(Sequence::ZERO, |(sequence, _)| *sequence), 0),
+            ..finding.because(&replies.late_reason)
         })
     }
 

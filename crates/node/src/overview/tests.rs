@@ -44,6 +44,7 @@ fn answer(cluster: &mut TestState, name: &str, kind: AnswerKind) {
         epoch,
         sequence,
         kind,
+        reply: None,
     }));
 }
 
@@ -201,7 +202,7 @@ fn each_condition_has_its_kind() {
     let severities = Vec::from_iter(problems(&cluster).iter().map(|it| it.severity));
     assert!(severities.is_sorted_by(|a, b| a >= b), "{severities:?}");
     let counts = survey(&cluster).counts();
-    assert_eq!(counts.len(), 22);
+    assert_eq!(counts.len(), 23);
     let count = |kind| {
         let count = counts.iter().find(|it| it.kind == kind);
         count.map(|it| (it.problems, it.interfaces))

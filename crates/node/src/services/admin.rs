@@ -15,6 +15,7 @@ mod disclosure;
 mod orders;
 mod parameters;
 mod queries;
+mod reasons;
 mod scope;
 mod search;
 mod status;
@@ -26,6 +27,7 @@ pub(super) use backup::Backups;
 pub(super) use change::{propose, unexpected};
 pub(super) use contents::Answer;
 pub(super) use queries::Reader;
+pub(super) use reasons::Reasons;
 pub(super) use scope::Scope;
 pub(super) use search::Searches;
 pub(super) use status::Statuses;
@@ -318,6 +320,22 @@ impl Admin {
     ) -> Answer<v1::ResendMessagesResponse> {
         let operator = self.operator(&request, &request.get_ref().interface)?;
         respond(operator.resend(request.into_inner()).await)
+    }
+
+    async fn reprocess_messages(
+        &self,
+        request: Request<v1::ReprocessMessagesRequest>,
+    ) -> Answer<v1::ReprocessMessagesResponse> {
+        let operator = self.operator(&request, &request.get_ref().interface)?;
+        respond(operator.reprocess(request.into_inner()).await)
+    }
+
+    async fn dismiss_rejections(
+        &self,
+        request: Request<v1::DismissRejectionsRequest>,
+    ) -> Answer<v1::DismissRejectionsResponse> {
+        let operator = self.operator(&request, &request.get_ref().interface)?;
+        respond(operator.dismiss(request.into_inner()).await)
     }
 
     async fn skip_delivery(

@@ -231,8 +231,9 @@ impl Pump {
             self.subscribe(subscribe).await?;
         }
         if !frame.answers.is_empty() {
+            let level = context.peers.levels.cluster.get();
             let (answers, commands) =
-                Answers::check(context.rules, frame.answers, &mut self.subscriptions);
+                Answers::check(context.rules, level, frame.answers, &mut self.subscriptions);
             let proposed = (!commands.is_empty()).then(|| context.proposer.propose(commands));
             self.pending.push(answers, proposed, bytes);
         }

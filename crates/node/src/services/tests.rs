@@ -23,6 +23,7 @@ mod quarantine;
 mod renumber;
 mod response_size;
 mod restored;
+mod results;
 mod scope;
 mod search;
 mod secure;
@@ -371,6 +372,7 @@ fn answer(sequence: u64, epoch: u64, answer: v1::answer::Answer) -> v1::DeliverR
         epoch,
         sequence,
         answer: Some(answer),
+        reply: None,
     };
     v1::DeliverRequest {
         answers: vec![answer],

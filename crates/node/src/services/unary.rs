@@ -40,7 +40,11 @@ macro_rules! methods {
                 match path {
                     $(v1::$request::PATH => {
                         let request = decoded::<v1::$request>(request)?;
-                        let encode = encoded::<v1::$request>;
+                        let reasons = $crate::services::admin::Reasons::of(&request);
+                        let encode = move |mut response: tonic::Response<_>| {
+                            reasons.hide(response.get_mut());
+                            encoded::<v1::$request>(response)
+                        };
                         Ok(Box::pin(async move { self.$method(request).await.map(encode) }))
                     })*
                     _ => Err(tonic::Status::unimplemented("")),

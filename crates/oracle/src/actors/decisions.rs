@@ -51,7 +51,11 @@ impl Wish {
             Self::Skip => (proto::Decision::Skip, None),
             Self::Edit(payload) => {
                 let (payload, headers) = (payload.clone(), Vec::new());
-                let edit = MessageEdit { payload, headers };
+                let edit = MessageEdit {
+                    payload,
+                    headers,
+                    from_original: false,
+                };
                 (proto::Decision::Edit, Some(edit))
             }
         }
@@ -199,6 +203,7 @@ impl Operator<'_> {
             destination: destination.to_owned(),
             from_sequence,
             through_sequence,
+            sequences: Vec::new(),
         };
         let resent = async {
             let block = self.admin.resend_messages(request).await?;

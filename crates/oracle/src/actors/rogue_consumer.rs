@@ -344,6 +344,7 @@ fn ack(epoch: u64, sequence: u64) -> proto::Answer {
         epoch,
         sequence,
         answer: Some(answer::Answer::Ack(AnswerAck::default())),
+        reply: None,
     }
 }
 

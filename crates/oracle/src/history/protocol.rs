@@ -145,7 +145,7 @@ impl From<proto::MessageEventKind> for EventKind {
             proto::MessageEventKind::Delivered => Self::Delivered,
             proto::MessageEventKind::Skipped => Self::Skipped,
             proto::MessageEventKind::Discarded => Self::Discarded,
-            proto::MessageEventKind::Noted => Self::Noted,
+            proto::MessageEventKind::Noted | proto::MessageEventKind::RejectedLate => Self::Noted,
             proto::MessageEventKind::DeliveryRepeated => Self::DeliveryRepeated,
             proto::MessageEventKind::Corrected => Self::Corrected,
             proto::MessageEventKind::Deferred => Self::Deferred,
@@ -159,7 +159,10 @@ impl From<proto::MessageEventKind> for EventKind {
             proto::MessageEventKind::DeliveryHeld => Self::DeliveryHeld,
             proto::MessageEventKind::Expired => Self::Expired,
             proto::MessageEventKind::DeliveryUnavailable => Self::DeliveryUnavailable,
-            proto::MessageEventKind::Unspecified => Self::Unknown,
+            // No actor causes the first two.
+            proto::MessageEventKind::Dismissed
+            | proto::MessageEventKind::Reprocessed
+            | proto::MessageEventKind::Unspecified => Self::Unknown,
         }
     }
 }

@@ -10,7 +10,9 @@ use super::{StateStore, keys};
 use crate::error::StoreError;
 use crate::lock::lock;
 use bytes::Bytes;
-use ordo_core::{BodyId, Header, InterfaceId, Key, MessageId, PayloadRow, Row, merge_headers};
+use ordo_core::{
+    BodyId, Header, InterfaceId, Key, MessageId, PayloadRow, Row, Sequence, merge_headers,
+};
 use std::fmt;
 use std::sync::Mutex;
 use tokio::sync::Semaphore;
@@ -93,6 +95,42 @@ impl StateStore {
             }
         }
         Ok(Some(read(&payload, merge_headers(body.edits(), headers))))
+    }
+
+    /// The payload with which an origin was ingested. `None` if it is gone, or if a stage has replaced it and the
+    /// interface kept no original.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn original_payload(
+        &self,
+        interface: InterfaceId,
+        origin: Sequence,
+    ) -> Result<Option<Bytes>, StoreError> {
+        for body in [BodyId::of(origin).original(), BodyId::of(origin)] {
+            if let Some(Row::Payload(there)) = self.get(&Key::Payload(interface, body))? {
+                return Ok((there.row == 0).then_some(there.payload));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The same with the headers of the ingest.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn original(
+        &self,
+        interface: InterfaceId,
+        origin: Sequence,
+    ) -> Result<Option<Body>, StoreError> {
+        // The headers first: a payload that is still there shows that they had not been removed.
+        let headers = match self.get(&Key::Headers(interface, BodyId::of(origin), 0))? {
+            Some(Row::Headers(headers)) => headers,
+            _ => Vec::new(),
+        };
+        let payload = self.original_payload(interface, origin)?;
+        Ok(payload.map(|payload| Body { payload, headers }))
     }
 
     /// Reads a body that a message in the state needs. Where it is missing that is damage, which is

@@ -101,7 +101,7 @@ impl BodyCache {
             return;
         }
         match mutation {
-            Mutation::Put(Key::Payload(id, at), Row::Payload(payload)) => {
+            Mutation::Put(Key::Payload(id, at), Row::Payload(payload)) if at != at.original() => {
                 self.payload((id, at), payload)
             }
             Mutation::Put(Key::Headers(id, at, row), Row::Headers(headers)) => {

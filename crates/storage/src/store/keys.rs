@@ -228,6 +228,11 @@ pub fn encode(key: &Key, out: &mut Vec<u8>) {
         Key::Edits(id, at) => sequence(out, EDITS, *id, *at),
         Key::KeptBody(id, at) => sequence(out, KEPT_BODY, *id, *at),
         Key::Fingerprint(id, at) => sequence(out, FINGERPRINT, *id, *at),
+        // Among the fingerprints, so that forgetting needs no further range deletion.
+        Key::Reply(id, at, number) => {
+            sequence(out, FINGERPRINT, *id, *at);
+            out.push(number.0);
+        }
         Key::Payload(id, body) => {
             sequence(out, PAYLOAD, *id, body.origin());
             if body.edits() > 0 {
@@ -372,7 +377,10 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
         LATER_EDITS => Key::LaterEdits(id, rest.sequence()?),
         EDITS => Key::Edits(id, rest.sequence()?),
         KEPT_BODY => Key::KeptBody(id, rest.sequence()?),
-        FINGERPRINT => Key::Fingerprint(id, rest.sequence()?),
+        FINGERPRINT => match (rest.sequence()?, rest.array()) {
+            (at, None) => Key::Fingerprint(id, at),
+            (at, Some([number])) => Key::Reply(id, at, DestinationNumber(number)),
+        },
         PAYLOAD => {
             let body = BodyId::of(rest.sequence()?);
             match rest.0.is_empty() {

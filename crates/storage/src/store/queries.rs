@@ -8,7 +8,8 @@ use super::{StateStore, keys};
 use crate::error::StoreError;
 use bytes::Bytes;
 use ordo_core::{
-    AuditRow, ClusterTime, EventRow, IndexKey, InterfaceId, Key, Record, Row, Sequence, WatchRow,
+    AuditRow, ClusterTime, DestinationNumber, EventRow, IndexKey, InterfaceId, Key, Record,
+    ReplyRow, Row, Sequence, WatchRow,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,6 +55,24 @@ impl StateStore {
             Some(Row::Fingerprint(fingerprint)) => Some(fingerprint),
             _ => None,
         })
+    }
+
+    /// A destination's last reply to a message that was not a plain acceptance.
+    ///
+    /// # Errors
+    /// Damage, or a disk that refuses.
+    pub fn reply(
+        &self,
+        interface: InterfaceId,
+        sequence: Sequence,
+        destination: DestinationNumber,
+    ) -> Result<Option<ReplyRow>, StoreError> {
+        Ok(
+            match self.get(&Key::Reply(interface, sequence, destination))? {
+                Some(Row::Reply(reply)) => Some(reply),
+                _ => None,
+            },
+        )
     }
 
     /// Unusual events in a message's life, in order.

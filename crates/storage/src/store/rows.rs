@@ -6,20 +6,22 @@
 //!
 //! What feature level 3 added to a kind is an *extension*: it follows the other fields, under the next version, only where
 //! it is not the default. So until the level is raised every row has the bytes that version 0.1 writes.
-//! The fields of level 4 follow the same rule.
+//! The fields of levels 4 and 5 follow the same rule.
 //!
 //! A payload is stored as it was ingested. A payload that a stage wrote is followed by that stage's number + 1 (one
 //! byte) and [`MARK`]; an ingested payload that happens to end in the mark is followed by 0 and the mark.
 
 use ordo_core::{
-    BlockAbsence, ConfigRow, CountersRow, Destination, DestinationDetails, DestinationExtension,
-    DestinationSet, Details, Key, PayloadRow, Receiver, Record, Row, Sequence, Slot, Variant,
+    BlockAbsence, ConfigRow, CountersRow, DeadLetter, Destination, DestinationDetails,
+    DestinationExtension, DestinationReplies, DestinationSet, Details, Key, OperatorHold,
+    PayloadRow, Receiver, Record, Row, Sequence, Settlement, Slot, TimeOrder, Unlisted, Variant,
+    WallTime,
 };
 use ordo_wire::convert::{interface_config_from_entry, interface_config_to_proto};
 use ordo_wire::v1;
 use prost::Message as _;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 /// The first version of a kind. Each time that fields are added to a kind, at its end, its version rises by one.
 const VERSION: u8 = 1;
@@ -53,8 +55,12 @@ const NO_MIGRATION: (Sequence, bool) = (Sequence::first(), false);
 const COUNTERS_WITH_BLOCK: u8 = 5;
 /// Version of the slot of a message that runs stage by stage. It has the fields of an extended slot.
 const SLOT_UNCHAINED: u8 = 5;
+/// Version of a slot or a record whose extension is followed by the fields of level 5, and of such counters.
+const WITH_LEVEL_5: u8 = 6;
+/// Version of a destination that has those behind an optional operator hold.
+const DESTINATION_WITH_REPLIES: u8 = 7;
 /// The highest version of any kind.
-const HIGHEST: u8 = 6;
+const HIGHEST: u8 = 7;
 /// Marks the end of a payload that is followed by a row number. Random bytes, drawn once.
 const MARK: [u8; 16] = [
     0x9f, 0xb4, 0x52, 0xc5, 0x9f, 0xe6, 0xe5, 0x1c, 0x8c, 0xf2, 0x7a, 0xb7, 0xf1, 0x56, 0x60, 0xf7,
@@ -95,14 +101,18 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
             out.clear();
             out.extend_from_slice(payload);
         }
-        Row::DeadLetter(row) => encode_grown(row, DEAD_LETTER, out),
+        Row::DeadLetter(row) => {
+            let only_for = row.details.as_ref().map(|it| it.only_for);
+            encode_extended(row, DEAD_LETTER, &only_for.unwrap_or_default(), out);
+        }
         Row::Slot(row) => encode_slot(row, out),
         Row::UnreceivedAnswer(row) => encode_fields(row, out),
         Row::Variant(row) => encode_extended(row, &[], &row.retained_since, out),
         Row::Edits(row) => encode_fields(row, out),
         Row::KeptBody(row) => encode_fields(row, out),
         Row::Headers(row) => encode_fields(row, out),
-        Row::Record(row) => encode_extended(row, RECORD, &parked_for(row.details.as_deref()), out),
+        Row::Record(row) => encode_record(row, out),
+        Row::Reply(row) => encode_fields(row, out),
         Row::KeptHeaders(row) => encode_fields(row, out),
         Row::Event(row) => encode_fields(row, out),
         Row::Term | Row::DeniedSerial => encode_fields(&(), out),
@@ -149,7 +159,11 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
             Row::OrderItem(key, item)
         }
         Key::OrderPart(..) => Row::OrderPart(bytes.to_vec().into()),
-        Key::DeadLetter(..) => Row::DeadLetter(decode_grown(bytes, DEAD_LETTER)?),
+        Key::DeadLetter(..) => Row::DeadLetter(decode_extended(
+            bytes,
+            DEAD_LETTER,
+            |row: &mut DeadLetter, set| row.details.get_or_insert_default().only_for = set,
+        )?),
         Key::Slot(..) => Row::Slot(decode_slot(bytes)?),
         Key::UnreceivedAnswer(..) => Row::UnreceivedAnswer(decode_fields(bytes)?),
         Key::Variant(..) => {
@@ -162,9 +176,8 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
         Key::Fingerprint(..) => Row::Fingerprint(bytes.to_vec().into()),
         Key::Payload(..) => Row::Payload(payload_of(bytes.to_vec())),
         Key::Headers(..) => Row::Headers(decode_fields(bytes)?),
-        Key::Record(..) => Row::Record(decode_extended(bytes, RECORD, |row: &mut Record, set| {
-            row.details.get_or_insert_default().parked_for = set
-        })?),
+        Key::Record(..) => Row::Record(decode_record(bytes)?),
+        Key::Reply(..) => Row::Reply(decode_fields(bytes)?),
         Key::KeptHeaders(..) => Row::KeptHeaders(decode_fields(bytes)?),
         Key::Event(..) => Row::Event(decode_fields(bytes)?),
         Key::Term(..) => {
@@ -250,6 +263,12 @@ fn decode_config(bytes: &[u8]) -> Result<ConfigRow, RowError> {
 
 fn encode_counters(row: &CountersRow, out: &mut Vec<u8>) {
     let extension = (row.work_left_after, row.activity);
+    let level_5 = (row.time_order, row.originals_through);
+    if level_5 != Default::default() {
+        encode_fields(&(row, extension, row.block, level_5), out);
+        out[0] = WITH_LEVEL_5;
+        return;
+    }
     if row.block == BlockAbsence::default() {
         return encode_extended(row, COUNTERS, &extension, out);
     }
@@ -259,6 +278,16 @@ fn encode_counters(row: &CountersRow, out: &mut Vec<u8>) {
 
 fn decode_counters(bytes: &[u8]) -> Result<CountersRow, RowError> {
     let extend = |row: &mut CountersRow, extension| (row.work_left_after, row.activity) = extension;
+    if let Some(fields) = bytes.strip_prefix(&[WITH_LEVEL_5]) {
+        let (mut row, extension, block, level_5): (CountersRow, _, _, (TimeOrder, Sequence)) =
+            read(fields, bytes.len())?;
+        if level_5 == Default::default() {
+            return Err(RowError::Unreadable(bytes.len()));
+        }
+        extend(&mut row, extension);
+        (row.block, (row.time_order, row.originals_through)) = (block, level_5);
+        return Ok(row);
+    }
     let Some(fields) = bytes.strip_prefix(&[COUNTERS_WITH_BLOCK]) else {
         return decode_extended(bytes, COUNTERS, extend);
     };
@@ -270,8 +299,87 @@ fn decode_counters(bytes: &[u8]) -> Result<CountersRow, RowError> {
     Ok(CountersRow { block, ..row })
 }
 
+/// What level 5 added to the details of a slot or a record.
+#[derive(PartialEq, Serialize, Deserialize)]
+struct Level5Details {
+    only_for: DestinationSet,
+    made_at: WallTime,
+    settlements: Box<[Settlement]>,
+}
+
+impl Level5Details {
+    /// `None` if the details have nothing of it.
+    fn of(details: Option<&Details>) -> Option<Self> {
+        let has_any = |it: &&Details| {
+            it.only_for != DestinationSet::NONE
+                || it.made_at().is_some()
+                || !it.settlements.is_empty()
+        };
+        details.filter(has_any).map(|it| Self {
+            only_for: it.only_for,
+            made_at: it.made_at,
+            settlements: it.settlements.clone(),
+        })
+    }
+
+    /// Gives details the fields that follow a row. Returns false if they would be encoded differently.
+    fn restore(
+        given: Option<Self>,
+        parked_for: DestinationSet,
+        details: &mut Option<Box<Details>>,
+    ) -> bool {
+        let Some(details) = details else {
+            return given.is_none() && parked_for == DestinationSet::NONE;
+        };
+        details.parked_for = parked_for;
+        let Some(given) = given else {
+            return true;
+        };
+        (details.only_for, details.made_at) = (given.only_for, given.made_at);
+        details.settlements = given.settlements;
+        Self::of(Some(details)).is_some()
+    }
+}
+
+fn encode_record(row: &Record, out: &mut Vec<u8>) {
+    let details = row.details.as_deref();
+    if row.unlisted == Unlisted::NotRecorded {
+        return encode_extended(row, RECORD, &parked_for(details), out);
+    }
+    encode_fields(
+        &(
+            row,
+            parked_for(details),
+            row.unlisted,
+            Level5Details::of(details),
+        ),
+        out,
+    );
+    out[0] = WITH_LEVEL_5;
+}
+
+fn decode_record(bytes: &[u8]) -> Result<Record, RowError> {
+    let Some(fields) = bytes.strip_prefix(&[WITH_LEVEL_5]) else {
+        return decode_extended(bytes, RECORD, |row: &mut Record, set| {
+            row.details.get_or_insert_default().parked_for = set
+        });
+    };
+    let (mut row, set, unlisted, level_5): (Record, _, _, _) = read(fields, bytes.len())?;
+    match unlisted != Unlisted::NotRecorded
+        && Level5Details::restore(level_5, set, &mut row.details)
+    {
+        true => Ok(Record { unlisted, ..row }),
+        false => Err(RowError::Unreadable(bytes.len())),
+    }
+}
+
 fn encode_slot(row: &Slot, out: &mut Vec<u8>) {
     let extension = parked_for(row.details.as_deref());
+    if let Some(level_5) = Level5Details::of(row.details.as_deref()) {
+        encode_fields(&(row, extension, row.is_unchained(), level_5), out);
+        out[0] = WITH_LEVEL_5;
+        return;
+    }
     if !row.is_unchained() {
         return encode_extended(row, SLOT, &extension, out);
     }
@@ -281,6 +389,16 @@ fn encode_slot(row: &Slot, out: &mut Vec<u8>) {
 
 fn decode_slot(bytes: &[u8]) -> Result<Slot, RowError> {
     let extend = |row: &mut Slot, set| row.details.get_or_insert_default().parked_for = set;
+    if let Some(fields) = bytes.strip_prefix(&[WITH_LEVEL_5]) {
+        let (mut row, set, is_unchained, level_5): (Slot, _, bool, _) = read(fields, bytes.len())?;
+        if is_unchained {
+            row.unchain();
+        }
+        return match Level5Details::restore(Some(level_5), set, &mut row.details) {
+            true => Ok(row),
+            false => Err(RowError::Unreadable(bytes.len())),
+        };
+    }
     let Some(fields) = bytes.strip_prefix(&[SLOT_UNCHAINED]) else {
         return decode_extended(bytes, SLOT, extend);
     };
@@ -294,6 +412,15 @@ fn decode_slot(bytes: &[u8]) -> Result<Slot, RowError> {
 
 fn encode_destination(row: &Destination, out: &mut Vec<u8>) {
     let receiver = &row.extension.receiver;
+    let replies = &row.extension.replies;
+    if *replies != DestinationReplies::default() {
+        encode_fields(
+            &(row, &row.extension, receiver, row.operator_hold(), replies),
+            out,
+        );
+        out[0] = DESTINATION_WITH_REPLIES;
+        return;
+    }
     if let Some(hold) = row.operator_hold() {
         encode_fields(&(row, &row.extension, receiver, hold), out);
         out[0] = DESTINATION_WITH_HOLD;
@@ -315,6 +442,25 @@ fn decode_destination(bytes: &[u8]) -> Result<Destination, RowError> {
         }
         .boxed();
     };
+    if let Some(fields) = bytes.strip_prefix(&[DESTINATION_WITH_REPLIES]) {
+        let (mut row, mut extension, receiver, hold, replies): (
+            _,
+            DestinationExtension,
+            _,
+            Option<OperatorHold>,
+            _,
+        ) = read(fields, bytes.len())?;
+        if replies == DestinationReplies::default() {
+            return Err(RowError::Unreadable(bytes.len()));
+        }
+        (
+            extension.receiver,
+            extension.operator_hold,
+            extension.replies,
+        ) = (receiver, hold, replies);
+        extend(&mut row, extension);
+        return Ok(row);
+    }
     if let Some(fields) = bytes.strip_prefix(&[DESTINATION_WITH_HOLD]) {
         let (mut row, mut extension, receiver, hold): (_, DestinationExtension, _, _) =
             read(fields, bytes.len())?;

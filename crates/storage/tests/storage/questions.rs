@@ -85,6 +85,7 @@ fn commands(index: u64, messages: u64) -> Vec<Command> {
         epoch: Epoch(1),
         sequence: Sequence(before + AT_ONCE),
         kind: AnswerKind::Ack,
+        reply: None,
     }));
     commands
 }

@@ -251,6 +251,7 @@ impl Script {
             epoch: there.epoch,
             sequence,
             kind,
+            reply: None,
         }))
     }
 }
@@ -334,6 +335,7 @@ fn decision(random: &mut Random) -> Decision {
             Decision::Edit(Edit {
                 payload: random.bytes(length),
                 headers: (3..n).map(|n| header(n, "edited")).collect(),
+                is_original: false,
             })
         }
     }

@@ -136,6 +136,7 @@ impl Driver {
                     epoch: epoch(there, number, *old),
                     sequence: Sequence(shifted(head, *off)),
                     kind: answer_kind(*how),
+                    reply: None,
                 })
             }
             Op::Decide {
@@ -178,6 +179,8 @@ impl Driver {
                     epoch: Epoch(current + u64::from(*off == 1)),
                     code: "AE".into(),
                     text: "no".into(),
+                    is_rejection: false,
+                    reply: None,
                 })
             }
             Op::Discard { which, off } => {
@@ -507,6 +510,7 @@ fn decision(choice: Choice) -> Decision {
         Choice::Edit(headers) => Decision::Edit(Edit {
             payload: "edited".into(),
             headers: complete_headers(headers, StageNumber(0)),
+            is_original: false,
         }),
     }
 }

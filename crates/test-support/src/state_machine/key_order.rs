@@ -7,9 +7,10 @@ use super::ops::{Shape, Step};
 use super::store::dead_letters;
 use ordo_core::{
     Answer, AnswerKind, Cancel, Command, ConsumerId, Continue, Decision, DestinationNumber,
-    DiscardDeadLetter, FeatureLevel, ForgetFinished, Grant, IndexKey, Interface, InterfaceConfig,
-    InterfaceId, Key, MessageKey, OnFailure, RaiseLevel, Record, Reply, ResolveKey, Row, Sequence,
-    SetFirstSequence, Slot, Status, UpdateInterface,
+    DiscardDeadLetter, Edit, FeatureLevel, ForgetFinished, Grant, IndexKey, Interface,
+    InterfaceConfig, InterfaceId, Key, MessageKey, OnFailure, RaiseLevel, ReceiverReply, Record,
+    Reply, Reprocess, Resolve, ResolveKey, Row, Sequence, SetFirstSequence, Slot, Status,
+    UpdateInterface,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -73,6 +74,7 @@ impl KeyOrder {
                 .driver
                 .command(*index, op)
                 .and_then(|it| self.lawful(it))
+                .map(|it| self.of_level_5(it))
             {
                 self.apply(command, step.replica);
             }
@@ -101,6 +103,55 @@ impl KeyOrder {
         there
             .is_none_or(|there| sequence <= there.sendable_through(number))
             .then_some(command)
+    }
+
+    /// Turns some of the commands into their relatives of feature level 5.
+    fn of_level_5(&self, mut command: Command) -> Command {
+        let is_turned = self
+            .driver
+            .bench
+            .state
+            .interfaces()
+            .map(|it| it.last_sequence.0)
+            .sum::<u64>()
+            % 2
+            == 0;
+        let original = || Edit {
+            payload: "original".into(),
+            headers: Vec::new(),
+            is_original: true,
+        };
+        match &mut command {
+            _ if !is_turned => {}
+            Command::Answer(answer) => {
+                answer.reply = Some(Box::new(ReceiverReply {
+                    code: "AR".to_owned(),
+                    is_absent: answer.sequence.0 % 2 == 0,
+                    ..ReceiverReply::default()
+                }));
+            }
+            Command::NoteDelivery(note) => note.is_rejection = true,
+            Command::RedriveDeadLetter(redrive) => redrive.edit = Some(original()),
+            Command::Resolve(Resolve { decision, .. })
+            | Command::ResolveKey(ResolveKey { decision, .. }) => {
+                if let Decision::Edit(edit) = decision {
+                    *edit = original();
+                }
+            }
+            Command::Resend(resend) => {
+                return Command::Reprocess(Reprocess {
+                    interface: resend.interface,
+                    destinations: [resend.destination].into_iter().collect(),
+                    messages: resend
+                        .messages
+                        .iter()
+                        .map(|it| (it.clone(), original()))
+                        .collect(),
+                });
+            }
+            _ => {}
+        }
+        command
     }
 
     fn apply(&mut self, command: Command, replica: Replica) -> Reply {
@@ -148,6 +199,7 @@ impl KeyOrder {
                 at_the_tail.filter_map(|at| origin(*at)).collect()
             }
             (Command::Resend(c), _) => c.messages.iter().map(|it| it.body.origin()).collect(),
+            (Command::Reprocess(c), _) => c.messages.iter().map(|it| it.0.body.origin()).collect(),
             (Command::Report(c), _) => {
                 let now = self.driver.bench.state.interface(before.id);
                 let key_now = now.and_then(|now| now.slot(c.sequence)).map(Slot::key);
@@ -312,6 +364,7 @@ impl KeyOrder {
                     | Event(..)
                     | Fingerprint(..)
                     | Key::KeptHeaders(..)
+                    | Key::Reply(..)
             )
         };
         let left: Vec<_> = rows
@@ -322,10 +375,11 @@ impl KeyOrder {
     }
 }
 
-/// The same configuration, with keys held for failures in stages and at every destination, and a header kept.
+/// The same configuration, with keys held for failures in stages and at every destination, and originals and a header kept.
 fn holding(config: &InterfaceConfig) -> InterfaceConfig {
     let mut config = config.clone();
     config.hold_key = true;
+    config.keep_original = true;
     config.kept_headers = vec!["from".to_owned()];
     config.dead_letters_max = config.dead_letters_max.max(6);
     config.dead_letter_bytes_max = config.dead_letter_bytes_max.max(60);
@@ -389,6 +443,7 @@ fn next_to_do(there: &Interface) -> Option<Command> {
                 epoch: state.epoch,
                 sequence: there.sendable_through(destination),
                 kind: AnswerKind::Ack,
+                reply: None,
             }),
         });
     }

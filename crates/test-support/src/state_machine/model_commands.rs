@@ -65,6 +65,10 @@ impl Model {
             Command::HoldDelivery(_) | Command::EndDeliveryHold(_) => {
                 return needs(FeatureLevel::V4, "an operator hold");
             }
+            Command::Reprocess(_) => return needs(FeatureLevel::V5, "reprocessing"),
+            Command::DismissRejections(_) => {
+                return needs(FeatureLevel::V5, "dismissing late rejections");
+            }
             Command::SetFirstSequence(_) => return needs(FeatureLevel::V4, "first_sequence"),
             Command::SetForwarding(_) => {
                 return needs(FeatureLevel::V4, "switching an interface back or over");
@@ -133,6 +137,8 @@ impl Model {
             | Command::EndDeliveryHold(_)
             | Command::SetFirstSequence(_)
             | Command::SetForwarding(_)
+            | Command::Reprocess(_)
+            | Command::DismissRejections(_)
             | Command::RecordAction(_) => unreachable!("answered above"),
             Command::RepairInterface(_) => Reply::Done,
             Command::Restore(_) | Command::ReleaseInterfaces(_) | Command::MarkReceived(_) => {

@@ -156,6 +156,7 @@ impl<'a> Words<'a> {
         Edit {
             payload: self.value("payload").unwrap_or("edited").to_owned().into(),
             headers: self.headers(),
+            is_original: false,
         }
     }
 
@@ -325,6 +326,7 @@ impl Scenario {
             }
             Reply::OperatorHolds { destinations } => destinations.join(", "),
             Reply::Changed { changed } => format!("changed {changed}"),
+            Reply::Dismissed { dismissed, left } => format!("{dismissed} dismissed, {left} left"),
             Reply::Chained { recorded } => format!("done and {recorded} more"),
             Reply::Refused(refusal) => format!("refused: {refusal}"),
         }
@@ -453,6 +455,8 @@ impl Scenario {
                 epoch: self.epoch(words),
                 code: "AE".to_owned(),
                 text: words.value("text").unwrap_or("late").to_owned(),
+                is_rejection: false,
+                reply: None,
             }),
             "discard" => Command::DiscardDeadLetter(DiscardDeadLetter {
                 interface: self.id(words),
@@ -730,6 +734,7 @@ impl Scenario {
                     reason,
                 },
             },
+            reply: None,
         })
     }
 }

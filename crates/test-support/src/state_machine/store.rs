@@ -45,6 +45,7 @@ impl Store {
                     Key::Record(id, at)
                     | Key::Event(id, at, _, _)
                     | Key::Fingerprint(id, at)
+                    | Key::Reply(id, at, _)
                     | Key::KeptHeaders(id, at, _, _) => {
                         *id != interface || *at < from || *at > through
                     }

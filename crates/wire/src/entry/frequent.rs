@@ -242,12 +242,13 @@ fn read_answer(mut fields: Fields<'_>) -> Option<Command> {
         epoch,
         sequence,
         kind: AnswerKind::Ack,
+        reply: None,
     }))
 }
 
 fn write_answer(to: &mut Encoded, c: &Answer) -> bool {
     use tags::answer as tag;
-    if !matches!(c.kind, AnswerKind::Ack) {
+    if !matches!(c.kind, AnswerKind::Ack) || c.reply.is_some() {
         return false;
     }
     write_command(to, ANSWER, 0, |to| {
@@ -310,6 +311,7 @@ mod tests {
             epoch: Epoch(6),
             sequence: Sequence(300),
             kind: AnswerKind::Ack,
+            reply: None,
         });
         for command in [ingest, report, answer] {
             let mut entry = Encoded::default();

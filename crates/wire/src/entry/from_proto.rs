@@ -1,21 +1,22 @@
 //! Converts protobuf messages to the state machine's commands, and checks their fields.
 
 use super::DecodeError;
-use crate::convert::{header_from_proto, interface_config_from_entry};
+use crate::convert::{header_from_proto, interface_config_from_entry, reply_from_proto};
 use crate::internal::v1 as proto;
 use crate::migration::first_sequence_of;
+use ordo_core::limits::DESTINATIONS_MAX;
 use ordo_core::{
     AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, BodyId, Cancel, ChainedOutcome,
     Command, ConsumerId, Continue, CreateInterface, DeadLetterKey, Decision, DeleteInterface,
-    DestinationNumber, Digest, DiscardDeadLetter, DiscardDeadLetters, Edit, EndDeliveryHold, Epoch,
-    ExpireDeadline, ExpireOrder, FeatureLevel, FinishOrder, ForgetFinished, Grant, GrantEnd,
-    HashState, Header, HoldDelivery, Incarnation, Ingest, InterfaceId, InterfaceStart, Loss,
-    MarkReceived, MessageId, MessageKey, NewItem, NoteDelivery, Operate, Outcome, ProbeStage,
-    ProducerSession, QuarantineInterface, RaiseLevel, RecordAction, RedriveDeadLetter,
-    RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairInterface, Report, Resend,
-    ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, Sequence, SetFirstSequence,
-    SetForwarding, SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageNumber,
-    Turn, UpdateInterface, WallTime,
+    DestinationNumber, Digest, DiscardDeadLetter, DiscardDeadLetters, DismissRejections, Edit,
+    EndDeliveryHold, Epoch, ExpireDeadline, ExpireOrder, FeatureLevel, FinishOrder, ForgetFinished,
+    Grant, GrantEnd, HashState, Header, HoldDelivery, Incarnation, Ingest, InterfaceId,
+    InterfaceStart, Loss, MarkReceived, MessageId, MessageKey, NewItem, NoteDelivery, Operate,
+    Outcome, ProbeStage, ProducerSession, QuarantineInterface, RaiseLevel, RecordAction,
+    RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairInterface,
+    Report, Reprocess, Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery,
+    Sequence, SetFirstSequence, SetForwarding, SetProducerSequence, SharedHistory, SharedInterface,
+    SkipDelivery, StageNumber, Turn, UpdateInterface, WallTime,
 };
 use std::num::NonZeroU64;
 use uuid::Uuid;
@@ -119,6 +120,8 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 epoch: Epoch(c.epoch),
                 code: c.code,
                 text: c.text,
+                is_rejection: c.is_rejection,
+                reply: c.reply.map(reply_from_proto),
             }),
             From::Restore(c) => Command::Restore(Restore {
                 incarnation: Incarnation(c.incarnation),
@@ -215,6 +218,12 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                     .map(resend_from_proto)
                     .collect::<Result<_, _>>()?,
             }),
+            From::Reprocess(c) => Command::Reprocess(reprocess_from_proto(c)?),
+            From::DismissRejections(c) => Command::DismissRejections(DismissRejections {
+                interface: interface(&c.interface_id)?,
+                destination: destination(c.destination)?,
+                sequences: c.sequences.into_iter().map(Sequence).collect(),
+            }),
             From::DiscardDeadLetters(c) => Command::DiscardDeadLetters(DiscardDeadLetters {
                 interface: interface(&c.interface_id)?,
                 keys: dead_letter_keys(&c.dead_letters)?,
@@ -299,6 +308,7 @@ fn edit_from_proto(edit: crate::v1::MessageEdit) -> Edit {
     Edit {
         payload: edit.payload,
         headers: headers(edit.headers),
+        is_original: edit.from_original,
     }
 }
 
@@ -306,6 +316,31 @@ fn dead_letter_keys(keys: &[proto::DeadLetterKey]) -> Result<Vec<DeadLetterKey>,
     let keys = keys.iter();
     keys.map(|key| dead_letter_key(key.sequence, key.destination))
         .collect()
+}
+
+fn reprocess_from_proto(c: proto::Reprocess) -> Result<Reprocess, DecodeError> {
+    if c.destinations.is_empty()
+        || c.destinations
+            .iter()
+            .any(|it| *it as usize >= DESTINATIONS_MAX)
+    {
+        return Err(DecodeError::Field("destinations"));
+    }
+    if c.messages.len() != c.originals.len() {
+        return Err(DecodeError::Field("originals"));
+    }
+    let messages = c.messages.iter().zip(c.originals);
+    let messages =
+        messages.map(|(it, original)| Ok((resend_from_proto(it)?, edit_from_proto(original))));
+    Ok(Reprocess {
+        interface: interface(&c.interface_id)?,
+        destinations: c
+            .destinations
+            .into_iter()
+            .map(destination)
+            .collect::<Result<_, _>>()?,
+        messages: messages.collect::<Result<_, DecodeError>>()?,
+    })
 }
 
 fn resend_from_proto(message: &proto::ResendMessage) -> Result<ResendMessage, DecodeError> {
@@ -424,6 +459,7 @@ fn answer_from_proto(c: proto::Answer) -> Result<Answer, DecodeError> {
         epoch: Epoch(c.epoch),
         sequence: Sequence(c.sequence),
         kind,
+        reply: c.reply.map(reply_from_proto),
     })
 }
 

@@ -1,6 +1,6 @@
 //! Converts the state machine's commands to their protobuf messages.
 
-use crate::convert::{headers_to_proto, interface_config_to_proto, key_to_proto};
+use crate::convert::{headers_to_proto, interface_config_to_proto, key_to_proto, reply_to_proto};
 use crate::internal::v1 as proto;
 use bytes::Bytes;
 use ordo_core::{
@@ -110,6 +110,8 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             epoch: c.epoch.0,
             code: c.code.clone(),
             text: c.text.clone(),
+            is_rejection: c.is_rejection,
+            reply: c.reply.as_deref().map(reply_to_proto),
         }),
         Command::Restore(c) => To::Restore(proto::Restore {
             incarnation: c.incarnation.0,
@@ -198,6 +200,17 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             destination: c.destination.0.into(),
             messages: c.messages.iter().map(resend_to_proto).collect(),
         }),
+        Command::Reprocess(c) => To::Reprocess(proto::Reprocess {
+            interface_id: id(c.interface.0),
+            destinations: c.destinations.numbers().map(|it| it.0.into()).collect(),
+            messages: c.messages.iter().map(|it| resend_to_proto(&it.0)).collect(),
+            originals: c.messages.iter().map(|it| edit_to_proto(&it.1)).collect(),
+        }),
+        Command::DismissRejections(c) => To::DismissRejections(proto::DismissRejections {
+            interface_id: id(c.interface.0),
+            destination: c.destination.0.into(),
+            sequences: c.sequences.iter().map(|it| it.0).collect(),
+        }),
         Command::DiscardDeadLetters(c) => To::DiscardDeadLetters(proto::DiscardDeadLetters {
             interface_id: id(c.interface.0),
             dead_letters: c.keys.iter().copied().map(dead_letter_to_proto).collect(),
@@ -275,6 +288,7 @@ fn edit_to_proto(edit: &Edit) -> crate::v1::MessageEdit {
     crate::v1::MessageEdit {
         payload: edit.payload.clone(),
         headers: headers_to_proto(&edit.headers),
+        from_original: edit.is_original,
     }
 }
 
@@ -406,6 +420,7 @@ fn answer_to_proto(c: &Answer) -> proto::Answer {
         epoch: c.epoch.0,
         sequence: c.sequence.0,
         answer: Some(answer),
+        reply: c.reply.as_deref().map(reply_to_proto),
     }
 }
 

@@ -160,6 +160,9 @@ class MessageEventKind(_Open):
     DELIVERY_HELD = 24
     EXPIRED = 25
     DELIVERY_UNAVAILABLE = 26
+    REJECTED_LATE = 27
+    DISMISSED = 28
+    REPROCESSED = 29
 
 
 class DeadLetterCause(_Open):
@@ -221,3 +224,4 @@ class ProblemKind(_Open):
     DELIVERY_STUCK = 20
     SENDER_REFUSED = 21
     OPERATOR_HOLD = 22
+    REJECTED_LATE = 23

@@ -457,6 +457,7 @@ impl DeliverStream {
             epoch,
             sequence,
             answer: Some(kind),
+            reply: None,
         };
         self.requests
             .send(proto::DeliverRequest {

@@ -213,6 +213,7 @@ async fn a_patients_messages_wait_for_the_one_that_failed_and_nobody_elses_do() 
     let edit = MessageEdit {
         payload: Bytes::from_static(b"a1"),
         headers: Vec::new(),
+        from_original: false,
     };
     let resolve = ResolveKeyRequest {
         interface: "LAB".to_owned(),

@@ -134,6 +134,7 @@ async fn redrives_keep_the_order_of_origins_and_say_what_has_overtaken_them() {
         destination: "default".to_owned(),
         from_sequence: 6,
         through_sequence: 6,
+        sequences: Vec::new(),
     };
     assert_eq!(
         admin

@@ -47,6 +47,7 @@ pub async fn a_request_describes_its_message_and_keeps_its_id_until_an_edit_or_r
         edit: Some(proto::MessageEdit {
             payload: json!([{ "status": 204 }]).to_string().into(),
             headers: Vec::new(),
+            from_original: false,
         }),
         ..Default::default()
     };
@@ -63,6 +64,7 @@ pub async fn a_request_describes_its_message_and_keeps_its_id_until_an_edit_or_r
         destination: "default".to_owned(),
         from_sequence: 2,
         through_sequence: 2,
+        sequences: Vec::new(),
     };
     world.admin.resend_messages(resend).await.unwrap();
     world.delivered(NAME, 3).await;

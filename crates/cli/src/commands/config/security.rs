@@ -30,6 +30,7 @@ struct PortSettings {
 #[derive(Serialize)]
 pub struct AccessSettings {
     mode: &'static str,
+    hide_reasons: bool,
     admin_token_file: Option<PathBuf>,
     admin_certificate_name: Option<String>,
     connections_per_identity: u32,
@@ -104,6 +105,7 @@ impl From<AccessConfig> for AccessSettings {
     fn from(config: AccessConfig) -> Self {
         Self {
             mode: config.mode.as_str(),
+            hide_reasons: config.hide_reasons,
             admin_token_file: config.admin_token_file,
             admin_certificate_name: config.admin_certificate_name,
             connections_per_identity: config.connections_per_identity,
@@ -143,6 +145,7 @@ impl OidcSettings {
 impl AccessSettings {
     pub fn text(&self) -> String {
         let values = [
+            ("hide_reasons", self.hide_reasons.to_string()),
             ("admin_token_file", path(&self.admin_token_file)),
             (
                 "admin_certificate_name",

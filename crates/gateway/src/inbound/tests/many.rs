@@ -96,6 +96,7 @@ pub(super) fn many_into<K: Sink>(
         stop: CancellationToken::new(),
         abort,
         tasks,
+        refused_frames: Default::default(),
     };
     Many {
         inbound,

@@ -397,7 +397,16 @@ fn note(code: AckCode) -> Note {
         message: outgoing(1),
         code,
         text: String::new(),
+        frame: Default::default(),
     }
+}
+
+/// Checks that each note has its whole reply.
+fn without_frames(mut notes: Vec<Note>) -> Vec<Note> {
+    for note in &mut notes {
+        assert!(std::mem::take(&mut note.frame).starts_with(b"MSH|"));
+    }
+    notes
 }
 
 const CA: AckCode = AckCode::CommitAccept;
@@ -460,7 +469,7 @@ async fn a_reply_that_follows_silence_is_reported_and_taken_for_no_other() {
     }
     receiver.say(AE, "RAD-1").await;
     watch(&mut client, "a note to be there").await;
-    assert_eq!(client.take_notes(), [note(AE)]);
+    assert_eq!(without_frames(client.take_notes()), [note(AE)]);
     // One reply too many, and one to a message that was never sent: neither ends the connection.
     receiver.say(AE, "RAD-1").await;
     receiver.say(AA, "RAD-0").await;
@@ -782,7 +791,7 @@ async fn a_commit_settles_where_it_is_asked_for_and_the_application_s_reply_is_r
         let outcome = exchange(&mut client, 1, &sent, receiver.answers(&[CA, code])).await;
         assert_eq!(outcome, (ACCEPTED, 0));
         watch(&mut client, "a note to be there").await;
-        assert_eq!(client.take_notes(), [note(code)]);
+        assert_eq!(without_frames(client.take_notes()), [note(code)]);
         let outcome = exchange(&mut client, 2, &message("RAD-2"), receiver.answers(&[AA])).await;
         assert_eq!((outcome, receiver.connections), ((ACCEPTED, 0), 1));
     }
@@ -800,7 +809,7 @@ async fn a_commit_settles_where_it_is_asked_for_and_the_application_s_reply_is_r
         assert_eq!(outcome, (ACCEPTED, 0));
     }
     assert_eq!(
-        (client.take_notes(), receiver.connections),
+        (without_frames(client.take_notes()), receiver.connections),
         (vec![note(AE)], 1)
     );
 }
@@ -1022,7 +1031,7 @@ async fn a_connection_per_message_is_closed_once_nothing_more_comes() {
     assert!(!receiver.is_closed(LIMIT).await);
     receiver.say(AE, "RAD-2").await;
     watch(&mut client, "a note to be there").await;
-    assert_eq!(client.take_notes(), [note(AE)]);
+    assert_eq!(without_frames(client.take_notes()), [note(AE)]);
     let watched = async {
         timeout(LIMIT * 10, client.watch()).await.unwrap();
     };

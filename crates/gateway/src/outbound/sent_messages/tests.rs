@@ -173,6 +173,7 @@ fn a_reply_is_for_the_message_it_names_and_counts_once() {
             message: outgoing(1),
             code: accept,
             text: String::new(),
+            frame: Default::default(),
         };
         assert_eq!(
             receive(&mut sent_messages, accept, "1"),

@@ -72,6 +72,7 @@ fn pass(interface: u64, from: u64, through: u64) -> Vec<Command> {
         epoch: Epoch(1),
         sequence: Sequence(through),
         kind: AnswerKind::Ack,
+        reply: None,
     }));
     commands
 }

@@ -586,6 +586,7 @@ fn an_edited_head_goes_to_its_destination_alone() {
     let edit = Edit {
         payload: Bytes::from_static(b"mended"),
         headers: Vec::new(),
+        is_original: false,
     };
     let resolve = Resolve {
         interface: interface_id(1),

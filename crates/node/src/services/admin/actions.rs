@@ -15,6 +15,7 @@ mod interfaces;
 mod migration;
 pub(super) mod producer;
 mod release;
+mod reprocess;
 mod resend;
 mod update;
 
@@ -79,6 +80,12 @@ impl Operator {
     pub(crate) async fn require_level_3(&self, feature: &str) -> Result<(), Failure> {
         let level = self.reader.read(false, |view| view.state.level()).await?;
         check_level_3(level, feature)
+    }
+
+    /// The same for a feature of level 5.
+    async fn require_level_5(&self, feature: &str) -> Result<(), Failure> {
+        let level = self.reader.read(false, |view| view.state.level()).await?;
+        check_level(level, FeatureLevel::V5, feature)
     }
 
     /// Leaves an audit row about a change of the cluster, before it is made: there is none without a row.

@@ -47,6 +47,22 @@ pub(super) fn sequence_of(field: &str, given: u64) -> Result<Sequence, Failure> 
     }
 }
 
+/// Reads the field `sequences`: at least `least` of them. They are returned in ascending order, each once.
+pub(super) fn sequences_of(given: &[u64], least: usize) -> Result<Vec<Sequence>, Failure> {
+    if !(least..=LIST_MAX as usize).contains(&given.len()) {
+        let text = format!(
+            "sequences has {} values; {least} to {LIST_MAX} are allowed",
+            given.len()
+        );
+        return Err(Failure::field("sequences", text));
+    }
+    let all = given.iter().map(|it| sequence_of("sequences", *it));
+    let mut all = all.collect::<Result<Vec<_>, _>>()?;
+    all.sort_unstable();
+    all.dedup();
+    Ok(all)
+}
+
 /// Refuses a feature if the cluster's `level` is below the one that it needs.
 pub(super) fn check_level(
     level: FeatureLevel,

@@ -57,6 +57,7 @@ const fn operation_of(command: &Command) -> Option<(&'static str, usize)> {
         Command::DiscardDeadLetter(_) => ("discard", 1),
         Command::DiscardDeadLetters(command) => ("discard", command.keys.len()),
         Command::Resend(command) => ("resend", command.messages.len()),
+        Command::Reprocess(command) => ("reprocess", command.messages.len()),
         Command::SkipDelivery(_) => ("skip_delivery", 1),
         Command::ResumeDelivery(_) => ("resume_delivery", 1),
         Command::MarkReceived(_) => ("mark_received", 1),

@@ -2,7 +2,8 @@
 //!
 //! Every field is named here, so a new one does not compile until it is classified. No response has a digest or a defer
 //! state. These are deliberately not contents:
-//! - Reasons and notes that workers, consumers and receivers wrote, and the sentences that quote them.
+//! - Reasons and notes that workers, consumers and receivers wrote, and the sentences that quote them. A new field
+//!   that has one must be added to `reasons`, which hides them where the node is configured to.
 //! - Sizes, and the ids that producers gave to messages and orders.
 //! - Counts of messages that share a key, such as `behind` and `overtaken_by_key`. They name no key, and an operator
 //!   needs them to keep the order.
@@ -58,13 +59,16 @@ classify! {
     }
     SearchGap { kind interfaces examples messages }
     MessageHit { matched_by header [message] }
-    ReadMessageResponse { payload_bytes edits [payload headers key withheld] }
+    ReadMessageResponse { payload_bytes edits part [payload headers key withheld] }
     ListItemsResponse { state more [items] }
     ListOrdersResponse { more [orders withheld] }
     Message {
         interface sequence message_id status stage turn attempts losses payload_bytes released redrive_of retry_in_ms
         worker events worked_on_ms lease_extensions waiting corrects origin edits resend_of timeouts deferrals
-        deadline_in_ms outages instance outcomes outcomes_incomplete resends [headers key]
+        deadline_in_ms outages instance outcomes outcomes_incomplete resends results made_at_ms is_reprocessed [headers key]
+    }
+    DeliveryResult {
+        destination state decided_by reply code text times_sent decided_at_ms is_late needs_operator reply_bytes
     }
     MessageOutcome { destination status sequence corrected }
     DeadLetter {
@@ -115,6 +119,8 @@ classify! {
     ResolveKeyResponse { first_sequence messages }
     CancelMessageResponse { sequence may_have_been_sent }
     ResendMessagesResponse { first_sequence messages overtaken_by_key }
+    ReprocessMessagesResponse { messages first_sequence last_sequence already_delivered cancelled dead_letters }
+    DismissRejectionsResponse { dismissed left }
     SkipDeliveryResponse { turn }
     ResumeDeliveryResponse { turn }
     HoldDeliveryResponse { interface destinations }
@@ -180,7 +186,7 @@ classify! {
     OrderState { sequence items bytes }
     DestinationState {
         name checkpoint epoch holder suspended_ms attempts reason delivered skipped in_flight repeats turn tries held
-        losses held_keys failures_in_a_row ahead received_through operator_hold
+        losses held_keys failures_in_a_row ahead received_through operator_hold late_rejections
     }
     OperatorHold { since_ms reason }
     Quarantine { invariant sentence log_index at_ms }

@@ -4,3 +4,4 @@ pub(super) mod dead_letters;
 pub(super) mod history;
 pub(super) mod interfaces;
 pub(super) mod messages;
+pub(super) mod results;

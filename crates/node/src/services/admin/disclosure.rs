@@ -79,7 +79,9 @@ impl Disclosure {
     }
 
     pub(super) async fn explain(&self) -> Result<v1::ExplainInterfaceResponse, Failure> {
-        let response = self.reader.explain(&self.interface).await?;
+        let hides = self.caller.needs_reader_for_reasons()
+            && !self.caller.may(Role::Reader, &self.interface);
+        let response = self.reader.explain(&self.interface, hides).await?;
         let sequence = response.head.as_ref().map_or(0, |head| head.sequence);
         let detail = format!("key of sequence {sequence}");
         self.release(response, READ, detail).await
@@ -130,10 +132,16 @@ impl Disclosure {
         &self,
         filter: Option<&v1::DeadLetterFilter>,
     ) -> Result<Option<String>, Failure> {
-        if filter.is_some_and(|filter| !filter.key.is_empty()) {
+        if filter.is_some_and(|filter| self.is_by_contents(filter)) {
             self.require_reader()?;
         }
         Ok(filter.and_then(|filter| self.audited_parameters(filter)))
+    }
+
+    /// Returns true if the answer to a filter would tell the caller what it may not see.
+    pub(super) fn is_by_contents(&self, filter: &v1::DeadLetterFilter) -> bool {
+        !filter.key.is_empty()
+            || !filter.reason.is_empty() && self.caller.needs_reader_for_reasons()
     }
 
     /// A filter's parameters, unless it is empty, or neither the request nor the response has contents.

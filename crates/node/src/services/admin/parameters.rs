@@ -86,6 +86,10 @@ pub(super) fn browse_parameters(request: &v1::BrowseMessagesRequest) -> String {
         ("header", header.is_some()),
         ("payload text", by_field == Some(false)),
         ("payload field", by_field == Some(true)),
+        (
+            "in originals",
+            payload.as_ref().is_some_and(|it| it.in_original),
+        ),
     ];
     let given = kinds.into_iter().filter(|(_, is_given)| *is_given);
     match Vec::from_iter(given.map(|(kind, _)| kind))

@@ -5,7 +5,7 @@
 //! Rows are read on other threads, which may wait for the disk.
 
 mod audit;
-mod body;
+pub(super) mod body;
 mod clients;
 mod cluster;
 mod dead_letters;

@@ -82,7 +82,7 @@ impl Call {
         given: Option<&v1::DeadLetterFilter>,
     ) -> Result<v1::DeadLetterFilter, Failure> {
         let filter = given.cloned().unwrap_or_default();
-        if !filter.key.is_empty() {
+        if self.disclosure.is_by_contents(&filter) {
             self.require_reader()?;
         }
         Ok(filter)
@@ -236,7 +236,12 @@ impl Searches {
         let asked = request.get_ref();
         let disclosure = Disclosure::on(&self.reader, &request, &asked.interface)?;
         let response = self.reader.read_message(asked).await?;
-        let mut detail = format!("payload, key and headers of sequence {}", asked.sequence);
+        let what = match asked.part() {
+            v1::MessagePart::Unspecified => "payload, key and headers of",
+            v1::MessagePart::Original => "original payload, key and headers of",
+            v1::MessagePart::Reply => "reply to",
+        };
+        let mut detail = format!("{what} sequence {}", asked.sequence);
         if !asked.destination.is_empty() {
             detail += &format!(" for {}", quoted(&asked.destination));
         }

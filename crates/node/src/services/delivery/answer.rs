@@ -3,10 +3,10 @@
 use crate::context::Context;
 use ordo_core::limits::{HOLD_MS, NOTE_CODE_BYTES_MAX, NOTE_TEXT_BYTES_MAX};
 use ordo_core::{
-    AnswerKind, Command, DestinationNumber, Epoch, InterfaceId, NoteDelivery, Refusal, Reply,
-    Rules, Sequence,
+    AnswerKind, Command, DestinationNumber, Epoch, FeatureLevel, InterfaceId, NoteDelivery,
+    Refusal, Reply, Rules, Sequence,
 };
-use ordo_wire::request::{answer_of, check_bytes};
+use ordo_wire::request::{answer_of, check_bytes, reply_of};
 use ordo_wire::status::{Failure, reason_of};
 use ordo_wire::v1::{self, Reason};
 use std::collections::BTreeMap;
@@ -39,9 +39,10 @@ enum Plan {
 
 impl Answers {
     /// Refuses invalid answers and turns the others into commands. Consecutive acks of one subscription are merged into
-    /// one. The receiver's reply in an ack becomes a note behind it, whose refusal does not concern the ack.
+    /// one, up to the first that has a reply. The code and text of an ack become a note behind it, whose refusal does not concern the ack.
     pub(super) fn check(
         rules: &dyn Rules,
+        level: FeatureLevel,
         answers: Vec<v1::Answer>,
         subscriptions: &mut BTreeMap<u32, Option<Granted>>,
     ) -> (Self, Vec<Command>) {
@@ -52,14 +53,15 @@ impl Answers {
         for answer in answers {
             let number = answer.subscription;
             let granted = subscriptions.get_mut(&number).and_then(Option::as_mut);
-            let (command, name) = match command_of(rules, granted, answer, &mut notes) {
+            let (mut command, name) = match command_of(rules, granted, answer, &mut notes) {
                 Ok(there) => there,
                 Err(failure) => {
                     plan.push((number, Plan::Refused(failure)));
                     continue;
                 }
             };
-            let is_ack = matches!(command.kind, AnswerKind::Ack);
+            command.reply = command.reply.filter(|_| level >= FeatureLevel::V5);
+            let is_ack = matches!(command.kind, AnswerKind::Ack) && command.reply.is_none();
             if let Some(at) = acks.get(&number).copied().filter(|_| is_ack)
                 && let Some(Command::Answer(before)) = commands.get_mut(at)
             {
@@ -143,6 +145,7 @@ fn command_of(
         return Err(Failure::new(Reason::NotReleased, text));
     }
     let (interface, destination) = (granted.interface, granted.destination);
+    let reply = answer.reply.map(reply_of).transpose()?;
     if let Some(v1::answer::Answer::Ack(ack)) = &mut answer.answer {
         check_reply(ack)?;
         // Only a message's first ack adds a note, which bounds them without a read of the store.
@@ -155,6 +158,8 @@ fn command_of(
                 epoch: given,
                 code,
                 text,
+                is_rejection: false,
+                reply: None,
             });
         }
         granted.checkpoint = granted.checkpoint.max(sequence);
@@ -177,6 +182,7 @@ fn command_of(
             epoch: given,
             sequence,
             kind,
+            reply,
         },
         name,
     ))

@@ -150,6 +150,7 @@ async fn answers_are_checked(deliver: &mut DeliverCalls) {
         epoch,
         sequence,
         answer: Some(v1::answer::Answer::Ack(v1::AnswerAck::default())),
+        reply: None,
     };
     let request = v1::DeliverRequest {
         answers: vec![ack(1, 1), ack(2, 1), ack(2, 5), ack(3, 1)],

@@ -54,6 +54,7 @@ fn by_payload(field: &str, value: &str) -> Option<v1::PayloadFilter> {
         field: field.into(),
         value: value.into(),
         exact: false,
+        in_original: false,
     })
 }
 
@@ -255,6 +256,7 @@ impl Lab {
             destination: DEFAULT.into(),
             from_sequence: origin.sequence,
             through_sequence: origin.sequence,
+            sequences: Vec::new(),
         };
         self.node
             .admin
@@ -263,7 +265,7 @@ impl Lab {
             .await
             .unwrap();
         self.rows.push(Row {
-            time_ms: last.time_ms,
+            time_ms: self.clock.load(Ordering::Relaxed),
             sequence: last.sequence + 1,
             is_copy: true,
             is_for_second: false,

@@ -152,6 +152,8 @@ async fn what_a_receiver_says_later_stands_in_the_history_eight_times_at_most() 
         epoch: 2,
         code: "AE".into(),
         text: text.into(),
+        is_rejection: false,
+        reply: None,
     };
     let early = node.admin.note_delivery(note(1, "no")).await.unwrap_err();
     let early = Failure::from_status(&early);
@@ -174,7 +176,10 @@ async fn what_a_receiver_says_later_stands_in_the_history_eight_times_at_most() 
     use v1::MessageEventKind::{Accepted, Delivered, DeliveryRepeated, DeliveryUnavailable, Noted};
     let before = [Accepted, DeliveryUnavailable, DeliveryRepeated, Delivered];
     assert_eq!(kinds[..4], before);
-    assert_eq!(kinds[4..], [Noted; 8]);
+    assert_eq!(
+        kinds[4..],
+        [Noted, v1::MessageEventKind::RejectedLate].repeat(8)
+    );
     let (repeated, noted) = (&shown.events[2], &shown.events[4]);
     assert_eq!(
         repeated.reason,

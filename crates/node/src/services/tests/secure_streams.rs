@@ -91,6 +91,7 @@ impl DeliverCalls {
             epoch: 1,
             sequence: 1,
             answer: Some(v1::answer::Answer::Ack(v1::AnswerAck::default())),
+            reply: None,
         }];
         self.send(v1::DeliverRequest {
             answers,

@@ -16,6 +16,7 @@ pub(super) async fn delivered(ingest: &IngestCalls, deliver: &mut DeliverCalls, 
         epoch: 1,
         sequence: n.into(),
         answer: Some(v1::answer::Answer::Ack(v1::AnswerAck::default())),
+        reply: None,
     };
     let request = v1::DeliverRequest {
         answers: vec![ack],

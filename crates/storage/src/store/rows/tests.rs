@@ -110,7 +110,7 @@ fn details() -> impl Strategy<Value = Option<Box<Details>>> {
                 failed_at_ms: numbers.3,
                 given_up,
                 cancelled_for: DestinationSet::from_iter([DestinationNumber(3)]),
-                parked_for: Default::default(),
+                ..Details::default()
             })
         }),
     )
@@ -216,6 +216,8 @@ fn counters() -> impl Strategy<Value = (Key, Row)> {
                 work_left_after: Default::default(),
                 activity: Default::default(),
                 block: Default::default(),
+                originals_through: Default::default(),
+                time_order: Default::default(),
             };
             (Key::Counters(ID), Row::Counters(row))
         },
@@ -512,6 +514,7 @@ fn record() -> impl Strategy<Value = (Key, Row)> {
                     body,
                     details,
                     header_rows,
+                    unlisted: Default::default(),
                 };
                 (Key::Record(ID, Sequence(1)), Row::Record(row))
             },
@@ -672,6 +675,36 @@ proptest! {
         let extended = bytes_of(&row);
         prop_assert_eq!(extended[0], plain[0] + 1);
         prop_assert_eq!(format!("{:?}", decode(&key, &extended).unwrap()), format!("{row:?}"));
+    }
+
+    #[test]
+    fn the_fields_of_level_5_have_row_versions_of_their_own((key, mut row) in every_kind()) {
+        let one = DestinationSet::from_iter([DestinationNumber(2)]);
+        let fill = |details: &mut Option<Box<Details>>| {
+            let details = details.get_or_insert_default();
+            (details.parked_for, details.only_for, details.made_at) = (one, one, WallTime(7));
+            details.settlements = [Settlement::at_once(DestinationNumber(1), ordo_core::Decider::Operator, WallTime(9))].into();
+        };
+        let mut version = 6;
+        match &mut row {
+            Row::Counters(row) if row.failed % 2 == 0 => row.originals_through = Sequence(7),
+            Row::Counters(row) => row.time_order.fallen_ms = 7,
+            Row::Slot(row) => fill(&mut row.details),
+            Row::Record(row) if row.derived => row.unlisted = Unlisted::Acknowledged,
+            Row::Record(row) => {
+                row.unlisted = Unlisted::Unknown;
+                fill(&mut row.details);
+            }
+            Row::DeadLetter(row) => (row.details.get_or_insert_default().only_for, version) = (one, 3),
+            Row::Destination(row) => {
+                row.details.get_or_insert_default().extension.replies.late.push((Sequence(7), WallTime(9)));
+                version = 7;
+            }
+            _ => return Ok(()),
+        }
+        let bytes = bytes_of(&row);
+        prop_assert_eq!(bytes[0], version);
+        prop_assert_eq!(format!("{:?}", decode(&key, &bytes).unwrap()), format!("{row:?}"));
     }
 
     #[test]
@@ -927,6 +960,8 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
                 work_left_after: Default::default(),
                 activity: Default::default(),
                 block: Default::default(),
+                originals_through: Default::default(),
+                time_order: Default::default(),
             }),
         ),
         (
@@ -1062,6 +1097,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
                 body: None,
                 details: None,
                 header_rows: 0,
+                unlisted: Default::default(),
             }),
         ),
         (

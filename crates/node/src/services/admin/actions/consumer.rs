@@ -2,11 +2,12 @@
 
 use crate::services::admin::arguments::sequence_of;
 use crate::services::admin::change::propose;
+use crate::services::admin::convert::results::is_rejection_code;
 use crate::services::admin::queries::Reader;
 use ordo_core::limits::{NOTE_CODE_BYTES_MAX, NOTE_TEXT_BYTES_MAX, NOTES_MAX};
-use ordo_core::{Command, Epoch, EventKind, NoteDelivery, note_text};
+use ordo_core::{Command, Epoch, EventKind, FeatureLevel, NoteDelivery, note_text};
 use ordo_storage::StateStore;
-use ordo_wire::request::{check_bytes, destination_or_default};
+use ordo_wire::request::{check_bytes, destination_or_default, reply_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 use tokio::sync::Mutex;
@@ -37,6 +38,13 @@ impl Consumer {
             return Err(Failure::field("code", "code is empty"));
         }
         let sequence = sequence_of("sequence", request.sequence)?;
+        let is_level_5 =
+            self.reader.read(false, |view| view.state.level()).await? >= FeatureLevel::V5;
+        let reply = request.reply.filter(|it| is_level_5 && !it.body.is_empty());
+        let code = request.code.clone();
+        let reply = reply
+            .map(|it| reply_of(v1::ReceiverReply { code, ..it }))
+            .transpose()?;
         let name = destination_or_default(&request.destination);
         let (interface, destination) = self.reader.place(&request.interface, name).await?;
         let _one = self.noting.lock().await;
@@ -45,7 +53,9 @@ impl Consumer {
         let rows = self.reader.read_store(read).await?;
         let notes: Vec<_> = rows
             .iter()
-            .filter(|row| row.kind == EventKind::Noted && row.place == name)
+            .filter(|row| {
+                matches!(row.kind, EventKind::Noted | EventKind::RejectedLate) && row.place == name
+            })
             .collect();
         if notes.iter().any(|row| row.reason == said) {
             return Ok(v1::NoteDeliveryResponse {});
@@ -61,6 +71,8 @@ impl Consumer {
             destination,
             sequence,
             epoch: Epoch(request.epoch),
+            is_rejection: is_level_5 && (request.is_rejection || is_rejection_code(&request.code)),
+            reply,
             code: request.code,
             text: request.text,
         };

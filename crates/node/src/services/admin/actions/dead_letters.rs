@@ -54,7 +54,7 @@ impl Operator {
             .dead_letter_key(&request.interface, request.sequence, &request.destination)
             .await?;
         let edit = match request.edit {
-            Some(edit) => Some(self.edit(&request.interface, edit).await?),
+            Some(edit) => Some(self.edit(&request.interface, key, edit).await?),
             None => None,
         };
         let redrive = RedriveDeadLetter {

@@ -25,7 +25,11 @@ impl Operator {
             .reader
             .find(&request.interface, &request.destination)
             .await?;
-        let decision = self.decision(&request.interface, request.decision, request.edit);
+        let at = DeadLetterKey {
+            sequence,
+            destination,
+        };
+        let decision = self.decision(&request.interface, at, request.decision, request.edit);
         let resolve = Resolve {
             interface,
             sequence,
@@ -86,7 +90,20 @@ impl Operator {
                     .await?
             }
         };
-        let decision = self.decision(&request.interface, request.decision, request.edit);
+        let held = key.clone();
+        let failed = move |there: &Interface, _: &LeaderView<'_>| {
+            there.holds(destination).get(&held).map(|it| it.failed)
+        };
+        let failed = self
+            .reader
+            .read_interface(&request.interface, true, failed)
+            .await?;
+        let sequence = failed.unwrap_or_default();
+        let at = DeadLetterKey {
+            sequence,
+            destination,
+        };
+        let decision = self.decision(&request.interface, at, request.decision, request.edit);
         let resolve = ResolveKey {
             interface,
             key,
@@ -125,10 +142,11 @@ impl Operator {
         })
     }
 
-    /// Reads a decision.
+    /// Reads a decision about the message that `at` names.
     async fn decision(
         &self,
         interface: &str,
+        at: DeadLetterKey,
         decision: i32,
         edit: Option<v1::MessageEdit>,
     ) -> Result<Decision, Failure> {
@@ -142,7 +160,7 @@ impl Operator {
                         "edit is missing; the decision edit needs the new contents",
                     )
                 };
-                let edit = self.edit(interface, edit.ok_or_else(missing)?).await?;
+                let edit = self.edit(interface, at, edit.ok_or_else(missing)?).await?;
                 Ok(Decision::Edit(edit))
             }
             Ok(v1::Decision::Unspecified) | Err(_) => {
@@ -156,8 +174,17 @@ impl Operator {
     pub(super) async fn edit(
         &self,
         interface: &str,
+        at: DeadLetterKey,
         edit: v1::MessageEdit,
     ) -> Result<Edit, Failure> {
+        if edit.from_original {
+            if !edit.payload.is_empty() || !edit.headers.is_empty() {
+                let text =
+                    "edit.from_original is set, so edit.payload and edit.headers must be empty";
+                return Err(Failure::field("edit.from_original", text));
+            }
+            return self.original_of_dead_letter(interface, at).await;
+        }
         self.caller.require(Role::Reader, interface, "")?;
         // The configuration may change before the edit is applied; that is as if the edit had come first.
         let config = self

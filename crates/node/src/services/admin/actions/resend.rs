@@ -1,14 +1,14 @@
-//! Sends delivered messages to a destination once more.
+//! Sends delivered messages to a destination once more, or dismisses its late rejections of them.
 
 use super::Operator;
 use crate::leader::LeaderView;
-use crate::services::admin::arguments::{LIST_MAX, sequence_of};
+use crate::services::admin::arguments::{LIST_MAX, sequence_of, sequences_of};
 use crate::services::admin::change::unexpected;
 use crate::services::admin::convert::messages::was_delivered_to;
 use crate::services::admin::queries::overtaken::{Again, earliest_origins};
 use ordo_core::{
-    Command, Destination, DestinationNumber, DestinationSet, EventKind, EventRow, Interface,
-    InterfaceId, Refusal, Reply, Resend, ResendMessage, Sequence, Status,
+    Command, Destination, DestinationNumber, DestinationSet, DismissRejections, EventKind,
+    EventRow, Interface, InterfaceId, Refusal, Reply, Resend, ResendMessage, Sequence, Status,
 };
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::request::destination_or_default;
@@ -21,23 +21,18 @@ impl Operator {
         &self,
         request: v1::ResendMessagesRequest,
     ) -> Result<v1::ResendMessagesResponse, Failure> {
-        let from = sequence_of("from_sequence", request.from_sequence)?;
-        let through = Sequence(request.through_sequence);
-        if through < from || through.0 - from.0 >= u64::from(LIST_MAX) {
-            let text = format!(
-                "through_sequence is {through}; {from} to {} is allowed: at most {LIST_MAX} sequences at once",
-                from.0.saturating_add(u64::from(LIST_MAX) - 1)
-            );
-            return Err(Failure::field("through_sequence", text));
-        }
+        let (field, sequences) = named_sequences(&request)?;
+        let (from, through) = (sequences[0], sequences[sequences.len() - 1]);
         let name = destination_or_default(&request.destination);
         let (interface, destination) = self.reader.place(&request.interface, name).await?;
+        let named = sequences.clone();
         let look = move |there: &Interface, _: &LeaderView<'_>| {
             let state = there.destination(destination).cloned().unwrap_or_default();
             let (checkpoint, finished) = (state.checkpoint, there.finished_through());
             // Another destination may not be done with the last ones.
-            let unfinished = from.max(finished.next()).0..=through.min(checkpoint).0;
-            let unfinished = unfinished.map(Sequence);
+            let unfinished = named
+                .into_iter()
+                .filter(|at| (finished.next()..=checkpoint).contains(at));
             let unfinished = unfinished
                 .filter_map(|at| unfinished_of(there, at, state.number_at(at, destination)));
             let unfinished: Vec<ResendMessage> = unfinished.collect();
@@ -51,25 +46,23 @@ impl Operator {
         let ((first, last), state, finished, unfinished): (_, Destination, _, _) = there;
         let checkpoint = state.checkpoint;
         if from < first {
-            let text =
-                format!("from_sequence is {from}; the interface's sequences begin at {first}");
-            return Err(Failure::field("from_sequence", text));
+            let text = format!("{field} is {from}; the interface's sequences begin at {first}");
+            return Err(Failure::field(field, text));
         }
         if through > last {
             return Err(Failure::from(&Refusal::UnknownSequence(through, last)));
         }
-        if through > checkpoint {
-            let undelivered = from.max(checkpoint.next());
-            return Err(Failure::from(&Refusal::NotFinished(undelivered)));
+        if let Some(undelivered) = sequences.iter().find(|at| **at > checkpoint) {
+            return Err(Failure::from(&Refusal::NotFinished(*undelivered)));
         }
         let read = move |store: &StateStore| {
-            let sequences = (from.0..=through.min(finished).0).map(Sequence);
-            let records = sequences.map(|sequence| store.record(interface, sequence));
-            records.collect::<Result<Vec<_>, _>>()
+            let sequences = sequences.into_iter().filter(|at| *at <= finished);
+            let records = sequences.map(|at| Ok((at, store.record(interface, at)?)));
+            records.collect::<Result<Vec<_>, StoreError>>()
         };
         let records = self.reader.read_store(read).await?;
         let mut messages = Vec::new();
-        for (sequence, record) in (from.0..).map(Sequence).zip(records) {
+        for (sequence, record) in records {
             let record = record.ok_or_else(|| Failure::from(&Refusal::Trimmed(sequence)))?;
             let is_for_it = match state.number_at(sequence, destination) {
                 Some(number) => was_delivered_to(&record, number),
@@ -120,6 +113,29 @@ impl Operator {
         })
     }
 
+    pub(crate) async fn dismiss(
+        &self,
+        request: v1::DismissRejectionsRequest,
+    ) -> Result<v1::DismissRejectionsResponse, Failure> {
+        self.require_level_5("dismissing late rejections").await?;
+        let sequences = sequences_of(&request.sequences, 0)?;
+        let (interface, destination) = self
+            .reader
+            .place(&request.interface, &request.destination)
+            .await?;
+        let command = DismissRejections {
+            interface,
+            destination,
+            sequences,
+        };
+        match self.change(Command::DismissRejections(command)).await? {
+            Reply::Dismissed { dismissed, left } => {
+                Ok(v1::DismissRejectionsResponse { dismissed, left })
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
     /// Refuses to send a message once more to a destination for which alone an operator had edited it: what that
     /// one accepted is not kept, and it must not get what it had refused.
     async fn refuse_edited(
@@ -162,6 +178,32 @@ impl Operator {
     }
 }
 
+/// The sequences of a request, ascending and at least one, with the field that has the first.
+fn named_sequences(
+    request: &v1::ResendMessagesRequest,
+) -> Result<(&'static str, Vec<Sequence>), Failure> {
+    if !request.sequences.is_empty() {
+        if (request.from_sequence, request.through_sequence) != (0, 0) {
+            let text = "both sequences and a range are given";
+            return Err(Failure::field("sequences", text));
+        }
+        return Ok(("sequences", sequences_of(&request.sequences, 1)?));
+    }
+    let from = sequence_of("from_sequence", request.from_sequence)?;
+    let through = Sequence(request.through_sequence);
+    if through < from || through.0 - from.0 >= u64::from(LIST_MAX) {
+        let text = format!(
+            "through_sequence is {through}; {from} to {} is allowed: at most {LIST_MAX} sequences at once",
+            from.0.saturating_add(u64::from(LIST_MAX) - 1)
+        );
+        return Err(Failure::field("through_sequence", text));
+    }
+    Ok((
+        "from_sequence",
+        (from.0..=through.0).map(Sequence).collect(),
+    ))
+}
+
 /// True if a destination that was added later would have got a message.
 fn was_for_all(status: Status, destinations: DestinationSet) -> bool {
     status == Status::Ready && destinations == DestinationSet::ALL
@@ -182,14 +224,5 @@ fn unfinished_of(
         }
         None => was_for_all(slot.status, slot.destinations),
     };
-    was_delivered.then(|| ResendMessage {
-        key: slot.key().cloned(),
-        sequence,
-        message_id: slot.message_id,
-        digest: slot.digest,
-        accepted_at: slot.accepted_at,
-        body: slot.body,
-        payload_bytes: slot.payload_bytes,
-        header_rows: slot.header_rows,
-    })
+    was_delivered.then(|| ResendMessage::of_slot(sequence, slot))
 }

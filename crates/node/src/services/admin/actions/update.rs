@@ -47,6 +47,9 @@ impl Update {
         if let Some(setting) = config.setting_of_level_4() {
             check_level(level, FeatureLevel::V4, setting)?;
         }
+        if let Some(setting) = config.setting_of_level_5() {
+            check_level(level, FeatureLevel::V5, setting)?;
+        }
         let mut destinations = current.config.destinations.iter();
         let removes_destinations =
             destinations.any(|there| config.destination_number(&there.name).is_none());
@@ -116,6 +119,7 @@ impl Operator {
 /// Fills in the current values of the settings that the client which sent `given` does not know.
 fn keep_unknown_settings(given: &mut v1::InterfaceConfig, current: v1::InterfaceConfig) {
     let is_of_format_1 = is_of_format_1(given);
+    given.keep_original = given.keep_original.or(current.keep_original);
     given.silence_ms = given.silence_ms.or(current.silence_ms);
     given.kept_headers = given
         .kept_headers
@@ -182,6 +186,7 @@ fn is_of_format_1(given: &v1::InterfaceConfig) -> bool {
         && given.on_failure.is_none()
         && given.silence_ms.is_none()
         && given.kept_headers.is_none()
+        && given.keep_original.is_none()
         && given.stages.iter().all(|stage| stage.chained.is_none())
         && given.indexed_headers.is_empty()
         && stages

@@ -1,7 +1,9 @@
 //! Puts a message's history together from its event rows and from what its slot, record or dead letter says.
 
 use super::interfaces::stage_of;
-use ordo_core::{BodyId, DeadLetter, EventKind, EventRow, InterfaceConfig, Record, Sequence, Slot};
+use ordo_core::{
+    BodyId, DeadLetter, Details, EventKind, EventRow, InterfaceConfig, Record, Sequence, Slot,
+};
 use ordo_wire::v1::{self, MessageEventKind};
 
 /// The parts of a message's history that are in its slot, record or dead letter.
@@ -18,7 +20,7 @@ impl<'a> Past<'a> {
     pub(crate) fn of_slot(sequence: Sequence, slot: &'a Slot) -> Self {
         Self {
             accepted_at: slot.accepted_at.0,
-            accepted_as: accepted_as(sequence, slot.body),
+            accepted_as: accepted_as(sequence, slot.body, slot.details.as_deref()),
             stage_times: slot.stage_times(),
             finished: None,
         }
@@ -32,7 +34,11 @@ impl<'a> Past<'a> {
         let finished = Some((record.finished_at.0, kind));
         Self {
             accepted_at: record.accepted_at.0,
-            accepted_as: accepted_as(sequence, record.body_of(sequence)),
+            accepted_as: accepted_as(
+                sequence,
+                record.body_of(sequence),
+                record.details.as_deref(),
+            ),
             stage_times: &record.stage_times,
             finished,
         }
@@ -41,22 +47,26 @@ impl<'a> Past<'a> {
     pub(crate) fn of_dead_letter(sequence: Sequence, dead_letter: &'a DeadLetter) -> Self {
         Self {
             accepted_at: dead_letter.accepted_at.0,
-            accepted_as: accepted_as(sequence, dead_letter.body),
+            accepted_as: accepted_as(sequence, dead_letter.body, dead_letter.details.as_deref()),
             stage_times: &dead_letter.stage_times,
             finished: None,
         }
     }
 }
 
-/// Names the sequence that was accepted, where the system has made this message from it: the time is that one's.
-fn accepted_as(sequence: Sequence, body: BodyId) -> String {
-    match body.origin() == sequence {
+/// Names the sequence that was accepted, where the system has made this message from it: the time is that one's, unless
+/// this is a resend.
+fn accepted_as(sequence: Sequence, body: BodyId, details: Option<&Details>) -> String {
+    match body.origin() == sequence || details.is_some_and(|it| it.resend_of.is_some()) {
         true => String::new(),
         false => format!("as sequence {}", body.origin()),
     }
 }
 
-/// All events of a message, oldest first. Stages appear by name if `named`.
+/// All events of a message, in the order in which they happened. Stages appear by name if `named`.
+///
+/// Rows are in the order of the log. The others have only times, which may be equal or from a wrong clock, so a time
+/// chooses only among the places at which its event can have happened.
 pub(crate) fn history(
     past: &Past<'_>,
     config: &InterfaceConfig,
@@ -77,24 +87,63 @@ pub(crate) fn history(
             format!("stage {}", number + 1)
         }
     };
-    let done = past
-        .finished
-        .map(|(at_ms, kind)| event(kind, at_ms, String::new(), String::new()));
-    let mut events: Vec<v1::MessageEvent> = rows
-        .into_iter()
-        .map(|row| event(kind_of(row.kind), row.at.0, row.place, row.reason))
-        .chain(past.stage_times.iter().enumerate().map(|(number, after)| {
-            event(
-                MessageEventKind::Completed,
-                past.accepted_at + u64::from(*after),
-                stage(number),
-                String::new(),
-            )
-        }))
-        .chain(done)
-        .collect();
-    // Within one millisecond rows are in log order, and a final event follows the others.
-    events.sort_by_key(|event| (event.at_ms, how_late(event.kind())));
+    let mut events: Vec<v1::MessageEvent> = Vec::new();
+    for row in rows {
+        let mut reason = row.reason;
+        if row.kind == EventKind::RejectedLate {
+            // Programs that know only notes still find its text.
+            let text = std::mem::take(&mut reason);
+            events.push(event(
+                MessageEventKind::Noted,
+                row.at.0,
+                row.place.clone(),
+                text,
+            ));
+        }
+        let event = event(kind_of(row.kind), row.at.0, row.place, reason);
+        // Its row is written only when the destination is done with the message.
+        let is_later = |it: &&v1::MessageEvent| {
+            event.kind() == MessageEventKind::DeliveryUnavailable
+                && it.at_ms >= event.at_ms
+                && (it.kind() != event.kind() || it.place != event.place)
+                && !is_of_stage(it.kind())
+        };
+        let later = events.iter().rev().take_while(is_later).count();
+        events.insert(events.len() - later, event);
+    }
+    // An edit may have taken the message back to its first stage.
+    let edited =
+        |it: &v1::MessageEvent| it.kind() == MessageEventKind::Edited && !it.reason.is_empty();
+    let mut from = after_last(&events, edited);
+    for (number, after) in past.stage_times.iter().enumerate() {
+        let (at_ms, name) = (past.accepted_at + u64::from(*after), stage(number));
+        from = from.max(after_last(&events, |it| {
+            is_of_stage(it.kind()) && it.place == name && !name.is_empty()
+        }));
+        let is_before = |it: &&v1::MessageEvent| {
+            let is_of_later_stage = is_of_stage(it.kind())
+                && config
+                    .stage_number(&it.place)
+                    .is_some_and(|it| usize::from(it.0) > number);
+            it.at_ms <= at_ms && !is_of_delivery(it.kind()) && !(named && is_of_later_stage)
+        };
+        from += events[from..].iter().take_while(is_before).count();
+        events.insert(
+            from,
+            event(MessageEventKind::Completed, at_ms, name, String::new()),
+        );
+        from += 1;
+    }
+    if let Some((at_ms, kind)) = past.finished {
+        let from = from.max(after_last(&events, |it| {
+            is_of_stage(it.kind()) || is_of_delivery(it.kind())
+        }));
+        let is_before = |it: &&v1::MessageEvent| {
+            it.at_ms < at_ms || it.at_ms == at_ms && !follows_the_end(it.kind())
+        };
+        let at = from + events[from..].iter().take_while(is_before).count();
+        events.insert(at, event(kind, at_ms, String::new(), String::new()));
+    }
     events.insert(
         0,
         event(
@@ -107,17 +156,41 @@ pub(crate) fn history(
     events
 }
 
-/// Rank of an event among those of the same millisecond.
-const fn how_late(kind: MessageEventKind) -> i8 {
-    match kind {
-        // Its row is written after that of the refusal which it leads to.
-        MessageEventKind::DeliveryUnavailable => -1,
-        MessageEventKind::Delivered | MessageEventKind::Skipped => 1,
-        // Nearly always about a message that was skipped or delivered before.
-        MessageEventKind::Discarded | MessageEventKind::Noted | MessageEventKind::Resent => 2,
-        MessageEventKind::Corrected => 3,
-        _ => 0,
-    }
+fn after_last(events: &[v1::MessageEvent], fits: impl Fn(&v1::MessageEvent) -> bool) -> usize {
+    events.iter().rposition(fits).map_or(0, |at| at + 1)
+}
+
+/// True for what happens to a message while it is in a stage.
+const fn is_of_stage(kind: MessageEventKind) -> bool {
+    use MessageEventKind::{
+        Deferred, Expired, Filtered, Lost, Rejected, Retried, TimedOut, Unavailable,
+    };
+    matches!(
+        kind,
+        Retried | Rejected | Filtered | Lost | Deferred | Unavailable | TimedOut | Expired
+    )
+}
+
+/// True for what happens after its stages, and before it is finished.
+const fn is_of_delivery(kind: MessageEventKind) -> bool {
+    use MessageEventKind::{
+        DeliveryHeld, DeliveryRejected, DeliveryRepeated, DeliveryRetried, DeliveryUnavailable,
+    };
+    matches!(
+        kind,
+        DeliveryRetried | DeliveryRejected | DeliveryRepeated | DeliveryHeld | DeliveryUnavailable
+    )
+}
+
+/// True for what is nearly always about a message that was skipped or delivered before.
+const fn follows_the_end(kind: MessageEventKind) -> bool {
+    use MessageEventKind::{
+        Corrected, Discarded, Dismissed, Noted, RejectedLate, Reprocessed, Resent,
+    };
+    matches!(
+        kind,
+        Discarded | Noted | RejectedLate | Dismissed | Resent | Reprocessed | Corrected
+    )
 }
 
 const fn kind_of(kind: EventKind) -> MessageEventKind {
@@ -144,6 +217,9 @@ const fn kind_of(kind: EventKind) -> MessageEventKind {
         EventKind::DeliveryHeld => MessageEventKind::DeliveryHeld,
         EventKind::Expired => MessageEventKind::Expired,
         EventKind::DeliveryUnavailable => MessageEventKind::DeliveryUnavailable,
+        EventKind::RejectedLate => MessageEventKind::RejectedLate,
+        EventKind::Dismissed => MessageEventKind::Dismissed,
+        EventKind::Reprocessed => MessageEventKind::Reprocessed,
     }
 }
 
@@ -188,6 +264,57 @@ mod tests {
         assert_eq!(kinds(40, rows()), expected, "discarded at once");
         let unreleased = [Accepted, Retried, Completed, Rejected, Discarded, Skipped];
         assert_eq!(kinds(50, rows()), unreleased);
+    }
+
+    #[test]
+    fn equal_times_and_a_wrong_clock_do_not_change_the_order() {
+        use MessageEventKind::{
+            Accepted, Completed, DeliveryRetried, Noted, Rejected, Retried, Skipped,
+        };
+        let config = InterfaceConfig {
+            stages: ["check", "map"].map(ordo_core::StageConfig::named).into(),
+            ..InterfaceConfig::default()
+        };
+        let order = |stage_times, finished_at, rows: &[(EventKind, u64, &str)]| {
+            let past = Past {
+                accepted_at: 100,
+                accepted_as: String::new(),
+                stage_times,
+                finished: Some((finished_at, Skipped)),
+            };
+            let rows = rows.iter().map(|(kind, at, place)| EventRow {
+                place: (*place).to_owned(),
+                ..row(*kind, *at)
+            });
+            Vec::from_iter(
+                history(&past, &config, true, rows.collect())
+                    .iter()
+                    .map(v1::MessageEvent::kind),
+            )
+        };
+        let at_once = [
+            (EventKind::Retried, 100, "check"),
+            (EventKind::Rejected, 100, "map"),
+        ];
+        assert_eq!(
+            order(&[0], 100, &at_once),
+            [Accepted, Retried, Completed, Rejected, Skipped]
+        );
+        let set_back = [
+            (EventKind::Retried, 900, "map"),
+            (EventKind::DeliveryRetried, 7, "lab"),
+            (EventKind::Noted, 6, "lab"),
+        ];
+        let expected = [
+            Accepted,
+            Completed,
+            Retried,
+            Completed,
+            DeliveryRetried,
+            Skipped,
+            Noted,
+        ];
+        assert_eq!(order(&[5, 0], 5, &set_back), expected);
     }
 
     #[test]

@@ -126,6 +126,7 @@ pub(crate) fn destination_to_proto(
         ahead: ahead_to_proto(destination),
         received_through: destination.received_through().unwrap_or_default().0,
         operator_hold: destination.operator_hold().map(operator_hold_to_proto),
+        late_rejections: destination.extension.replies.late_rejections(),
     }
 }
 

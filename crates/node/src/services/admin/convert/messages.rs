@@ -83,6 +83,9 @@ fn describe_origin(message: &mut v1::Message, body: BodyId, details: Option<&Det
     message.key = key_to_proto(details.and_then(|details| details.key.as_ref()));
     let resend_of = details.and_then(|details| details.resend_of);
     message.resend_of = resend_of.unwrap_or_default().0;
+    message.made_at_ms = details.map_or(0, |details| details.made_at.0);
+    message.is_reprocessed =
+        resend_of.is_some() && details.is_some_and(|it| it.only_for != DestinationSet::NONE);
 }
 
 pub(crate) const fn status_of(status: Status) -> MessageStatus {

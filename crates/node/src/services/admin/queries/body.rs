@@ -1,15 +1,16 @@
-//! Reads the payload and headers of one message, wherever it stands.
+//! Reads the contents of one message, wherever it stands: its payload and headers, its original, or a reply to it.
 
 use super::Reader;
 use crate::leader::LeaderView;
 use crate::services::admin::arguments::sequence_of;
 use ordo_core::{
-    BodyId, DeadLetterKey, DestinationNumber, Interface, InterfaceId, MessageKey, Sequence,
+    BodyId, DeadLetterKey, DestinationNumber, Interface, InterfaceId, MessageKey, Refusal, Sequence,
 };
-use ordo_storage::{StateStore, StoreError};
+use ordo_storage::{Body, StateStore, StoreError};
 use ordo_wire::convert::{headers_to_proto, key_to_proto};
+use ordo_wire::request::{destination_or_default, quoted};
 use ordo_wire::status::Failure;
-use ordo_wire::v1::{self, Reason};
+use ordo_wire::v1::{self, MessagePart, Reason};
 
 /// Where a message's contents are.
 struct Location {
@@ -34,6 +35,13 @@ impl Reader {
             &request.interface,
             sequence_of("sequence", request.sequence)?,
         );
+        let part = MessagePart::try_from(request.part).map_err(|_| {
+            let text = format!("part is {}, which this node does not know", request.part);
+            Failure::field("part", text)
+        })?;
+        if part == MessagePart::Reply {
+            return self.read_reply(request, sequence).await;
+        }
         let (id, destination) = self.find(name, &request.destination).await?;
         let look =
             move |there: &Interface, _: &LeaderView<'_>| Known::of(there, sequence, destination);
@@ -64,6 +72,10 @@ impl Reader {
         );
         Failure::new(Reason::Trimmed, text)
     })?;
+        let mut edits = location.body.edits().into();
+        if part == MessagePart::Original {
+            (body, edits) = (self.original(name, id, sequence, location.body).await?, 0);
+        }
         let payload_bytes = body.payload.len() as u64;
         if request.payload_bytes_max > 0 {
             body.payload.truncate(request.payload_bytes_max as usize);
@@ -73,10 +85,68 @@ impl Reader {
             payload: body.payload,
             key: key_to_proto(location.key.as_ref()),
             payload_bytes,
-            edits: location.body.edits().into(),
+            edits,
             withheld: false,
+            part: request.part,
         })
     }
+
+    /// The original of a sequence whose body is kept.
+    pub(crate) async fn original(
+        &self,
+        name: &str,
+        id: InterfaceId,
+        sequence: Sequence,
+        body: BodyId,
+    ) -> Result<Body, Failure> {
+        let read = move |store: &StateStore| store.original(id, body.origin());
+        self.read_store(read)
+            .await?
+            .ok_or_else(|| no_original(name, sequence))
+    }
+
+    async fn read_reply(
+        &self,
+        request: &v1::ReadMessageRequest,
+        sequence: Sequence,
+    ) -> Result<v1::ReadMessageResponse, Failure> {
+        let name = &request.interface;
+        let (id, number) = self.place(name, &request.destination).await?;
+        let look = move |there: &Interface, _: &LeaderView<'_>| {
+            there.check_sequence(sequence)?;
+            Ok(there
+                .destination(number)
+                .and_then(|it| it.number_at(sequence, number)))
+        };
+        let number = self.read_interface(name, true, look).await?;
+        let number = number.map_err(|refusal: Refusal| Failure::from(&refusal))?;
+        let read =
+            move |store: &StateStore| number.map(|it| store.reply(id, sequence, it)).transpose();
+        let reply = self.read_store(read).await?.flatten();
+        let mut reply = reply.filter(|it| !it.body.is_empty()).ok_or_else(|| {
+            let to = quoted(destination_or_default(&request.destination));
+            let text = format!("no reply of destination {to} to sequence {sequence} is kept; a plain acceptance never is");
+            Failure::new(Reason::Trimmed, text)
+        })?;
+        if request.payload_bytes_max > 0 {
+            reply.body.truncate(request.payload_bytes_max as usize);
+        }
+        Ok(v1::ReadMessageResponse {
+            payload: reply.body.into(),
+            payload_bytes: reply.body_bytes.into(),
+            part: request.part,
+            ..v1::ReadMessageResponse::default()
+        })
+    }
+}
+
+/// The failure for a message whose payload is kept, but not its original.
+pub(crate) fn no_original(interface: &str, sequence: Sequence) -> Failure {
+    let text = format!(
+        "the original of sequence {sequence} is not kept: a stage replaced it, and interface {interface:?} did not have \
+         keep_original set when it came"
+    );
+    Failure::new(Reason::Trimmed, text)
 }
 
 impl Known {

@@ -4,6 +4,7 @@ use super::Reader;
 use crate::leader::{DestinationKey, LeaderView};
 use crate::services::admin::convert::interfaces::{ahead_text, interface_to_proto, silent_for_ms};
 use crate::services::admin::convert::messages::unfinished;
+use crate::services::admin::reasons::hidden;
 use ordo_core::{
     ClusterTime, DeadLetterKey, Destination, DestinationNumber, EventKind, FailCause, Interface,
     InterfaceId, OnFailure, Sequence, Slot, StageNumber, Status, Wait,
@@ -19,17 +20,22 @@ struct Seen {
     response: v1::ExplainInterfaceResponse,
     /// Index of the sentence about the head, and its sequence, if the reason for its retry is to be added.
     tried: Option<(usize, Sequence)>,
+    /// The texts of workers and receivers that the sentences may quote.
+    quoted: Vec<String>,
 }
 
 impl Reader {
+    /// With `hides_reasons`, the sentences quote no worker and no receiver.
     pub(crate) async fn explain(
         &self,
         name: &str,
+        hides_reasons: bool,
     ) -> Result<v1::ExplainInterfaceResponse, Failure> {
         let Seen {
             id,
             mut response,
             tried,
+            mut quoted,
         } = self.read_interface(name, false, look_at).await?;
         if let Some((at, sequence)) = tried {
             let read = move |store: &StateStore| store.events(id, sequence);
@@ -45,6 +51,17 @@ impl Reader {
                 && !last.reason.is_empty()
             {
                 sentence.push_str(&format!(" (last: {})", last.reason));
+                quoted.push(last.reason.clone());
+            }
+        }
+        // The longest first, since one may contain another.
+        quoted.sort_by_key(|it| std::cmp::Reverse(it.len()));
+        for reason in quoted.iter().filter(|it| hides_reasons && !it.is_empty()) {
+            for sentence in &mut response.sentences {
+                for (open, close) in [("(", ")"), (": ", ")"), (": ", ";")] {
+                    let left = format!("{open}{}{close}", hidden(reason));
+                    *sentence = sentence.replace(&format!("{open}{reason}{close}"), &left);
+                }
             }
         }
         let dead_letters = response.interface.as_ref().map_or(0, |it| it.dead_letters);
@@ -135,12 +152,34 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>) -> Seen {
             response.sentences.push(sentence);
         }
         response.sentences.extend(hold);
+        response.sentences.extend(late_rejections(
+            interface.destination_name(number),
+            destination,
+        ));
     }
+    let failed = view.dead_letter(interface.id, DeadLetterKey::of(interface.watermark.next()));
+    let outages = interface
+        .stages
+        .values()
+        .filter_map(|it| it.outage.as_ref());
+    let quoted = interface.destinations.iter().map(|it| it.reason.clone());
+    let quoted = quoted.chain(outages.map(|it| it.reason.clone()));
     Seen {
+        quoted: quoted.chain(failed.map(|it| it.reason)).collect(),
         id: interface.id,
         response,
         tried,
     }
+}
+
+fn late_rejections(name: &str, destination: &Destination) -> Option<String> {
+    let count = destination.extension.replies.late_rejections();
+    (count > 0).then(|| {
+        format!(
+            "destination {name} has rejected {count} of its messages after their delivery; resend them, or end this with \
+             `ordo delivery dismiss`"
+        )
+    })
 }
 
 /// Says why producers are refused, if there is too much in the interface.

@@ -8,12 +8,13 @@ use crate::services::admin::convert::interfaces::{destination_to_proto, instance
 use crate::services::admin::convert::messages::{
     describe_dead_letter, describe_record, unfinished, was_delivered,
 };
+use crate::services::admin::convert::results::{Kept, Recipient};
 use crate::services::response_size::shorten_history;
 use crate::services::store::{read_ahead, store_failed};
 use ordo_core::{
     BodyId, DeadLetter, DeadLetterKey, Destination, DestinationNumber, DestinationSet, Details,
-    EventRow, Header, Interface, InterfaceConfig, InterfaceId, MessageId, Record, Sequence, Slot,
-    made_text,
+    EventRow, Header, Interface, InterfaceConfig, InterfaceId, MessageId, Record, ReplyRow,
+    Sequence, Slot, made_text,
 };
 use ordo_storage::{BodyLocation, StateStore, StoreError};
 use ordo_wire::convert::headers_to_proto;
@@ -48,6 +49,7 @@ struct Known {
     dead_letter: Option<DeadLetterKey>,
     /// The destinations that were there when it was released.
     destinations: DestinationSet,
+    recipients: Vec<Recipient>,
     applied_index: u64,
 }
 
@@ -83,7 +85,7 @@ impl Reader {
     }
 
     /// The same as the rows of a list; none if the interface has been deleted.
-    pub(super) async fn listed_messages(
+    pub(crate) async fn listed_messages(
         &self,
         id: InterfaceId,
         sequences: Vec<Sequence>,
@@ -235,6 +237,7 @@ fn known(interface: &Interface, wanted: Wanted, view: &LeaderView<'_>) -> Option
         slot: slot.cloned(),
         dead_letter,
         destinations: there.map(|(number, _)| DestinationNumber(number)).collect(),
+        recipients: Recipient::all(interface, sequence),
         applied_index: view.applied_index,
     })
 }
@@ -246,6 +249,8 @@ struct Stored {
     record: Option<Record>,
     dead_letter: Option<DeadLetter>,
     kept_headers: Vec<Header>,
+    /// One for each recipient.
+    replies: Vec<Option<ReplyRow>>,
 }
 
 impl Stored {
@@ -282,7 +287,17 @@ impl Stored {
         if purpose == Purpose::Rows {
             kept_headers.retain(|it| known.config.kept_headers.contains(&it.name));
         }
+        let reply_of =
+            |it: &Recipient| match purpose == Purpose::One || it.may_have_replied(&events) {
+                true => store.reply(interface, sequence, it.number),
+                false => Ok(None),
+            };
         Ok(Self {
+            replies: known
+                .recipients
+                .iter()
+                .map(reply_of)
+                .collect::<Result<_, _>>()?,
             events,
             record,
             dead_letter,
@@ -307,10 +322,11 @@ pub(super) fn events_of(
         let made = made_text(sequence);
         let named = store.events(interface, source)?.into_iter();
         let named = named.filter(|event| event.reason == made);
-        events.extend(named.map(|event| EventRow {
+        let own = |event| EventRow {
             reason: format!("from sequence {source}"),
             ..event
-        }));
+        };
+        events.splice(..0, named.map(own));
     }
     Ok(events)
 }
@@ -331,6 +347,12 @@ async fn describe(
     } = known;
     let sequence = Sequence(message.sequence);
     let (rows, dead_letter) = (stored.events, stored.dead_letter.as_ref());
+    let kept = known.slot.as_ref().map(Kept::Slot);
+    if let Some(kept) = kept.or(stored.record.as_ref().map(Kept::Record)) {
+        let recipients = known.recipients.iter().zip(&stored.replies);
+        let results = recipients.filter_map(|(it, reply)| it.result(kept, &rows, reply.as_ref()));
+        message.results = results.collect();
+    }
     let (body, header_rows) = match &known.slot {
         Some(slot) => {
             message.events = history(&Past::of_slot(sequence, slot), &config, true, rows);

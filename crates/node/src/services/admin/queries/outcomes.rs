@@ -123,10 +123,10 @@ impl Reader {
 }
 
 fn may_have_relatives(message: &v1::Message) -> bool {
-    use MessageEventKind::{Corrected, Redriven, Resent};
+    use MessageEventKind::{Corrected, Redriven, Reprocessed, Resent};
     let mut events = message.events.iter();
     message.origin != message.sequence
-        || events.any(|event| matches!(event.kind(), Redriven | Resent | Corrected))
+        || events.any(|event| matches!(event.kind(), Redriven | Resent | Reprocessed | Corrected))
 }
 
 /// Follows the histories from origins, and from the given sequences of each: an origin is forgotten before its copies.
@@ -151,7 +151,9 @@ fn families(
             family.members.insert(at, is_correction);
             for event in store.events(interface, at)? {
                 let is_correction = match event.kind {
-                    EventKind::Redriven | EventKind::Resent => is_correction,
+                    EventKind::Redriven | EventKind::Resent | EventKind::Reprocessed => {
+                        is_correction
+                    }
                     EventKind::Corrected => true,
                     _ => continue,
                 };

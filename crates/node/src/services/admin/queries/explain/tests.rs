@@ -189,6 +189,7 @@ fn a_refusal_that_holds_a_destination_is_reported_as_such() {
         kind: AnswerKind::Reject {
             reason: "AR".into(),
         },
+        reply: None,
     }));
     assert_eq!(
         sentences(&state),

@@ -179,7 +179,8 @@ impl Browser {
         add_progress(&merge, &mut response);
         if request.count {
             let (criteria, listed) = (&merge.plan.criteria, response.messages.len() as u64);
-            (response.matches, response.matches_exact) = if criteria.count() == 0 {
+            let is_ordered = merge.streams.iter().all(|it| it.source.disorder_ms == 0);
+            (response.matches, response.matches_exact) = if criteria.count() == 0 && is_ordered {
                 (response.messages_total, true)
             } else if is_whole || criteria.payload.is_some() {
                 (listed, is_whole)
@@ -272,6 +273,8 @@ fn add_progress(merge: &Merge, response: &mut v1::BrowseMessagesResponse) {
             SearchGapKind::PayloadsNotKept,
             SearchGapKind::NotHl7,
             SearchGapKind::UnknownCharset,
+            SearchGapKind::RepliesNotRecorded,
+            SearchGapKind::OriginalsNotKept,
         ] {
             let all = stream.scan.iter().flat_map(|scan| &scan.gaps);
             let ranges = all.filter(|(its, _)| *its == kind);

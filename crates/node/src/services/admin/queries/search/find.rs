@@ -27,6 +27,8 @@ struct Searched {
     last: Sequence,
     forgotten: Sequence,
     finished: Sequence,
+    /// See [`Interface::time_disorder_ms`].
+    disorder_ms: u64,
     /// The first unfinished message of the time asked for.
     first_unfinished: Sequence,
     /// What is found without the index: the message that deduplication knows by the id asked for, the origin itself, or
@@ -44,7 +46,8 @@ impl Reader {
         let after = Sequence(request.after_sequence.min(u64::MAX - 1));
         let (id, origin, from_ms) = (query.id, query.origin, accepted.start);
         let look = move |there: &Interface, _: &LeaderView<'_>| {
-            let finished = there.finished_through();
+            let (finished, disorder_ms) = (there.finished_through(), there.time_disorder_ms());
+            let from_ms = from_ms.saturating_sub(disorder_ms);
             let first_original = |mut range: Range<u64>| {
                 Ok::<_, Infallible>(range.find_map(|at| Some((at, time_of_slot(there, at)?))))
             };
@@ -56,6 +59,7 @@ impl Reader {
                 last: there.last_sequence,
                 forgotten: there.forgotten_through,
                 finished,
+                disorder_ms,
                 first_unfinished: Sequence(border.copies_from),
                 known: match id {
                     Some(id) => {
@@ -79,6 +83,8 @@ impl Reader {
                 .await?;
         }
         let (last, is_by_time) = (there.last, query.is_by_time());
+        let disorder_ms = there.disorder_ms;
+        let from_ms = from_ms.saturating_sub(disorder_ms);
         let find = move |store: &StateStore| match is_by_time {
             true => there.by_time(store, from_ms, after, limit + 1),
             false => there.by_term(store, &query, after, limit + 1),
@@ -89,7 +95,7 @@ impl Reader {
         let mut through = found.last().copied().unwrap_or(last);
         let mut messages = self.messages(name, found).await?;
         // All that came later is of a later time, unless this time is from a clock that was fast.
-        let later = accepted.end..=self.context.proposer.wall_ms();
+        let later = accepted.end.saturating_add(disorder_ms)..=self.context.proposer.wall_ms();
         let newest = messages.iter().rfind(|it| it.origin == it.sequence);
         let is_past = newest.is_some_and(|it| later.contains(&accepted_ms(it)));
         let mut more = more && !(is_by_time && is_past);
@@ -163,8 +169,8 @@ impl Searched {
         let first_original = |range: Range<u64>| -> Result<_, StoreError> {
             for at in range {
                 let record = store.record(self.id, Sequence(at))?;
-                if let Some(record) = record.filter(|record| !record.derived) {
-                    return Ok(Some((at, record.accepted_at.0)));
+                if let Some(time) = record.and_then(|record| record.listed_at()) {
+                    return Ok(Some((at, time.0)));
                 }
             }
             Ok(None)

@@ -25,9 +25,11 @@ impl Expired {
         if first_kept <= interface.first_sequence || latest_ms(interface) < from_ms {
             return None;
         }
+        let from_ms = from_ms.saturating_sub(interface.time_disorder_ms());
         let slot = interface.slot(first_kept);
-        let is_earlier =
-            slot.is_some_and(|it| it.origin() == first_kept && it.accepted_at.0 < from_ms);
+        let is_earlier = slot
+            .and_then(|it| it.listed_at(first_kept))
+            .is_some_and(|at| at.0 < from_ms);
         (!is_earlier).then_some(Self {
             interface: interface.id,
             first_kept,
@@ -41,15 +43,17 @@ impl Expired {
             return Ok(true);
         }
         let record = store.record(self.interface, self.first_kept)?;
-        Ok(record.is_none_or(|it| it.derived || it.accepted_at.0 >= self.from_ms))
+        Ok(record
+            .and_then(|it| it.listed_at())
+            .is_none_or(|at| at.0 >= self.from_ms))
     }
 }
 
-/// When an interface last accepted a message; `u64::MAX` if it has not noted that.
-pub(super) const fn latest_ms(interface: &Interface) -> u64 {
-    match interface.activity.accepted_at.0 {
+/// No message of an interface is later than this; `u64::MAX` if it has not noted that.
+pub(super) fn latest_ms(interface: &Interface) -> u64 {
+    match interface.last_message_at().0 {
         0 => u64::MAX,
-        at_ms => at_ms,
+        at_ms => at_ms.saturating_add(interface.time_disorder_ms()),
     }
 }
 

@@ -207,5 +207,8 @@ pub(super) const fn range_of(from_ms: u64, before_ms: u64) -> Range<u64> {
 
 /// When a message was accepted, in milliseconds since 1970: the first event of its history.
 pub(super) fn accepted_ms(message: &v1::Message) -> u64 {
-    message.events.first().map_or(0, |event| event.at_ms)
+    match message.made_at_ms {
+        0 => message.events.first().map_or(0, |event| event.at_ms),
+        at_ms => at_ms,
+    }
 }

@@ -1,9 +1,13 @@
 //! Translates between times and the sequences of one interface, by bisection.
 //!
-//! Copies have no time of their own, and a clock that was set back leaves times out of order. So each time that the
-//! bisection meets counts as no earlier and no later than those that led to it, and a copy has the time of the message
-//! before it. The sequences that it looks at do not depend on what is searched, and hardly on the ends of the range. All
-//! questions about an interface therefore agree on one order in which times never fall.
+//! A clock that was set back leaves times out of order, and a copy from below feature level 5 has no time of its own. So
+//! each time that the bisection meets counts as no earlier and no later than those that led to it, and such a copy has
+//! the time of the message before it; all other messages are called originals here. The sequences that it looks at do
+//! not depend on what is searched, and hardly on the ends of the range. All questions about an interface therefore agree
+//! on one order in which times never fall.
+//!
+//! A filter by time is exact all the same: it widens its range by [`Interface::time_disorder_ms`], and checks the time of
+//! each message in there.
 
 use ordo_core::{Interface, Sequence};
 use std::ops::Range;
@@ -49,10 +53,10 @@ pub(super) fn bisect<E>(
     })
 }
 
-/// When an unfinished message was accepted, unless it is a copy.
+/// The time of an unfinished message, if it has one of its own.
 pub(super) fn time_of_slot(interface: &Interface, sequence: u64) -> Option<u64> {
     let slot = interface.slot(Sequence(sequence))?;
-    (slot.origin().0 == sequence).then_some(slot.accepted_at.0)
+    slot.listed_at(Sequence(sequence)).map(|at| at.0)
 }
 
 #[cfg(test)]

@@ -3,10 +3,11 @@
 use super::super::query::{check_header, check_period, range_of};
 use super::payload::Pattern;
 use crate::services::admin::convert::messages::was_delivered;
+use crate::services::admin::convert::results::Note;
 use ordo_core::limits::NAME_BYTES_MAX;
 use ordo_core::{
-    Destination, DestinationNumber, Header, IndexKey, InterfaceConfig, MessageKey, Record,
-    Sequence, Slot, Undelivered,
+    Attempts, Destination, DestinationNumber, EventRow, Header, IndexKey, InterfaceConfig,
+    MessageKey, Record, Sequence, Slot, Undelivered,
 };
 use ordo_wire::request::{check_bytes, message_key_of};
 use ordo_wire::status::Failure;
@@ -18,6 +19,8 @@ pub(super) enum Outcome {
     Delivered,
     Undelivered(Undelivered),
     Waiting,
+    Unacknowledged,
+    Rejected,
 }
 
 /// A checked request.
@@ -46,6 +49,8 @@ impl Criteria {
             Ok(OutcomeFilter::Cancelled) => undelivered(Undelivered::Cancelled),
             Ok(OutcomeFilter::Parked) => undelivered(Undelivered::Parked),
             Ok(OutcomeFilter::Waiting) => Some(Outcome::Waiting),
+            Ok(OutcomeFilter::Unacknowledged) => Some(Outcome::Unacknowledged),
+            Ok(OutcomeFilter::Rejected) => Some(Outcome::Rejected),
             Err(_) => {
                 let text = format!(
                     "outcome is {}, which this node does not know",
@@ -89,13 +94,49 @@ impl Criteria {
     pub(super) fn term(&self) -> Option<IndexKey> {
         self.contents_term.or(match self.outcome {
             Some(Outcome::Undelivered(why)) => Some(IndexKey::outcome(why)),
+            Some(Outcome::Unacknowledged) => Some(IndexKey::UNACKNOWLEDGED),
+            Some(Outcome::Rejected) => Some(IndexKey::REJECTED),
             _ => None,
         })
     }
 
+    /// Returns true if it selects by the receivers' replies, which [`Self::admits_replies`] checks.
+    pub(super) const fn is_by_reply(&self) -> bool {
+        matches!(
+            self.outcome,
+            Some(Outcome::Unacknowledged | Outcome::Rejected)
+        )
+    }
+
+    /// Checks the replies to a finished message. Those that came after its delivery are in its `events`.
+    pub(super) fn admits_replies(
+        &self,
+        (config, destinations): (&InterfaceConfig, &[Destination]),
+        sequence: Sequence,
+        record: &Record,
+        events: &[EventRow],
+    ) -> bool {
+        self.destinations(config, destinations, sequence)
+            .any(|(number, _, name)| {
+                let attempts = record
+                    .settlement(number)
+                    .map(|it| it.attempts)
+                    .unwrap_or_default();
+                let note = Note::of(events, name).filter(|_| record.destinations.contains(number));
+                self.admits_attempts(note.map_or(attempts, |note| note.after(attempts)))
+            })
+    }
+
+    fn admits_attempts(&self, attempts: Attempts) -> bool {
+        match self.outcome {
+            Some(Outcome::Unacknowledged) => attempts.is_unacknowledged(),
+            _ => attempts.is_refused(),
+        }
+    }
+
     /// Returns true if [`Self::admits_record`] needs an interface's destinations.
     pub(super) fn needs_destinations(&self) -> bool {
-        self.destination.is_some() || self.outcome == Some(Outcome::Delivered)
+        self.destination.is_some() || self.outcome == Some(Outcome::Delivered) || self.is_by_reply()
     }
 
     pub(super) fn lacks_index(&self, config: &InterfaceConfig) -> bool {
@@ -125,7 +166,14 @@ impl Criteria {
         sequence: Sequence,
         slot: &Slot,
     ) -> bool {
-        let fits = |(number, there): (DestinationNumber, &Destination)| {
+        let fits = |(number, there, _): (DestinationNumber, &Destination, &str)| {
+            if self.is_by_reply() {
+                // An error that is followed by another attempt is no rejection yet.
+                let is_repeated = sequence > there.checkpoint && !there.is_held();
+                let attempts = slot.attempts_at(sequence, number, there);
+                return attempts.is_some_and(|it| self.admits_attempts(it))
+                    && !(is_repeated && self.outcome == Some(Outcome::Rejected));
+            }
             let outcome = match slot.undelivered(number) {
                 Some(why) => Outcome::Undelivered(why),
                 None if sequence <= there.checkpoint => Outcome::Delivered,
@@ -142,7 +190,7 @@ impl Criteria {
                 || self.destinations(config, destinations, sequence).any(fits))
     }
 
-    /// Checks all but the header and the payload. `has_term` says that the index has led to the message.
+    /// Checks all but the header, the payload and the replies. `has_term` says that the index has led to the message.
     pub(super) fn admits_record(
         &self,
         (config, destinations): (&InterfaceConfig, &[Destination]),
@@ -155,6 +203,7 @@ impl Criteria {
             .map(|it| it.0);
         let is_outcome = match self.outcome {
             Some(Outcome::Waiting) => false,
+            Some(Outcome::Unacknowledged | Outcome::Rejected) => true,
             outcome if self.destination.is_some() => numbers.any(|number| {
                 let own = record.undelivered(number);
                 let own = own.map_or(Outcome::Delivered, Outcome::Undelivered);
@@ -173,18 +222,18 @@ impl Criteria {
         self.key.is_none() || has_term && self.header.is_none() || self.key.as_ref() == key
     }
 
-    /// The destinations in question that existed for a sequence, with the numbers that they had then.
+    /// The destinations in question that existed for a sequence, with the numbers that they had then, and their names.
     fn destinations<'a>(
         &'a self,
         config: &'a InterfaceConfig,
         destinations: &'a [Destination],
         sequence: Sequence,
-    ) -> impl Iterator<Item = (DestinationNumber, &'a Destination)> {
+    ) -> impl Iterator<Item = (DestinationNumber, &'a Destination, &'a str)> {
         let all = (0..=u8::MAX).zip(destinations).zip(&config.destinations);
         all.filter_map(move |((number, there), named)| {
             let is_wanted = self.destination.as_ref().is_none_or(|it| *it == named.name);
             let then = there.number_at(sequence, DestinationNumber(number));
-            Some((then.filter(|_| is_wanted)?, there))
+            Some((then.filter(|_| is_wanted)?, there, &*named.name))
         })
     }
 }

@@ -206,7 +206,9 @@ impl Merge {
 
     fn find_range(&mut self, store: &StateStore, at: usize) -> Result<(), Stop> {
         let (plan, stream) = (&*self.plan, &mut self.streams[at]);
-        let (source, accepted) = (&mut stream.source, &plan.criteria.accepted);
+        let (source, asked) = (&mut stream.source, &plan.criteria.accepted);
+        let accepted = asked.start.saturating_sub(source.disorder_ms)
+            ..asked.end.saturating_add(source.disorder_ms);
         let start = source.first_at(store, accepted.start)?;
         stream.range = start..source.first_at(store, accepted.end)?.max(start);
         if let Some(expired) = &source.expired

@@ -15,6 +15,8 @@ pub(super) struct Pattern {
     /// In lower case, unless it has to be equal.
     value: String,
     is_exact: bool,
+    /// True if it is about the payloads as they were ingested.
+    pub(super) in_original: bool,
     /// Finds the value in a payload whose ASCII letters are in lower case. `None` if it may be written otherwise there.
     ascii: Option<Finder<'static>>,
 }
@@ -56,6 +58,7 @@ impl Pattern {
                 false => lower,
             },
             is_exact: filter.exact,
+            in_original: filter.in_original,
         })
     }
 
@@ -201,6 +204,7 @@ mod tests {
             field,
             value,
             exact,
+            in_original: false,
         })
     }
 

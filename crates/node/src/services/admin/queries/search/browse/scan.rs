@@ -9,7 +9,7 @@ use super::criteria::{Criteria, Outcome};
 use super::payload::Pattern;
 use super::place::{Direction, around, length, overlap};
 use super::source::{Candidate, Need, Source, Stop};
-use ordo_core::{BodyId, ClusterTime, IndexKey, Sequence};
+use ordo_core::{BodyId, ClusterTime, IndexKey, Record, Sequence, Unlisted};
 use ordo_storage::{StateStore, StoreError};
 use ordo_wire::v1::SearchGapKind;
 use std::ops::Range;
@@ -45,7 +45,7 @@ pub(super) struct Scan {
     /// The term has needed more than one window. Until then, reading the terms of blocks would cost more than it saves.
     is_term_common: bool,
     blocks: Blocks,
-    /// Messages whose payloads could not be examined.
+    /// Messages that could not be examined.
     pub(super) gaps: Vec<(SearchGapKind, Range<u64>)>,
     /// Work since its owner has last taken it.
     pub(super) work: usize,
@@ -53,6 +53,11 @@ pub(super) struct Scan {
 
 /// Some sequences of a range, in the order of the scan. No other sequence of that range can match.
 type Window<T> = (Range<u64>, Vec<T>);
+
+/// True if a record says what the receivers replied.
+fn has_replies(record: &Record) -> bool {
+    record.unlisted != Unlisted::NotRecorded
+}
 
 impl Scan {
     pub(super) fn new(direction: Direction, rest: Range<u64>, window: usize) -> Self {
@@ -79,12 +84,19 @@ impl Scan {
         let Some(first) = direction.first(&self.rest) else {
             return Ok(Vec::new());
         };
-        let indexed_from = match (criteria.contents_term, criteria.term()) {
-            (Some(_), _) => 0,
-            (None, Some(_)) => {
-                source.outcomes_indexed_from(reading.store, reading.outcomes_indexed_after)?
+        let indexed_from = match (
+            criteria.contents_term,
+            criteria.term(),
+            reading.outcomes_indexed_after,
+        ) {
+            (Some(_), ..) => 0,
+            _ if criteria.is_by_reply() => {
+                source.outcomes_indexed_from(reading.store, has_replies)?
             }
-            (None, None) => u64::MAX,
+            (None, Some(_), Some(after)) => {
+                source.outcomes_indexed_from(reading.store, |it| it.finished > after)?
+            }
+            _ => u64::MAX,
         };
         let borders = [source.examined_from, indexed_from, source.unfinished_from];
         let part = around(self.rest.clone(), first, borders);
@@ -99,6 +111,10 @@ impl Scan {
             let dead_letters = source.dead_letters_in(&part).iter().copied();
             let window = self.first_of(&part, dead_letters);
             self.finished(source, reading, window, false)?
+        } else if criteria.is_by_reply() && first < indexed_from {
+            self.gaps
+                .push((SearchGapKind::RepliesNotRecorded, part.clone()));
+            (part, Vec::new())
         } else {
             let term = criteria.term().filter(|_| first >= indexed_from);
             self.recorded(source, reading, term, part)?
@@ -269,7 +285,10 @@ impl Scan {
         let Reading {
             store, criteria, ..
         } = reading;
-        if criteria.count() == usize::from(has_term) {
+        if criteria.count() == usize::from(has_term)
+            && !criteria.is_by_reply()
+            && source.disorder_ms == 0
+        {
             let candidate = |sequence| Candidate {
                 sequence,
                 body: BodyId::of(Sequence(sequence)),
@@ -286,8 +305,26 @@ impl Scan {
             .direction
             .ordered(store.records(source.id, &sequences)?.into_iter())
         {
-            if !criteria.admits_record(there, sequence, &record, has_term) {
+            if !criteria.admits_record(there, sequence, &record, has_term)
+                || !source.is_in_time(criteria, record.listed_at())
+            {
                 continue;
+            }
+            if criteria.is_by_reply() {
+                self.work += LOOKUP_WORK;
+                if !criteria.admits_replies(
+                    there,
+                    sequence,
+                    &record,
+                    &store.events(source.id, sequence)?,
+                ) {
+                    let gap = (
+                        SearchGapKind::RepliesNotRecorded,
+                        sequence.0..sequence.0 + 1,
+                    );
+                    self.gaps.extend((!has_replies(&record)).then_some(gap));
+                    continue;
+                }
             }
             let candidate = Candidate {
                 sequence: sequence.0,
@@ -324,9 +361,20 @@ impl Scan {
         let bodies = Vec::from_iter(candidates.iter().map(body_of));
         let mut results = vec![Err(SearchGapKind::PayloadsNotKept); bodies.len()];
         store.each_payload(source.id, &bodies, |at, payload| {
-            results[at] = pattern.matches(payload);
+            results[at] = match pattern.in_original {
+                true => Err(SearchGapKind::OriginalsNotKept),
+                false => pattern.matches(payload),
+            };
             self.work += 1 + payload.len() / BYTES_PER_WORK;
         })?;
+        for (result, body) in results.iter_mut().zip(&bodies) {
+            if *result == Err(SearchGapKind::OriginalsNotKept)
+                && let Some(original) = store.original_payload(source.id, body.origin())?
+            {
+                *result = pattern.matches(&original);
+                self.work += 1 + original.len() / BYTES_PER_WORK;
+            }
+        }
         let mut matches = Vec::new();
         for (candidate, result) in candidates.into_iter().zip(results) {
             match result {

@@ -10,7 +10,7 @@ use super::LIMITS;
 use super::criteria::Criteria;
 use super::place::{Direction, Place, length, overlap};
 use ordo_core::{
-    BodyId, ClusterTime, Destination, Interface, InterfaceConfig, InterfaceId, Sequence,
+    BodyId, Destination, Interface, InterfaceConfig, InterfaceId, Record, Sequence, WallTime,
 };
 use ordo_storage::{StateStore, StoreError};
 use std::collections::BTreeMap;
@@ -58,6 +58,8 @@ pub(super) struct Source {
     /// Empty unless the filters need them.
     pub(super) destinations: Vec<Destination>,
     pub(super) latest_ms: u64,
+    /// By so much its times are out of order; 0 unless the filters have a time range.
+    pub(super) disorder_ms: u64,
     /// Earlier sequences have records only if they are dead letters.
     pub(super) recorded_from: u64,
     /// Earlier sequences can match only if they are dead letters: the others' records or payloads are gone.
@@ -111,6 +113,10 @@ impl Source {
                 false => Vec::new(),
             },
             latest_ms,
+            disorder_ms: match criteria.accepted == (0..u64::MAX) {
+                true => 0,
+                false => interface.time_disorder_ms(),
+            },
             recorded_from: interface.forgotten_through.0 + 1,
             examined_from: gone.0 + 1,
             unfinished_from: interface.finished_through().0 + 1,
@@ -197,6 +203,7 @@ impl Source {
                 {
                     covered = direction.through(&range, sequence);
                     if let Some(slot) = interface.slot(Sequence(sequence))
+                        && self.is_in_time(criteria, slot.listed_at(Sequence(sequence)))
                         && criteria.admits_slot(there, Sequence(sequence), slot)
                     {
                         let candidate = Candidate {
@@ -213,6 +220,11 @@ impl Source {
                 self.slots = (covered, found);
             }
         }
+    }
+
+    /// Checks the time of a message whose sequence is in the range that the bisection has found.
+    pub(super) fn is_in_time(&self, criteria: &Criteria, at: Option<WallTime>) -> bool {
+        self.disorder_ms == 0 || at.is_none_or(|at| criteria.accepted.contains(&at.0))
     }
 
     /// Notes that the interface has been deleted. It has no slots and no records any more.
@@ -329,8 +341,11 @@ impl Source {
         let mut records = store.records(self.id, &sequences)?.into_iter();
         for sequence in &sequences {
             match records.next().filter(|(at, _)| at == sequence) {
-                Some((_, record)) if record.derived => {}
-                Some((_, record)) => return Ok((sequence.0, Some(record.accepted_at.0))),
+                Some((_, record)) => {
+                    if let Some(at) = record.listed_at() {
+                        return Ok((sequence.0, Some(at.0)));
+                    }
+                }
                 // It has expired during this call, and so is older than those that are kept.
                 None => return Ok((sequence.0, Some(0))),
             }
@@ -341,15 +356,12 @@ impl Source {
         ))
     }
 
-    /// The first sequence whose outcome is in the index; the others finished at `after` or earlier.
+    /// The first sequence from which on the outcome that the filters ask for is in the index.
     pub(super) fn outcomes_indexed_from(
         &mut self,
         store: &StateStore,
-        after: Option<ClusterTime>,
+        is_indexed: impl Fn(&Record) -> bool,
     ) -> Result<u64, StoreError> {
-        let Some(after) = after else {
-            return Ok(u64::MAX);
-        };
         if let Some(known) = self.outcomes_from {
             return Ok(known);
         }
@@ -358,7 +370,7 @@ impl Source {
         let mut at = low;
         while low < high {
             match store.record(self.id, Sequence(at))? {
-                Some(record) if record.finished > after => high = at,
+                Some(record) if is_indexed(&record) => high = at,
                 _ => low = at + 1,
             }
             at = low.midpoint(high);

@@ -66,6 +66,12 @@ public record MessageEvent(Kind kind, Optional<Instant> time, String place, Stri
     EXPIRED,
     /** An attempt to deliver it failed without an answer of the receiver. */
     DELIVERY_UNAVAILABLE,
+    /** The receiver rejected it after it had counted as delivered. */
+    REJECTED_LATE,
+    /** An operator has dealt with that rejection. */
+    DISMISSED,
+    /** Its original went through the stages again. */
+    REPROCESSED,
     /** A value that this client does not know, from a newer server. */
     UNKNOWN
   }

@@ -94,6 +94,8 @@ public record Problem(
     SENDER_REFUSED,
     /** An operator has stopped the deliveries to a destination. */
     OPERATOR_HOLD,
+    /** A receiver rejected messages after they had counted as delivered. */
+    REJECTED_LATE,
     /** A value that this client does not know, from a newer server. */
     UNKNOWN
   }

@@ -1,0 +1,259 @@
+//! Records what receivers replied and how destinations were done with messages, and `DismissRejections`.
+//!
+//! Nothing here has an effect below feature level 5, and nothing here changes what is delivered.
+
+use super::{CommandContext, InterfaceContext};
+use crate::command::{DismissRejections, ReceiverReply};
+use crate::ids::{DestinationNumber, Sequence};
+use crate::interface::{Attempts, Decider, DestinationReplies, ReplyKind, Settlement};
+use crate::level::FeatureLevel;
+use crate::limits::{LATE_REJECTIONS_MAX, TRY_REASON_BYTES_MAX};
+use crate::mutation::{EventKind, Key, ReplyRow, Row};
+use crate::reply::{Refusal, Reply};
+use crate::terms::IndexKey;
+use std::collections::BTreeSet;
+
+impl CommandContext<'_> {
+    pub(super) fn dismiss_rejections(
+        &mut self,
+        command: DismissRejections,
+    ) -> Result<Reply, Refusal> {
+        self.check_level(FeatureLevel::V5, "dismissing late rejections")?;
+        let mut context = self.interface(command.interface)?;
+        let number = command.destination;
+        let replies = &context.known_destination(number)?.extension.replies;
+        let (before, all) = (replies.late_rejections(), command.sequences.is_empty());
+        let named = BTreeSet::from_iter(command.sequences);
+        for sequence in context.close_rejections(number, all, &named) {
+            if context.interface.has_history(sequence) {
+                let place = context.interface.destination_name(number).to_owned();
+                context.event(sequence, EventKind::Dismissed, place, String::new());
+            }
+        }
+        let left = context
+            .destination(number)
+            .extension
+            .replies
+            .late_rejections();
+        Ok(Reply::Dismissed {
+            dismissed: before - left,
+            left,
+        })
+    }
+}
+
+impl InterfaceContext<'_> {
+    pub(super) fn change_replies(
+        &mut self,
+        number: DestinationNumber,
+        change: impl FnOnce(&mut DestinationReplies),
+    ) {
+        if self.level >= FeatureLevel::V5 {
+            self.destination(number)
+                .change_details(|details| change(&mut details.extension.replies));
+        }
+    }
+
+    /// Counts an attempt at a destination's head that did not end with an acknowledgment.
+    pub(super) fn count_attempt(
+        &mut self,
+        number: DestinationNumber,
+        sent: bool,
+        reply: ReplyKind,
+    ) {
+        let before = self.destination(number).head_attempts().sent;
+        let sent = before.saturating_add(sent.into());
+        self.change_replies(number, |it| it.head = Some(Attempts { sent, reply }));
+    }
+
+    /// Records how a destination was done with a message, unless that is recorded already or it gets a skip marker.
+    pub(super) fn settle(&mut self, sequence: Sequence, settlement: Settlement) {
+        let (level, number) = (self.level, settlement.destination);
+        let slot = self.interface.slot_mut(sequence);
+        let Some(slot) = slot.filter(|it| level >= FeatureLevel::V5 && it.is_message_for(number))
+        else {
+            return;
+        };
+        let details = slot.details_mut();
+        if details.settlement(number).is_none() {
+            details.settlements = [&details.settlements[..], &[settlement]].concat().into();
+            self.interface.touch_slot(sequence);
+        }
+    }
+
+    /// Settles a destination's head with the attempts that were counted.
+    pub(super) fn settle_head(&mut self, number: DestinationNumber, by: Decider) {
+        let at = self.clock.wall_time;
+        let destination = self.destination(number);
+        let settlement = Settlement {
+            destination: number,
+            by,
+            attempts: destination.head_attempts(),
+            at,
+        };
+        let head = destination.checkpoint.next();
+        self.settle(head, settlement);
+    }
+
+    /// Settles what is not plain about an acknowledgment: a head that was tried before, and a missing reply to `through`.
+    pub(super) fn settle_acknowledged(
+        &mut self,
+        number: DestinationNumber,
+        through: Sequence,
+        by: Decider,
+        reply: Option<&ReceiverReply>,
+    ) {
+        let destination = self.destination(number);
+        let (head, before) = (destination.checkpoint.next(), destination.head_attempts());
+        let plain = Settlement::at_once(number, by, self.clock.wall_time);
+        let is_sent_again =
+            !reply.is_some_and(|it| it.is_late && through == head && before.sent > 0);
+        let sent = before.sent.saturating_add(is_sent_again.into());
+        if reply.is_some_and(|it| it.is_absent) {
+            let attempts = Attempts {
+                sent: if through == head { sent } else { 1 },
+                reply: ReplyKind::None,
+            };
+            let by = Decider::Consumer;
+            self.settle(
+                through,
+                Settlement {
+                    by,
+                    attempts,
+                    ..plain
+                },
+            );
+        }
+        if before.sent > 0 {
+            let attempts = match by {
+                Decider::Operator => before,
+                Decider::Receiver => Attempts {
+                    sent,
+                    ..plain.attempts
+                },
+                _ => Attempts {
+                    sent: before.sent,
+                    ..plain.attempts
+                },
+            };
+            self.settle(head, Settlement { attempts, ..plain });
+        }
+    }
+
+    /// Settles the other messages of acknowledgments, of which `from + 1..=through` are being reported. `by` made the
+    /// newest one, which goes up to `checkpoint`.
+    pub(super) fn settle_reported(
+        &mut self,
+        number: DestinationNumber,
+        (from, through, checkpoint): (Sequence, Sequence, Sequence),
+        by: Option<Decider>,
+    ) {
+        let is_alone = self.interface.destinations.len() == 1;
+        let by = by.filter(|by| !is_alone || *by != Decider::Receiver);
+        let newest = by.map(|by| (checkpoint, by, self.clock.wall_time));
+        let earlier = self.destination(number).extension.replies.unsettled.clone();
+        if self.level < FeatureLevel::V5 || newest.is_none() && earlier.is_empty() {
+            return;
+        }
+        let (mut next, mut left) = (from.next(), Vec::new());
+        for (last, by, at) in earlier.iter().copied().chain(newest) {
+            while next <= last.min(through) {
+                self.settle(next, Settlement::at_once(number, by, at));
+                next = next.next();
+            }
+            left.extend((last > through).then_some((last, by, at)));
+        }
+        if left != earlier {
+            self.change_replies(number, |it| it.unsettled = left);
+        }
+    }
+
+    /// Stores a reply in place of the destination's earlier one to this message.
+    pub(super) fn keep_reply(
+        &mut self,
+        number: DestinationNumber,
+        sequence: Sequence,
+        kind: ReplyKind,
+        reply: ReceiverReply,
+    ) {
+        let has_any = !reply.code.is_empty() || !reply.body.is_empty();
+        let number = self.destination(number).number_at(sequence, number);
+        if let Some(number) = number.filter(|_| self.level >= FeatureLevel::V5 && has_any) {
+            let row = ReplyRow {
+                kind,
+                code: reply.code,
+                body_bytes: reply.body_bytes.max(reply.body.len() as u32),
+                body: reply.body.into(),
+            };
+            self.put(
+                Key::Reply(self.interface.id, sequence, number),
+                Row::Reply(row),
+            );
+        }
+    }
+
+    /// Records a reply to a message that the destination is done with. A record cannot be changed, so queries combine it
+    /// with the message's events.
+    pub(super) fn reply_came_late(
+        &mut self,
+        number: DestinationNumber,
+        sequence: Sequence,
+        rejection: Option<&str>,
+    ) {
+        let details = self.interface.slot_mut(sequence);
+        let details = details.and_then(|slot| slot.details.as_deref_mut());
+        let mut settlements = details.into_iter().flat_map(|it| &mut it.settlements);
+        if let Some(settlement) = settlements.find(|it| it.destination == number) {
+            let reply = &mut settlement.attempts.reply;
+            match rejection {
+                Some(_) => *reply = ReplyKind::Rejected,
+                None if *reply == ReplyKind::None => *reply = ReplyKind::Accepted,
+                None => {}
+            }
+            self.interface.touch_slot(sequence);
+        }
+        let Some(reason) = rejection else {
+            return;
+        };
+        self.index(sequence, vec![IndexKey::REJECTED]);
+        let at = self.clock.wall_time;
+        self.change_replies(number, |replies| {
+            let cut = reason.floor_char_boundary(TRY_REASON_BYTES_MAX);
+            reason[..cut].clone_into(&mut replies.late_reason);
+            if replies.late.iter().all(|(there, _)| *there != sequence) {
+                match replies.late.len() < LATE_REJECTIONS_MAX {
+                    true => replies.late.push((sequence, at)),
+                    false => replies.late_unlisted += 1,
+                }
+            }
+        });
+        self.interface.touch_destination(number);
+    }
+
+    /// Takes all late rejections of a destination, or the named ones, off its list. Returns their sequences.
+    pub(super) fn close_rejections(
+        &mut self,
+        number: DestinationNumber,
+        all: bool,
+        named: &BTreeSet<Sequence>,
+    ) -> Vec<Sequence> {
+        let mut closed = Vec::new();
+        if self.destination(number).extension.replies.late_rejections() == 0 {
+            return closed;
+        }
+        self.change_replies(number, |replies| {
+            let taken = replies
+                .late
+                .extract_if(.., |(at, _)| all || named.contains(at));
+            closed.extend(taken.map(|(at, _)| at));
+            if all {
+                replies.late_unlisted = 0;
+            }
+            if replies.late_rejections() == 0 {
+                replies.late_reason = String::new();
+            }
+        });
+        self.interface.touch_destination(number);
+        closed
+    }
+}

@@ -1,0 +1,299 @@
+//! Sends originals through the stages again. Apply reads no bodies, so the leader reads them and proposes them as edits.
+
+use super::Operator;
+use crate::leader::LeaderView;
+use crate::services::admin::arguments::sequences_of;
+use crate::services::admin::change::unexpected;
+use crate::services::admin::queries::body::no_original;
+use ordo_core::limits::DESTINATIONS_MAX;
+use ordo_core::{
+    Command, DeadLetterKey, DestinationSet, Edit, Interface, InterfaceId, Refusal, Reply,
+    Reprocess, ResendMessage, Sequence,
+};
+use ordo_storage::{Body, StateStore, StoreError};
+use ordo_wire::request::destination_or_default;
+use ordo_wire::status::Failure;
+use ordo_wire::v1::{self, DeliveryState, MessageStatus, Reason};
+use std::collections::BTreeMap;
+
+/// Most bytes of the originals of one call.
+const BYTES_MAX: usize = 256 << 20;
+/// Messages, and bytes of originals, at which one command or one read ends.
+const MESSAGES_AT_ONCE: usize = 500;
+const BYTES_AT_ONCE: usize = 1 << 20;
+
+/// The named sequences of one origin.
+#[derive(Default)]
+struct Origin {
+    /// The last one that is not cancelled.
+    last: Option<Sequence>,
+    has_dead_letter: bool,
+    /// The destinations that have it or one of its copies.
+    delivered_to: Vec<String>,
+}
+
+impl Operator {
+    /// Checks all messages first, so that it stops halfway only if the state changes meanwhile.
+    pub(crate) async fn reprocess(
+        &self,
+        request: v1::ReprocessMessagesRequest,
+    ) -> Result<v1::ReprocessMessagesResponse, Failure> {
+        self.require_level_5("reprocessing").await?;
+        let (name, count) = (&request.interface, request.destinations.len());
+        if !(1..=DESTINATIONS_MAX).contains(&count) {
+            let text =
+                format!("destinations has {count} names; 1 to {DESTINATIONS_MAX} are allowed");
+            return Err(Failure::field("destinations", text));
+        }
+        let sequences = sequences_of(&request.sequences, 1)?;
+        let names = Vec::from_iter(
+            request
+                .destinations
+                .iter()
+                .map(|it| destination_or_default(it)),
+        );
+        let (id, _) = self.reader.find(name, "").await?;
+        let mut destinations = DestinationSet::NONE;
+        for destination in &names {
+            destinations.insert(self.reader.place(name, destination).await?.1);
+        }
+        let mut origins = BTreeMap::new();
+        for some in sequences.chunks(MESSAGES_AT_ONCE) {
+            self.add_origins((name, id), (&names, destinations), some, &mut origins)
+                .await?;
+        }
+        let mut response = v1::ReprocessMessagesResponse {
+            already_delivered: vec![0; count],
+            ..Default::default()
+        };
+        let mut chosen = Vec::new();
+        for origin in origins.into_values() {
+            match origin.last {
+                _ if origin.has_dead_letter => response.dead_letters += 1,
+                None => response.cancelled += 1,
+                Some(sequence) => {
+                    chosen.push(sequence);
+                    for (count, name) in response.already_delivered.iter_mut().zip(&names) {
+                        *count += u64::from(origin.delivered_to.iter().any(|it| it == name));
+                    }
+                }
+            }
+        }
+        response.messages = chosen.len() as u64;
+        let blocks = self.blocks(name, id, &chosen).await?;
+        let mut done = 0;
+        for block in blocks.into_iter().filter(|_| !request.dry_run) {
+            let next = block.first().map_or(Sequence::ZERO, |it| it.body.origin());
+            let (first, count) = self
+                .propose_block(name, id, destinations, block)
+                .await
+                .map_err(|mut failure| {
+                    if done > 0 {
+                        failure.text += &format!(
+                            "; the {done} messages with origins before {next} were reprocessed"
+                        );
+                    }
+                    failure
+                })?;
+            if done == 0 {
+                response.first_sequence = first.0;
+            }
+            response.last_sequence = first.0 + count - 1;
+            done += count;
+        }
+        Ok(response)
+    }
+
+    /// Sorts sequences by their origins. Each has to be kept, and the destinations have to be done with it.
+    async fn add_origins(
+        &self,
+        (name, id): (&str, InterfaceId),
+        (names, destinations): (&[&str], DestinationSet),
+        sequences: &[Sequence],
+        origins: &mut BTreeMap<u64, Origin>,
+    ) -> Result<(), Failure> {
+        let all = sequences.to_vec();
+        let look = move |there: &Interface, _: &LeaderView<'_>| {
+            let checkpoints = destinations
+                .numbers()
+                .filter_map(|it| there.destination(it));
+            let slowest = checkpoints
+                .map(|it| it.checkpoint)
+                .min()
+                .unwrap_or_default();
+            let has_dead_letter = |sequence: Sequence| {
+                there.check_sequence(sequence)?;
+                let mut places = there
+                    .dead_letters_of(sequence)
+                    .map(|it| it.at().destination);
+                let has_any = places.any(|it| it.is_none_or(|it| destinations.contains(it)));
+                match has_any || sequence <= slowest {
+                    true => Ok(has_any),
+                    false => Err(Refusal::NotFinished(sequence)),
+                }
+            };
+            all.into_iter()
+                .map(has_dead_letter)
+                .collect::<Result<Vec<_>, _>>()
+        };
+        let dead_letters = self.reader.read_interface(name, true, look).await?;
+        let dead_letters = dead_letters.map_err(|refusal| Failure::from(&refusal))?;
+        let mut messages = self
+            .reader
+            .listed_messages(id, sequences.to_vec())
+            .await?
+            .into_iter();
+        for (sequence, has_dead_letter) in sequences.iter().zip(dead_letters) {
+            let message = messages.next().filter(|it| it.sequence == sequence.0);
+            let message = message.ok_or_else(|| Failure::from(&Refusal::Trimmed(*sequence)))?;
+            let origin = origins.entry(message.origin).or_default();
+            let mut named = message
+                .results
+                .iter()
+                .filter(|it| names.contains(&&*it.destination));
+            if !named.any(|it| it.state() == DeliveryState::Cancelled) {
+                origin.last = Some(*sequence);
+            }
+            origin.has_dead_letter |= has_dead_letter;
+            let delivered = message
+                .outcomes
+                .into_iter()
+                .filter(|it| it.status() == MessageStatus::Delivered);
+            origin
+                .delivered_to
+                .extend(delivered.map(|it| it.destination));
+        }
+        Ok(())
+    }
+
+    /// Checks that the originals of these sequences are kept, and divides the messages among commands.
+    async fn blocks(
+        &self,
+        name: &str,
+        id: InterfaceId,
+        sequences: &[Sequence],
+    ) -> Result<Vec<Vec<ResendMessage>>, Failure> {
+        let (mut blocks, mut total) = (Vec::new(), 0);
+        for some in sequences.chunks(MESSAGES_AT_ONCE) {
+            let some = some.to_vec();
+            let look = move |there: &Interface, _: &LeaderView<'_>| {
+                let unfinished = |at| there.slot(at).map(|slot| ResendMessage::of_slot(at, slot));
+                Vec::from_iter(some.into_iter().map(|at| (at, unfinished(at))))
+            };
+            let known = self.reader.read_interface(name, true, look).await?;
+            let read = move |store: &StateStore| {
+                let mut sized = Vec::new();
+                for (at, unfinished) in known {
+                    let message = match unfinished {
+                        None => store.record(id, at)?.map(|it| ResendMessage::of(at, &it)),
+                        unfinished => unfinished,
+                    };
+                    let Some(message) = message else {
+                        return Ok(Err(at));
+                    };
+                    let original = store.original(id, message.body.origin())?;
+                    sized.push((message, original.as_ref().map(bytes_of)));
+                }
+                Ok::<_, StoreError>(Ok(sized))
+            };
+            let trimmed = |at| Failure::from(&Refusal::Trimmed(at));
+            let sized = self.reader.read_store(read).await?.map_err(trimmed)?;
+            let look = move |there: &Interface, _: &LeaderView<'_>| match sized
+                .iter()
+                .find(|(it, _)| !there.has_body(it.body))
+            {
+                Some((gone, _)) => Err(gone.sequence),
+                None => Ok(sized),
+            };
+            let (mut block, mut bytes) = (Vec::new(), 0);
+            for (message, size) in self
+                .reader
+                .read_interface(name, true, look)
+                .await?
+                .map_err(trimmed)?
+            {
+                let size = size.ok_or_else(|| no_original(name, message.sequence))?;
+                if bytes + size > BYTES_AT_ONCE && !block.is_empty() {
+                    blocks.push(std::mem::take(&mut block));
+                    bytes = 0;
+                }
+                (bytes, total) = (bytes + size, total + size);
+                if total > BYTES_MAX {
+                    let text = format!(
+                        "the originals through sequence {} have {total} bytes; at most {BYTES_MAX} are reprocessed at once",
+                        message.sequence
+                    );
+                    return Err(Failure::field("sequences", text));
+                }
+                block.push(message);
+            }
+            blocks.push(block);
+        }
+        Ok(blocks)
+    }
+
+    /// Returns the first new sequence, and the number of messages.
+    async fn propose_block(
+        &self,
+        name: &str,
+        interface: InterfaceId,
+        destinations: DestinationSet,
+        block: Vec<ResendMessage>,
+    ) -> Result<(Sequence, u64), Failure> {
+        let read = move |store: &StateStore| {
+            let with_original =
+                |it: ResendMessage| Ok((store.original(interface, it.body.origin())?, it));
+            block
+                .into_iter()
+                .map(with_original)
+                .collect::<Result<Vec<_>, StoreError>>()
+        };
+        let mut messages = Vec::new();
+        for (original, message) in self.reader.read_store(read).await? {
+            let original = original.ok_or_else(|| no_original(name, message.sequence))?;
+            messages.push((message, edit_of(original)));
+        }
+        let command = Reprocess {
+            interface,
+            destinations,
+            messages,
+        };
+        match self.change(Command::Reprocess(command)).await? {
+            Reply::Reentered { first, messages } => Ok((first, messages)),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// The edit that gives a dead letter its original. The operator sees no contents, and so need not be a reader.
+    pub(super) async fn original_of_dead_letter(
+        &self,
+        name: &str,
+        at: DeadLetterKey,
+    ) -> Result<Edit, Failure> {
+        self.require_level_5("redriving from the original").await?;
+        let look = move |there: &Interface, _: &LeaderView<'_>| {
+            (there.id, there.dead_letters.get(at).map(|it| it.body))
+        };
+        let (id, body) = self.reader.read_interface(name, true, look).await?;
+        let body = body.ok_or_else(|| {
+            let text = "only a dead letter can start from its original; if the message holds its destination, skip it first";
+            Failure::new(Reason::UnknownDeadLetter, text)
+        })?;
+        Ok(edit_of(
+            self.reader.original(name, id, at.sequence, body).await?,
+        ))
+    }
+}
+
+fn edit_of(original: Body) -> Edit {
+    Edit {
+        payload: original.payload,
+        headers: original.headers,
+        is_original: true,
+    }
+}
+
+fn bytes_of(body: &Body) -> usize {
+    let headers = body.headers.iter().map(|it| it.name.len() + it.value.len());
+    body.payload.len() + headers.sum::<usize>()
+}

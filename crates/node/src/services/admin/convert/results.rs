@@ -1,0 +1,290 @@
+//! The result of one sequence at each destination. Lists, their filters and a message's page all take it from here.
+//!
+//! Who decided, the kind of the reply and the attempts are in the slot or the record. Only what came after the delivery,
+//! and the texts, are in the message's events.
+
+use ordo_core::{
+    Attempts, Decider, Destination, DestinationNumber, Details, EventKind, EventRow, FailCause,
+    GIVEN_UP, GivenUp, Interface, Record, ReplyKind, ReplyRow, Sequence, Settlement, Slot, Status,
+    Undelivered,
+};
+use ordo_wire::v1::{self, DeliveryState};
+
+/// What the state says of a destination that existed when a sequence was released.
+pub(crate) struct Recipient {
+    pub(crate) name: String,
+    /// The number that it had then.
+    pub(crate) number: DestinationNumber,
+    is_done: bool,
+    /// The attempts so far and the last one's reason, if it waits for this sequence.
+    head: Option<(Attempts, String)>,
+    needs_operator: bool,
+}
+
+/// An unfinished or a finished message.
+#[derive(Clone, Copy)]
+pub(crate) enum Kept<'a> {
+    Slot(&'a Slot),
+    Record(&'a Record),
+}
+
+/// A reply that is in a message's history, as a note.
+pub(crate) struct Note<'a> {
+    code: &'a str,
+    text: &'a str,
+    is_rejection: bool,
+}
+
+/// True for the HL7 codes that refuse a message. A consumer of version 0.3 reports a late rejection only by its code.
+pub(crate) fn is_rejection_code(code: &str) -> bool {
+    matches!(code, "AE" | "AR" | "CE" | "CR")
+}
+
+impl Recipient {
+    /// The destinations that existed for a sequence.
+    pub(crate) fn all(interface: &Interface, sequence: Sequence) -> Vec<Self> {
+        let of = |(now, there): (DestinationNumber, &Destination)| {
+            let is_head = sequence == there.checkpoint.next() && sequence <= interface.watermark;
+            let mut late = there.extension.replies.late.iter();
+            Some(Self {
+                name: interface.destination_name(now).to_owned(),
+                number: there.number_at(sequence, now)?,
+                is_done: sequence <= there.checkpoint,
+                head: is_head.then(|| (there.head_attempts(), there.reason.clone())),
+                needs_operator: is_head && there.is_held() || late.any(|(at, _)| *at == sequence),
+            })
+        };
+        let numbers = (0..=u8::MAX).map(DestinationNumber);
+        numbers
+            .zip(&interface.destinations)
+            .filter_map(of)
+            .collect()
+    }
+
+    /// False if a message with these events cannot have a stored reply from it.
+    pub(crate) fn may_have_replied(&self, events: &[EventRow]) -> bool {
+        self.head.is_some() || events.iter().any(|it| it.place == self.name)
+    }
+
+    /// Its result; `None` if the message is not meant for it.
+    pub(crate) fn result(
+        &self,
+        message: Kept<'_>,
+        events: &[EventRow],
+        reply: Option<&ReplyRow>,
+    ) -> Option<v1::DeliveryResult> {
+        let number = self.number;
+        let (meant, status, details, undelivered, settlement) = match message {
+            Kept::Slot(it) => {
+                let details = it.details.as_deref();
+                let settlement = details.and_then(|it| it.settlement(number));
+                (
+                    it.destinations,
+                    it.status,
+                    details,
+                    it.undelivered(number),
+                    settlement,
+                )
+            }
+            Kept::Record(it) => {
+                let details = it.details.as_deref();
+                (
+                    it.destinations,
+                    it.status,
+                    details,
+                    it.undelivered(number),
+                    it.settlement(number),
+                )
+            }
+        };
+        if !meant.contains(number) {
+            return None;
+        }
+        let mut result = v1::DeliveryResult {
+            destination: self.name.clone(),
+            needs_operator: self.needs_operator,
+            reply_bytes: reply
+                .filter(|it| !it.body.is_empty())
+                .map_or(0, |it| it.body_bytes),
+            ..v1::DeliveryResult::default()
+        };
+        result.set_reply(v1::ReplyKind::None);
+        result.set_state(match undelivered {
+            Some(Undelivered::Failed) => DeliveryState::Failed,
+            Some(Undelivered::Filtered) => DeliveryState::Filtered,
+            Some(Undelivered::Cancelled) => DeliveryState::Cancelled,
+            Some(Undelivered::Parked) => DeliveryState::Parked,
+            None if self.is_done => DeliveryState::Delivered,
+            None => DeliveryState::Waiting,
+        });
+        match (result.state(), settlement) {
+            (_, Some(settlement)) => self.describe_settled(&mut result, settlement, events),
+            (DeliveryState::Waiting, _) => {
+                if let Some((attempts, reason)) = &self.head {
+                    describe_attempts(&mut result, *attempts);
+                    result.text.clone_from(reason);
+                }
+            }
+            (DeliveryState::Delivered | DeliveryState::Failed, _) if status == Status::Ready => {
+                self.describe_unrecorded(&mut result, events);
+            }
+            _ => describe_unsent(&mut result, status, details, events),
+        }
+        let note = Note::of(events, &self.name);
+        if let Some(note) = note.filter(|_| self.is_done) {
+            note.describe(&mut result);
+        }
+        if let Some(reply) =
+            reply.filter(|it| result.code.is_empty() && kind_of(it.kind) == result.reply())
+        {
+            result.code.clone_from(&reply.code);
+        }
+        Some(result)
+    }
+
+    fn describe_settled(
+        &self,
+        result: &mut v1::DeliveryResult,
+        settlement: Settlement,
+        events: &[EventRow],
+    ) {
+        result.set_decided_by(match settlement.by {
+            Decider::Receiver => v1::Decider::Receiver,
+            Decider::Consumer => v1::Decider::Consumer,
+            Decider::StoredPosition => v1::Decider::StoredPosition,
+            Decider::Operator => v1::Decider::Operator,
+            Decider::AttemptLimit => v1::Decider::AttemptLimit,
+            Decider::TimeLimit => v1::Decider::TimeLimit,
+        });
+        result.decided_at_ms = settlement.at.0;
+        describe_attempts(result, settlement.attempts);
+        if result.state() != DeliveryState::Delivered || settlement.by == Decider::Operator {
+            result.text = self.last_reason(events, settlement.attempts.is_refused());
+        }
+    }
+
+    /// A delivery from below feature level 5.
+    fn describe_unrecorded(&self, result: &mut v1::DeliveryResult, events: &[EventRow]) {
+        result.set_reply(v1::ReplyKind::Unknown);
+        result.set_decided_by(v1::Decider::Unknown);
+        let mut own = events.iter().filter(|it| it.place == self.name);
+        if let Some(event) = own.find(|it| it.kind == EventKind::DeliveryRejected) {
+            result.decided_at_ms = event.at.0;
+            result.text = self.last_reason(events, false);
+            if event.reason == GIVEN_UP {
+                result.set_decided_by(v1::Decider::Operator);
+            }
+        }
+    }
+
+    /// The reason of the last attempt that failed; with `is_refusal`, of the last one that the receiver refused.
+    fn last_reason(&self, events: &[EventRow], is_refusal: bool) -> String {
+        use EventKind::{DeliveryHeld, DeliveryRejected, DeliveryRetried, DeliveryUnavailable};
+        let attempts = events.iter().filter(|it| match it.kind {
+            _ if it.place != self.name || it.reason == GIVEN_UP => false,
+            DeliveryRetried | DeliveryHeld | DeliveryRejected => true,
+            kind => kind == DeliveryUnavailable && !is_refusal,
+        });
+        // The rows of attempts without a reply are written last.
+        let last = attempts.max_by_key(|it| (it.at, it.kind != DeliveryUnavailable));
+        last.map(|it| it.reason.clone()).unwrap_or_default()
+    }
+}
+
+impl<'a> Note<'a> {
+    /// A destination's last note, or its last rejection if there is one.
+    pub(crate) fn of(events: &'a [EventRow], destination: &str) -> Option<Self> {
+        let is_note =
+            |it: &&EventRow| matches!(it.kind, EventKind::Noted | EventKind::RejectedLate);
+        let notes = events
+            .iter()
+            .filter(|it| it.place == destination)
+            .filter(is_note);
+        let notes = notes.map(|event| {
+            let (code, text) = event.reason.split_once(": ").unwrap_or((&event.reason, ""));
+            let is_rejection = event.kind == EventKind::RejectedLate;
+            Self {
+                code,
+                text,
+                is_rejection,
+            }
+        });
+        notes.max_by_key(|it| it.is_rejection)
+    }
+
+    /// The attempts at a message, with this note as their last reply where it changes that.
+    pub(crate) fn after(&self, attempts: Attempts) -> Attempts {
+        let reply = match attempts.reply {
+            _ if self.is_rejection => ReplyKind::Rejected,
+            ReplyKind::None => ReplyKind::Accepted,
+            reply => reply,
+        };
+        Attempts { reply, ..attempts }
+    }
+
+    fn describe(&self, result: &mut v1::DeliveryResult) {
+        use v1::ReplyKind::{Accepted, None, Rejected, Unknown};
+        let before = result.reply();
+        if self.is_rejection || before == Unknown && is_rejection_code(self.code) {
+            result.set_reply(Rejected);
+            result.is_late = true;
+        } else if result.state() == DeliveryState::Delivered
+            && matches!(before, None | Accepted | Unknown)
+        {
+            result.set_reply(Accepted);
+            result.is_late = result.decided_by() == v1::Decider::Consumer;
+        } else {
+            return;
+        }
+        (result.code, result.text) = (self.code.to_owned(), self.text.to_owned());
+    }
+}
+
+fn describe_attempts(result: &mut v1::DeliveryResult, attempts: Attempts) {
+    result.times_sent = attempts.sent;
+    result.set_reply(kind_of(attempts.reply));
+}
+
+/// A message that the destination gets as a skip marker.
+fn describe_unsent(
+    result: &mut v1::DeliveryResult,
+    status: Status,
+    details: Option<&Details>,
+    events: &[EventRow],
+) {
+    use EventKind::{
+        Cancelled, Expired, Filtered, GivenUp as GaveUp, Lost, Parked, Rejected, Retried, TimedOut,
+    };
+    let given_up = details.and_then(|it| it.given_up);
+    let (by, kinds): (_, &[EventKind]) = match (result.state(), status) {
+        (DeliveryState::Cancelled, _) => (v1::Decider::Operator, &[Cancelled]),
+        (DeliveryState::Parked, _) => (v1::Decider::KeyHold, &[Parked]),
+        (DeliveryState::Filtered, _) => (v1::Decider::Stage, &[Filtered]),
+        (_, Status::Failed(FailCause::Attempts)) => (v1::Decider::AttemptLimit, &[Retried]),
+        (_, Status::Failed(FailCause::Losses)) => (v1::Decider::AttemptLimit, &[Lost, TimedOut]),
+        (_, Status::Failed(FailCause::Deadline)) => (v1::Decider::TimeLimit, &[Expired]),
+        _ => (v1::Decider::Stage, &[Rejected]),
+    };
+    result.set_decided_by(by);
+    if let Some(event) = events.iter().rfind(|it| kinds.contains(&it.kind)) {
+        (result.decided_at_ms, result.text) = (event.at.0, event.reason.clone());
+    }
+    if let Some(given_up) = given_up.filter(|_| result.state() == DeliveryState::Failed) {
+        result.set_decided_by(match given_up {
+            GivenUp::ByTime => v1::Decider::TimeLimit,
+            GivenUp::ByOperator | GivenUp::Discarded => v1::Decider::Operator,
+        });
+        let event = events.iter().rfind(|it| it.kind == GaveUp);
+        result.decided_at_ms = event.map_or(result.decided_at_ms, |it| it.at.0);
+    }
+}
+
+const fn kind_of(kind: ReplyKind) -> v1::ReplyKind {
+    match kind {
+        ReplyKind::None => v1::ReplyKind::None,
+        ReplyKind::Accepted => v1::ReplyKind::Accepted,
+        ReplyKind::Error => v1::ReplyKind::Error,
+        ReplyKind::Rejected => v1::ReplyKind::Rejected,
+        ReplyKind::Unavailable => v1::ReplyKind::Unavailable,
+    }
+}

@@ -1,0 +1,255 @@
+//! With `access.hide_reasons`, hides the texts that workers and receivers wrote from callers who are no readers.
+//!
+//! Every unary response passes here last, so problems and dead letters have been grouped by the whole texts. A reply's
+//! code, a receiver's address and the texts that Ordo itself wrote stay.
+
+use super::scope::Scope;
+use crate::access::Caller;
+use ordo_core::GIVEN_UP;
+use ordo_wire::v1::{self, DeadLetterCause, MessageEventKind, ProblemKind};
+use std::any::Any;
+use std::net::SocketAddr;
+use tonic::Request;
+
+const HIDDEN: &str = "(text for readers only)";
+/// How the gateway introduces a reply's code.
+const INTRODUCTIONS: [&str; 2] = ["the receiver answered ", "the endpoint responded "];
+
+/// The interfaces whose reasons the caller of one request gets; `None` for all.
+pub(crate) struct Reasons(Option<Scope>);
+
+/// A part of a response that has reasons.
+trait HasReasons {
+    /// Hides them, unless they belong to an interface in `shown`.
+    fn hide(&mut self, shown: &Scope);
+}
+
+impl Reasons {
+    pub(crate) fn of<T>(request: &Request<T>) -> Self {
+        let caller = request.extensions().get::<Caller>();
+        let caller = caller.filter(|caller| caller.needs_reader_for_reasons());
+        Self(caller.map(Scope::readable_by))
+    }
+}
+
+/// Defines [`Reasons::hide`] by the responses that have reasons, each with the fields that lead to them.
+macro_rules! responses {
+    ($($response:ident { $($field:ident)+ })*) => {
+        impl Reasons {
+            /// Hides the reasons in any response.
+            pub(crate) fn hide(&self, response: &mut dyn Any) {
+                let Some(shown) = &self.0 else {
+                    return;
+                };
+                $(if let Some(response) = response.downcast_mut::<v1::$response>() {
+                    $(response.$field.hide(shown);)+
+                })*
+                if let Some(response) = response.downcast_mut::<v1::GetDeadLetterResponse>() {
+                    let mut dead_letter = response.dead_letter.iter();
+                    if !dead_letter.any(|it| shown.contains(&it.interface)) {
+                        response.events.hide(shown);
+                    }
+                }
+                if let Some(response) = response.downcast_mut::<v1::MarkReceivedResponse>() {
+                    // It does not name its interface.
+                    response.destination.hide(shown);
+                }
+            }
+        }
+    };
+}
+
+responses! {
+    GetMessageResponse { message }
+    FindMessagesResponse { messages }
+    SearchMessagesResponse { hits }
+    BrowseMessagesResponse { messages }
+    ExplainInterfaceResponse { interface head }
+    GetDeadLetterResponse { dead_letter }
+    ListDeadLettersResponse { dead_letters }
+    DiscardDeadLettersResponse { dead_letters }
+    SearchDeadLettersResponse { dead_letters }
+    SummarizeDeadLettersResponse { groups }
+    ListHeldResponse { held }
+    CreateInterfaceResponse { interface }
+    UpdateInterfaceResponse { interface }
+    GetInterfaceResponse { interface }
+    RepairInterfaceResponse { interface }
+    SetFirstSequenceResponse { interface }
+    SetForwardingResponse { interface }
+    HoldDeliveryResponse { interface }
+    EndDeliveryHoldResponse { interface }
+    ListInterfacesResponse { interfaces }
+    ListProblemsResponse { problems }
+    QueryInterfacesResponse { interfaces }
+    GetPipelineResponse { interface problems }
+}
+
+/// Implements [`HasReasons`] by fields. `if` names the interface, or the prefix, that decides for all of them.
+macro_rules! parts {
+    ($($part:ident $(if $name:ident)? { $($field:ident)+ })*) => {$(
+        impl HasReasons for v1::$part {
+            fn hide(&mut self, shown: &Scope) {
+                $(if shown.contains(&self.$name) {
+                    return;
+                })?
+                $(self.$field.hide(shown);)+
+            }
+        }
+    )*};
+}
+
+parts! {
+    Message if interface { events waiting results }
+    MessageHit { message }
+    Interface if name { destinations suspensions }
+    InterfaceStatus { interface problem }
+    DestinationState { reason tries }
+    DeliveryTry { reason }
+    DeliveryResult { text }
+    StageSuspension { reason }
+}
+
+impl HasReasons for v1::MessageEvent {
+    fn hide(&mut self, shown: &Scope) {
+        use MessageEventKind::{
+            Accepted, Corrected, Edited, GivenUp, Lost, Noted, Redriven, RejectedLate, Reprocessed,
+            Resent, TimedOut,
+        };
+        match self.kind() {
+            Accepted | Corrected | Edited | GivenUp | Lost | Redriven | Reprocessed | Resent
+            | TimedOut => {}
+            Noted | RejectedLate => hide_note(&mut self.reason),
+            _ => self.reason.hide(shown),
+        }
+    }
+}
+
+impl HasReasons for v1::DeadLetter {
+    fn hide(&mut self, shown: &Scope) {
+        if !shown.contains(&self.interface) && is_reported(self.cause()) {
+            self.reason.hide(shown);
+        }
+    }
+}
+
+impl HasReasons for v1::DeadLetterGroup {
+    fn hide(&mut self, shown: &Scope) {
+        if !shown.contains(&self.example_interface) && is_reported(self.cause()) {
+            self.reason.hide(shown);
+        }
+    }
+}
+
+impl HasReasons for v1::Held {
+    fn hide(&mut self, shown: &Scope) {
+        if !shown.contains(&self.interface) && self.ahead.is_none() && self.expired_orders == 0 {
+            self.reason.hide(shown);
+        }
+    }
+}
+
+impl HasReasons for v1::Problem {
+    fn hide(&mut self, shown: &Scope) {
+        use ProblemKind::{OperatorHold, Quarantined, RejectedLate, RestoreHold, SenderRefused};
+        match self.kind() {
+            _ if shown.contains(&self.common_prefix) || !is_reported(self.cause()) => {}
+            OperatorHold | Quarantined | RestoreHold | SenderRefused => {}
+            RejectedLate => hide_note(&mut self.reason),
+            _ => self.reason.hide(shown),
+        }
+    }
+}
+
+impl HasReasons for String {
+    fn hide(&mut self, _: &Scope) {
+        *self = hidden(self);
+    }
+}
+
+impl<T: HasReasons> HasReasons for Vec<T> {
+    fn hide(&mut self, shown: &Scope) {
+        self.iter_mut().for_each(|it| it.hide(shown));
+    }
+}
+
+impl<T: HasReasons> HasReasons for Option<T> {
+    fn hide(&mut self, shown: &Scope) {
+        self.iter_mut().for_each(|it| it.hide(shown));
+    }
+}
+
+/// False for the causes whose reasons Ordo writes itself.
+const fn is_reported(cause: DeadLetterCause) -> bool {
+    use DeadLetterCause::{DeliveryLosses, HeldKey, Losses};
+    !matches!(cause, Losses | DeliveryLosses | HeldKey)
+}
+
+/// Keeps the code of what [`ordo_core::note_text`] writes.
+fn hide_note(note: &mut String) {
+    if let Some((code, _)) = note.split_once(": ") {
+        *note = format!("{code} {HIDDEN}");
+    }
+}
+
+/// What is left of a reason: the address and the code with which the gateway begins it.
+pub(super) fn hidden(reason: &str) -> String {
+    if reason.is_empty() || reason == GIVEN_UP {
+        return reason.to_owned();
+    }
+    let address = reason
+        .split_once(": ")
+        .filter(|(first, _)| is_address(first));
+    let mut left = address.map_or_else(String::new, |(address, _)| format!("{address}: "));
+    let rest = &reason[left.len()..];
+    for introduction in INTRODUCTIONS {
+        let code = rest
+            .strip_prefix(introduction)
+            .and_then(|it| it.split([':', ' ']).next());
+        if let Some(code) =
+            code.filter(|it| it.len() <= 3 && it.bytes().all(|it| it.is_ascii_alphanumeric()))
+        {
+            left += &format!("{introduction}{code} ");
+        }
+    }
+    left + HIDDEN
+}
+
+/// A host without a dot is not taken for one, since `MRN:4711` looks the same.
+fn is_address(word: &str) -> bool {
+    let is_name = |host: &str| {
+        host.contains('.')
+            && host
+                .bytes()
+                .all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || b".-".contains(&it))
+    };
+    let named = word.rsplit_once(':');
+    word.parse::<SocketAddr>().is_ok()
+        || named.is_some_and(|(host, port)| is_name(host) && port.parse::<u16>().is_ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_address_and_the_code_are_left() {
+        for (reason, left) in [
+            ("Patient 77 DOE not found", ""),
+            ("MRN:4711: not found", ""),
+            ("the receiver answered DOE77 is unknown", ""),
+            (
+                "the receiver answered AR: Patient 77 DOE",
+                "the receiver answered AR ",
+            ),
+            ("lab.example:2575: connection refused", "lab.example:2575: "),
+            (
+                "[::1]:2575: the receiver answered 503",
+                "[::1]:2575: the receiver answered 503 ",
+            ),
+        ] {
+            assert_eq!(hidden(reason), format!("{left}{HIDDEN}"));
+        }
+        assert_eq!(hidden(""), "");
+    }
+}
