@@ -142,3 +142,23 @@ def test_a_bad_configuration_value_is_named():
 def test_keepalive_has_the_same_limit_in_every_version_of_grpc() -> None:
     options = dict(ordo._connection._OPTIONS)
     assert options["grpc.http2.ping_timeout_ms"] == options["grpc.keepalive_timeout_ms"]
+
+
+@pytest.mark.parametrize(
+    ("config", "last_of_0_2"),
+    [
+        (ordo.InterfaceConfig(), 18),
+        (ordo.StageConfig("a"), 9),
+        (ordo.DestinationConfig("a"), 6),
+        (ordo.FailurePolicy(), 2),
+    ],
+)
+def test_no_setting_newer_than_version_0_2_is_sent_unless_the_program_has_set_it(
+    config: object, last_of_0_2: int
+) -> None:
+    wire = getattr(_pb, type(config).__name__)()
+    _model.to_wire(config, wire, "config")
+    for field in wire.DESCRIPTOR.fields:
+        if field.number > last_of_0_2:
+            assert getattr(config, field.name) is None
+            assert not wire.HasField(field.name)  # Raises for a field that cannot be left out.

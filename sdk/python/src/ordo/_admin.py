@@ -38,6 +38,10 @@ _FIRST_SEQUENCE_MAX = 10**14
 _MIGRATION_LEVEL = 4
 _KEPT_HEADERS_LEVEL = 4
 _CHAINED_LEVEL = 4
+_ORIGINALS_LEVEL = 5
+_MANAGED_LEVEL = 5
+_PENDING_LEVEL = 5
+_HOLD_REASONS_LEVEL = 5
 
 
 class Admin:
@@ -74,12 +78,13 @@ class Admin:
         exist_ok: bool = False,
         held: bool = False,
         first_sequence: int = 1,
+        first_sequence_pending: bool = False,
     ) -> Interface:
         """Creates an interface. `stages` and `destinations` are appended to those of `config`.
 
         With `exist_ok`, an interface that already has the name is returned as it is, whatever its configuration.
         With `held`, every destination starts with an operator hold. That, and a `first_sequence` above 1, need feature
-        level 4.
+        level 4. With `first_sequence_pending`, which needs level 5, it accepts nothing until `set_first_sequence`.
         """
         request = pb.CreateInterfaceRequest(name=to_name("name", name))
         to_wire(InterfaceConfig() if config is None else config, request.config, "config")
@@ -89,7 +94,12 @@ class Admin:
             to_wire(
                 DestinationConfig(to) if isinstance(to, str) else to, request.config.destinations.add(), "destinations"
             )
-        if _first_sequence(first_sequence) > 1 or held:
+        if _first_sequence(first_sequence) > 1 and first_sequence_pending:
+            raise ValueError(f"first_sequence: {first_sequence} is invalid; allowed: 1 with first_sequence_pending")
+        if first_sequence_pending:
+            await self._require_level("first_sequence_pending", _PENDING_LEVEL)
+            request.held, request.first_sequence_pending = held, True
+        elif first_sequence > 1 or held:
             await self._require_level("held" if held else "first_sequence", _MIGRATION_LEVEL)
             request.held, request.first_sequence = held, first_sequence
         await self._check_config(request.config)
@@ -106,6 +116,10 @@ class Admin:
             await self._require_level("kept_headers", _KEPT_HEADERS_LEVEL)
         if any(stage.chained for stage in config.stages):
             await self._require_level("chained", _CHAINED_LEVEL)
+        if config.keep_original:
+            await self._require_level("keep_original", _ORIGINALS_LEVEL)
+        if config.managed_by:
+            await self._require_level("managed_by", _MANAGED_LEVEL)
 
     async def _require_level(self, setting: str, level: int) -> None:
         """Refuses a setting that the cluster lacks, because an older leader would ignore it."""
@@ -142,7 +156,7 @@ class Admin:
         release_held: bool = False,
         discard: bool = False,
     ) -> Interface:
-        """Replaces the whole configuration. Refused with CONFIG_VERSION if it has changed since `config_version`.
+        """Replaces the configuration. Refused with CONFIG_VERSION if it has changed since `config_version`.
 
         Args:
             release_held: Allows a change that ends a hold.
@@ -327,7 +341,8 @@ class Admin:
     async def hold_delivery(self, interface: str, destination: str | None = None, *, reason: str = "") -> Interface:
         """Puts an operator hold on a destination, or on all: nothing more is sent until `end_delivery_hold`.
 
-        Deliveries that were already sent can still be answered. An existing hold keeps its reason.
+        Deliveries that were already sent can still be answered. A destination has one hold for each reason, up to 8;
+        below feature level 5 it has only the first.
         """
         request = pb.HoldDeliveryRequest(
             interface=to_name("interface", interface),
@@ -337,9 +352,12 @@ class Admin:
         changed = await self._call(Kind.CHANGE, "HoldDelivery", request, pb.HoldDeliveryResponse)
         return from_wire(Interface, changed.interface)
 
-    async def end_delivery_hold(self, interface: str, destination: str | None = None, *, turn: int = 0) -> Interface:
-        """Ends the operator hold of a destination, or of all. Other holds and pauses stay.
+    async def end_delivery_hold(
+        self, interface: str, destination: str | None = None, *, turn: int = 0, reason: str | None = None
+    ) -> Interface:
+        """Ends the operator holds of a destination, or of all. Other holds and pauses stay.
 
+        With a `reason`, which needs feature level 5, it ends only the hold with exactly that reason.
         With a destination's `turn`, it is refused if another decision came first.
         """
         request = pb.EndDeliveryHoldRequest(
@@ -347,6 +365,9 @@ class Admin:
             destination="" if destination is None else to_name("destination", destination),
             turn=to_int("turn", turn, 0, UINT32_MAX),
         )
+        if reason is not None:
+            request.reason = to_name("reason", reason, 0)
+            await self._require_level("ending a hold by its reason", _HOLD_REASONS_LEVEL)
         changed = await self._call(Kind.CHANGE, "EndDeliveryHold", request, pb.EndDeliveryHoldResponse)
         return from_wire(Interface, changed.interface)
 

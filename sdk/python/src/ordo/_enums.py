@@ -225,3 +225,5 @@ class ProblemKind(_Open):
     SENDER_REFUSED = 21
     OPERATOR_HOLD = 22
     REJECTED_LATE = 23
+    BRIDGE_DOWN = 24
+    SHADOW_UNREAD = 25

@@ -88,6 +88,10 @@ class InterfaceConfig:
     """0 turns the silence alarm off. With None, an update keeps the current value."""
     kept_headers: Sequence[str] | None = None
     """Headers whose values are kept with the records. With None, an update keeps the current ones."""
+    keep_original: bool | None = None
+    """Keeps the payload as it was ingested beside the stages' result. With None, an update keeps the current value."""
+    managed_by: str | None = None
+    """The program that needs this interface, so that it is not pruned. With None, an update keeps the current value."""
 
 
 @dataclass(frozen=True)
@@ -116,7 +120,13 @@ class DestinationState:
     reason: str
     turn: int
     operator_hold: OperatorHold | None = None
-    """It is independent of `held`."""
+    """The oldest of `operator_holds`."""
+    operator_holds: Sequence[OperatorHold] = ()
+    """One for each reason, oldest first. Nothing is sent until all have ended. They are independent of `held`."""
+
+    def __post_init__(self) -> None:
+        if self.operator_hold and not self.operator_holds:  # Nodes before version 0.4 leave the list out.
+            object.__setattr__(self, "operator_holds", (self.operator_hold,))
 
 
 @dataclass(frozen=True)
@@ -151,6 +161,8 @@ class Interface:
     """Until there is a message, `last_sequence`, the watermark and the checkpoints are one less."""
     forwarding: bool = False
     """It is switched back: its new messages belong to another system."""
+    first_sequence_pending: bool = False
+    """It accepts nothing until its first sequence is set."""
 
 
 @dataclass(frozen=True)

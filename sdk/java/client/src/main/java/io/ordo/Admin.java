@@ -62,6 +62,10 @@ public final class Admin {
   private static final int MIGRATION_LEVEL = 4;
   private static final int KEPT_HEADERS_LEVEL = 4;
   private static final int CHAINS_LEVEL = 4;
+  private static final int ORIGINALS_LEVEL = 5;
+  private static final int MANAGED_LEVEL = 5;
+  private static final int PENDING_LEVEL = 5;
+  private static final int HOLD_REASONS_LEVEL = 5;
 
   private final Caller caller;
 
@@ -95,7 +99,10 @@ public final class Admin {
   /** Like {@link #createInterface(String, InterfaceConfig)}, held or with a first sequence. */
   public InterfaceInfo createInterface(String name, InterfaceConfig config, CreateOptions options) {
     var request = CreateInterfaceRequest.newBuilder().setName(name).setConfig(checked(config));
-    if (!options.equals(CreateOptions.defaults())) {
+    if (options.firstSequencePending()) {
+      requireLevel("firstSequencePending", PENDING_LEVEL);
+      request.setHeld(options.held()).setFirstSequencePending(true);
+    } else if (!options.equals(CreateOptions.defaults())) {
       requireLevel(options.held() ? "held" : "firstSequence", MIGRATION_LEVEL);
       request.setHeld(options.held()).setFirstSequence(options.firstSequence());
     }
@@ -168,8 +175,9 @@ public final class Admin {
   }
 
   /**
-   * Replaces an interface's whole configuration, or fails with {@link Reason#CONFIG_VERSION} if
-   * {@code configVersion} is no longer the current version.
+   * Replaces an interface's configuration, or fails with {@link Reason#CONFIG_VERSION} if {@code
+   * configVersion} is no longer the current version. An {@link io.ordo.admin.OptionalSetting} that
+   * the program has not set keeps its value.
    */
   public InterfaceInfo updateInterface(String name, long configVersion, InterfaceConfig config) {
     return write(name, configVersion, checked(config));
@@ -203,7 +211,7 @@ public final class Admin {
 
   /**
    * Sets the sequence of the first message, from 1 to 10^14, of an interface that has never had a
-   * message. The current value is always accepted, and changes nothing.
+   * message. The current value is always accepted, and changes nothing unless it is pending.
    */
   public InterfaceInfo setFirstSequence(String name, long firstSequence) {
     long checked = CreateOptions.defaults().withFirstSequence(firstSequence).firstSequence();
@@ -368,7 +376,8 @@ public final class Admin {
   /**
    * Puts an operator hold on a destination, or on all if {@code destination} is empty: nothing more
    * is sent until {@link #endDeliveryHold}. Deliveries that were already sent can still be
-   * answered. An existing hold keeps its reason. The reason has at most 255 bytes.
+   * answered. The reason has at most 255 bytes. A destination has one hold for each reason, up to
+   * 8; below feature level 5 it has only the first.
    */
   public InterfaceInfo holdDelivery(String name, String destination, String reason) {
     var request = HoldDeliveryRequest.newBuilder();
@@ -383,12 +392,26 @@ public final class Admin {
   }
 
   /**
-   * Ends the operator hold of a destination, or of all if {@code destination} is empty. Other holds
-   * and pauses stay.
+   * Ends all operator holds of a destination, or of all if {@code destination} is empty. Other
+   * holds and pauses stay.
    */
   public InterfaceInfo endDeliveryHold(String name, String destination) {
     var request = EndDeliveryHoldRequest.newBuilder();
-    request.setInterface(name).setDestination(destination);
+    return endDeliveryHold(request.setInterface(name).setDestination(destination));
+  }
+
+  /**
+   * Like {@link #endDeliveryHold(String, String)}, but ends only the hold with exactly this reason.
+   * Needs feature level 5.
+   */
+  public InterfaceInfo endDeliveryHold(String name, String destination, String reason) {
+    var request = EndDeliveryHoldRequest.newBuilder();
+    request.setInterface(name).setDestination(destination).setReason(reason);
+    requireLevel("ending a hold by its reason", HOLD_REASONS_LEVEL);
+    return endDeliveryHold(request);
+  }
+
+  private InterfaceInfo endDeliveryHold(EndDeliveryHoldRequest.Builder request) {
     var response = caller.change(AdminServiceGrpc.getEndDeliveryHoldMethod(), request.build());
     return AdminMapping.interfaceInfo(response.getInterface());
   }
@@ -415,7 +438,8 @@ public final class Admin {
     for (int tries = 1; ; tries++) {
       Interface current = read(name);
       var config = change.apply(current.getConfig());
-      if (config.equals(current.getConfig())) {
+      // A node may leave out a setting that has its default.
+      if (ConfigMapping.fromWire(config).equals(ConfigMapping.fromWire(current.getConfig()))) {
         return AdminMapping.interfaceInfo(current);
       }
       try {
@@ -436,6 +460,12 @@ public final class Admin {
     }
     if (config.stages().stream().anyMatch(StageConfig::chained)) {
       requireLevel("a stage's chained", CHAINS_LEVEL);
+    }
+    if (config.keepOriginal()) {
+      requireLevel("keepOriginal", ORIGINALS_LEVEL);
+    }
+    if (!config.managedBy().isEmpty()) {
+      requireLevel("managedBy", MANAGED_LEVEL);
     }
     return converted;
   }

@@ -61,7 +61,8 @@ final class AdminMapping {
         time(it.getLastDeliveredMs()),
         Duration.ofMillis(it.getSilentForMs()),
         Math.max(1, it.getFirstSequence()),
-        it.getForwarding());
+        it.getForwarding(),
+        it.getFirstSequencePending());
   }
 
   private static DestinationState destination(ordo.v1.Admin.DestinationState it) {
@@ -81,7 +82,8 @@ final class AdminMapping {
         it.getSkipped(),
         it.getInFlight(),
         it.getHeldKeys(),
-        it.hasOperatorHold() ? Optional.of(hold(it.getOperatorHold())) : Optional.empty());
+        it.hasOperatorHold() ? Optional.of(hold(it.getOperatorHold())) : Optional.empty(),
+        it.getOperatorHoldsList().stream().map(AdminMapping::hold).toList());
   }
 
   private static OperatorHold hold(ordo.v1.Admin.OperatorHold it) {

@@ -3,6 +3,7 @@ package io.ordo;
 import io.ordo.admin.DestinationConfig;
 import io.ordo.admin.FailurePolicy;
 import io.ordo.admin.InterfaceConfig;
+import io.ordo.admin.OptionalSetting;
 import io.ordo.admin.StageConfig;
 import java.time.Duration;
 import java.util.Optional;
@@ -19,42 +20,55 @@ final class ConfigMapping {
   private ConfigMapping() {}
 
   static ordo.v1.Admin.InterfaceConfig toWire(InterfaceConfig config) {
-    return ordo.v1.Admin.InterfaceConfig.newBuilder()
-        .addAllStages(config.stages().stream().map(ConfigMapping::toWire).toList())
-        .addAllDestinations(config.destinations().stream().map(ConfigMapping::toWire).toList())
-        .setWindow(count("window", config.window()))
-        .setBacklog(count("backlog", config.backlog()))
-        .setDedupMessages(count("dedupMessages", config.dedupMessages()))
-        .setPaused(config.paused())
-        .setDraining(config.draining())
-        .setPayloadBytesMax(count("payloadBytesMax", config.payloadBytesMax()))
-        .setDeadLettersMax(count("deadLettersMax", config.deadLettersMax()))
-        .setDeadLetterBytesMax(count("deadLetterBytesMax", config.deadLetterBytesMax()))
-        .setOnFailure(toWire(config.onFailure()))
-        .setHaltAfterFailures(count("haltAfterFailures", config.haltAfterFailures()))
-        .setHoldKey(config.holdKey())
-        .setKeepPayloadHours(hours("keepPayload", config.keepPayload()))
-        .setKeepRecordHours(hours("keepRecords", config.keepRecords()))
-        .addAllIndexedHeaders(config.indexedHeaders())
-        .setIndexMessageIds(config.indexMessageIds())
-        .setSilenceMs(millis("silenceAlarm", config.silenceAlarm()))
-        .setKeptHeaders(ordo.v1.Admin.KeptHeaders.newBuilder().addAllNames(config.keptHeaders()))
-        .build();
+    var wire =
+        ordo.v1.Admin.InterfaceConfig.newBuilder()
+            .addAllStages(config.stages().stream().map(ConfigMapping::toWire).toList())
+            .addAllDestinations(config.destinations().stream().map(ConfigMapping::toWire).toList())
+            .setWindow(count("window", config.window()))
+            .setBacklog(count("backlog", config.backlog()))
+            .setDedupMessages(count("dedupMessages", config.dedupMessages()))
+            .setPaused(config.paused())
+            .setDraining(config.draining())
+            .setPayloadBytesMax(count("payloadBytesMax", config.payloadBytesMax()))
+            .setDeadLettersMax(count("deadLettersMax", config.deadLettersMax()))
+            .setDeadLetterBytesMax(count("deadLetterBytesMax", config.deadLetterBytesMax()))
+            .setOnFailure(toWire(config.onFailure()))
+            .setHaltAfterFailures(count("haltAfterFailures", config.haltAfterFailures()))
+            .setHoldKey(config.holdKey())
+            .setKeepPayloadHours(hours("keepPayload", config.keepPayload()))
+            .setKeepRecordHours(hours("keepRecords", config.keepRecords()))
+            .addAllIndexedHeaders(config.indexedHeaders())
+            .setIndexMessageIds(config.indexMessageIds())
+            .setSilenceMs(millis("silenceAlarm", config.silenceAlarm()));
+    var specified = config.specified();
+    if (!config.keptHeaders().isEmpty() || specified.contains(OptionalSetting.KEPT_HEADERS)) {
+      wire.setKeptHeaders(ordo.v1.Admin.KeptHeaders.newBuilder().addAllNames(config.keptHeaders()));
+    }
+    if (config.keepOriginal() || specified.contains(OptionalSetting.KEEP_ORIGINAL)) {
+      wire.setKeepOriginal(config.keepOriginal());
+    }
+    if (!config.managedBy().isEmpty() || specified.contains(OptionalSetting.MANAGED_BY)) {
+      wire.setManagedBy(config.managedBy());
+    }
+    return wire.build();
   }
 
   private static ordo.v1.Admin.StageConfig toWire(StageConfig stage) {
-    return ordo.v1.Admin.StageConfig.newBuilder()
-        .setName(stage.name())
-        .setMaxAttempts(count("maxAttempts", stage.maxAttempts()))
-        .setMaxLosses(count("maxLosses", stage.maxLosses()))
-        .setLeaseMs(shortMillis("lease", stage.lease()))
-        .setBackoffMs(shortMillis("backoff", stage.backoff()))
-        .setBackoffMsMax(shortMillis("backoffMax", stage.backoffMax()))
-        .setWorkMsMax(shortMillis("workMax", stage.workMax()))
-        .setDeadlineMs(millis("deadline", stage.deadline()))
-        .setPauseMsMax(shortMillis("pauseMax", stage.pauseMax()))
-        .setChained(stage.chained())
-        .build();
+    var wire =
+        ordo.v1.Admin.StageConfig.newBuilder()
+            .setName(stage.name())
+            .setMaxAttempts(count("maxAttempts", stage.maxAttempts()))
+            .setMaxLosses(count("maxLosses", stage.maxLosses()))
+            .setLeaseMs(shortMillis("lease", stage.lease()))
+            .setBackoffMs(shortMillis("backoff", stage.backoff()))
+            .setBackoffMsMax(shortMillis("backoffMax", stage.backoffMax()))
+            .setWorkMsMax(shortMillis("workMax", stage.workMax()))
+            .setDeadlineMs(millis("deadline", stage.deadline()))
+            .setPauseMsMax(shortMillis("pauseMax", stage.pauseMax()));
+    if (stage.chained() || stage.specified().contains(OptionalSetting.CHAINED)) {
+      wire.setChained(stage.chained());
+    }
+    return wire.build();
   }
 
   private static ordo.v1.Admin.DestinationConfig toWire(DestinationConfig destination) {
@@ -87,6 +101,7 @@ final class ConfigMapping {
         .build();
   }
 
+  /** The result specifies every setting, so that an update with it restores all of them. */
   static InterfaceConfig fromWire(ordo.v1.Admin.InterfaceConfig config) {
     return InterfaceConfig.builder()
         .stages(config.getStagesList().stream().map(ConfigMapping::fromWire).toList())
@@ -108,6 +123,8 @@ final class ConfigMapping {
         .indexMessageIds(config.getIndexMessageIds())
         .silenceAlarm(Duration.ofMillis(config.getSilenceMs()))
         .keptHeaders(config.getKeptHeaders().getNamesList().toArray(String[]::new))
+        .keepOriginal(config.getKeepOriginal())
+        .managedBy(config.getManagedBy())
         .build();
   }
 

@@ -1,6 +1,7 @@
 package io.ordo.admin;
 
 import java.time.Duration;
+import java.util.List;
 import java.util.Optional;
 
 /**
@@ -21,7 +22,9 @@ import java.util.Optional;
  * @param skipped the number of skip markers through the checkpoint
  * @param inFlight the number of unacknowledged deliveries
  * @param heldKeys the number of keys that are held for this destination
- * @param operatorHold the hold that an operator has put on it, which is independent of {@code held}
+ * @param operatorHold the oldest of {@code operatorHolds}
+ * @param operatorHolds one hold for each reason, oldest first; nothing is sent until all have
+ *     ended; they are independent of {@code held}
  */
 public record DestinationState(
     String name,
@@ -39,7 +42,52 @@ public record DestinationState(
     long skipped,
     long inFlight,
     long heldKeys,
-    Optional<OperatorHold> operatorHold) {
+    Optional<OperatorHold> operatorHold,
+    List<OperatorHold> operatorHolds) {
+  /** Copies the list. If it is empty, as from a node before version 0.4, it gets the one hold. */
+  public DestinationState {
+    operatorHolds =
+        operatorHolds.isEmpty() ? operatorHold.stream().toList() : List.copyOf(operatorHolds);
+  }
+
+  /** Describes a destination with at most one operator hold. */
+  public DestinationState(
+      String name,
+      long checkpoint,
+      long epoch,
+      String holder,
+      Duration suspendedFor,
+      boolean held,
+      boolean receiverAhead,
+      String reason,
+      int attempts,
+      int repeats,
+      int losses,
+      long delivered,
+      long skipped,
+      long inFlight,
+      long heldKeys,
+      Optional<OperatorHold> operatorHold) {
+    this(
+        name,
+        checkpoint,
+        epoch,
+        holder,
+        suspendedFor,
+        held,
+        receiverAhead,
+        reason,
+        attempts,
+        repeats,
+        losses,
+        delivered,
+        skipped,
+        inFlight,
+        heldKeys,
+        operatorHold,
+        List.of());
+  }
+
   /** Describes a destination without an operator hold. */
   public DestinationState(
       String name,

@@ -3,11 +3,14 @@ package io.ordo.admin;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.EnumSet;
 import java.util.List;
 import java.util.Objects;
+import java.util.Set;
 
 /**
- * The settings of an interface. Zero selects the default.
+ * The settings of an interface. Zero selects the default. An update keeps the current value of an
+ * {@link OptionalSetting} that the program has not set.
  *
  * @param stages the stages, in order; default none
  * @param destinations the destinations; default one named {@code default}
@@ -29,6 +32,11 @@ import java.util.Objects;
  * @param silenceAlarm the time without a new message that raises an alarm; default none
  * @param keptHeaders up to 8 headers whose values are kept with messages' records, as columns of
  *     the message browser; needs feature level 4
+ * @param keepOriginal whether the payload as it was ingested is kept beside the one that the stages
+ *     leave; needs feature level 5
+ * @param managedBy the program that needs this interface, or empty; {@code ordo apply --prune}
+ *     leaves such an interface alone; at most 255 bytes; needs feature level 5
+ * @param specified the optional settings that an update sends even if they have their default
  */
 public record InterfaceConfig(
     List<StageConfig> stages,
@@ -49,16 +57,67 @@ public record InterfaceConfig(
     List<String> indexedHeaders,
     boolean indexMessageIds,
     Duration silenceAlarm,
-    List<String> keptHeaders) {
-  /** Copies the lists. */
+    List<String> keptHeaders,
+    boolean keepOriginal,
+    String managedBy,
+    Set<OptionalSetting> specified) {
+  /** Copies the collections. The last two components may be null, which stands for empty. */
   public InterfaceConfig {
     stages = List.copyOf(stages);
     destinations = List.copyOf(destinations);
     indexedHeaders = List.copyOf(indexedHeaders);
     keptHeaders = List.copyOf(keptHeaders);
+    managedBy = Objects.requireNonNullElse(managedBy, "");
+    specified = specified == null ? Set.of() : Set.copyOf(specified);
   }
 
-  /** Creates a configuration without kept headers. */
+  /** Creates a configuration whose only optional setting is {@link #keptHeaders}. */
+  public InterfaceConfig(
+      List<StageConfig> stages,
+      List<DestinationConfig> destinations,
+      int window,
+      long backlog,
+      int dedupMessages,
+      boolean paused,
+      boolean draining,
+      int payloadBytesMax,
+      int deadLettersMax,
+      long deadLetterBytesMax,
+      FailurePolicy onFailure,
+      int haltAfterFailures,
+      boolean holdKey,
+      Duration keepPayload,
+      Duration keepRecords,
+      List<String> indexedHeaders,
+      boolean indexMessageIds,
+      Duration silenceAlarm,
+      List<String> keptHeaders) {
+    this(
+        stages,
+        destinations,
+        window,
+        backlog,
+        dedupMessages,
+        paused,
+        draining,
+        payloadBytesMax,
+        deadLettersMax,
+        deadLetterBytesMax,
+        onFailure,
+        haltAfterFailures,
+        holdKey,
+        keepPayload,
+        keepRecords,
+        indexedHeaders,
+        indexMessageIds,
+        silenceAlarm,
+        keptHeaders,
+        false,
+        "",
+        Set.of(OptionalSetting.KEPT_HEADERS));
+  }
+
+  /** Creates a configuration without optional settings. */
   public InterfaceConfig(
       List<StageConfig> stages,
       List<DestinationConfig> destinations,
@@ -97,7 +156,10 @@ public record InterfaceConfig(
         indexedHeaders,
         indexMessageIds,
         silenceAlarm,
-        List.of());
+        List.of(),
+        false,
+        "",
+        Set.of());
   }
 
   /** Returns a configuration without stages and with one destination. */
@@ -132,7 +194,46 @@ public record InterfaceConfig(
     builder.indexMessageIds = indexMessageIds;
     builder.silenceAlarm = silenceAlarm;
     builder.keptHeaders = keptHeaders;
+    builder.keepOriginal = keepOriginal;
+    builder.managedBy = managedBy;
+    builder.specified.addAll(specified);
     return builder;
+  }
+
+  /** Compares the values of the settings, whether or not they are {@link #specified}. */
+  @Override
+  public boolean equals(Object other) {
+    return other instanceof InterfaceConfig that && values().equals(that.values());
+  }
+
+  @Override
+  public int hashCode() {
+    return values().hashCode();
+  }
+
+  private List<Object> values() {
+    return Arrays.asList(
+        stages,
+        destinations,
+        window,
+        backlog,
+        dedupMessages,
+        paused,
+        draining,
+        payloadBytesMax,
+        deadLettersMax,
+        deadLetterBytesMax,
+        onFailure,
+        haltAfterFailures,
+        holdKey,
+        keepPayload,
+        keepRecords,
+        indexedHeaders,
+        indexMessageIds,
+        silenceAlarm,
+        keptHeaders,
+        keepOriginal,
+        managedBy);
   }
 
   /** Builds an {@link InterfaceConfig}, which describes the settings. */
@@ -156,6 +257,9 @@ public record InterfaceConfig(
     private boolean indexMessageIds;
     private Duration silenceAlarm = Duration.ZERO;
     private List<String> keptHeaders = List.of();
+    private boolean keepOriginal;
+    private String managedBy = "";
+    private final Set<OptionalSetting> specified = EnumSet.noneOf(OptionalSetting.class);
 
     private Builder() {}
 
@@ -209,9 +313,24 @@ public record InterfaceConfig(
       return this;
     }
 
-    /** Sets {@link InterfaceConfig#keptHeaders()}. */
+    /** Sets {@link InterfaceConfig#keptHeaders()}. Without this call, an update keeps them. */
     public Builder keptHeaders(String... names) {
       keptHeaders = List.of(names);
+      specified.add(OptionalSetting.KEPT_HEADERS);
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#keepOriginal()}. Without this call, an update keeps it. */
+    public Builder keepOriginal(boolean keepOriginal) {
+      this.keepOriginal = keepOriginal;
+      specified.add(OptionalSetting.KEEP_ORIGINAL);
+      return this;
+    }
+
+    /** Sets {@link InterfaceConfig#managedBy()}. Without this call, an update keeps it. */
+    public Builder managedBy(String managedBy) {
+      this.managedBy = Objects.requireNonNull(managedBy, "managedBy");
+      specified.add(OptionalSetting.MANAGED_BY);
       return this;
     }
 
@@ -326,7 +445,10 @@ public record InterfaceConfig(
           indexedHeaders,
           indexMessageIds,
           silenceAlarm,
-          keptHeaders);
+          keptHeaders,
+          keepOriginal,
+          managedBy,
+          specified);
     }
   }
 }

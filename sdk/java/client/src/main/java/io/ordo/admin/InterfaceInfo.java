@@ -31,6 +31,7 @@ import java.util.UUID;
  * @param firstSequence the sequence of the first message; until there is one, the last sequence,
  *     the watermark and the checkpoints are one less
  * @param forwarding whether it is switched back, so that its new messages belong to another system
+ * @param firstSequencePending whether it accepts nothing until its first sequence is set
  */
 public record InterfaceInfo(
     String name,
@@ -53,11 +54,60 @@ public record InterfaceInfo(
     Optional<Instant> lastDelivered,
     Duration silentFor,
     long firstSequence,
-    boolean forwarding) {
+    boolean forwarding,
+    boolean firstSequencePending) {
   /** Copies the lists. */
   public InterfaceInfo {
     destinations = List.copyOf(destinations);
     suspensions = List.copyOf(suspensions);
+  }
+
+  /** Describes an interface whose first sequence is not pending. */
+  public InterfaceInfo(
+      String name,
+      UUID id,
+      int incarnation,
+      long configVersion,
+      InterfaceConfig config,
+      long lastSequence,
+      long watermark,
+      List<DestinationState> destinations,
+      long deadLetters,
+      long failed,
+      long filtered,
+      long heldKeys,
+      List<Suspension> suspensions,
+      Optional<String> quarantine,
+      boolean ingestHeld,
+      boolean deliveryHeld,
+      Optional<Instant> lastAccepted,
+      Optional<Instant> lastDelivered,
+      Duration silentFor,
+      long firstSequence,
+      boolean forwarding) {
+    this(
+        name,
+        id,
+        incarnation,
+        configVersion,
+        config,
+        lastSequence,
+        watermark,
+        destinations,
+        deadLetters,
+        failed,
+        filtered,
+        heldKeys,
+        suspensions,
+        quarantine,
+        ingestHeld,
+        deliveryHeld,
+        lastAccepted,
+        lastDelivered,
+        silentFor,
+        firstSequence,
+        forwarding,
+        false);
   }
 
   /** Describes an interface that starts at sequence 1 and is not switched back. */

@@ -96,6 +96,10 @@ public record Problem(
     OPERATOR_HOLD,
     /** A receiver rejected messages after they had counted as delivered. */
     REJECTED_LATE,
+    /** A route of a JMS bridge does not run: its lock has had no holder for 15 s. */
+    BRIDGE_DOWN,
+    /** Messages wait for a shadow destination that has no consumer. */
+    SHADOW_UNREAD,
     /** A value that this client does not know, from a newer server. */
     UNKNOWN
   }

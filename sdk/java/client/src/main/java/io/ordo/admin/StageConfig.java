@@ -1,7 +1,10 @@
 package io.ordo.admin;
 
 import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
 import java.util.Objects;
+import java.util.Set;
 
 /**
  * The settings of a stage. Zero selects the default.
@@ -18,6 +21,7 @@ import java.util.Objects;
  * @param chained whether a worker that also has the stage before may run this one at once, on a
  *     result that is not committed yet; not for the first stage or one with side effects; needs
  *     feature level 4
+ * @param specified the optional settings that an update sends even if they have their default
  */
 public record StageConfig(
     String name,
@@ -29,8 +33,40 @@ public record StageConfig(
     Duration workMax,
     Duration deadline,
     Duration pauseMax,
-    boolean chained) {
-  /** Creates the settings of a stage that is not chained. */
+    boolean chained,
+    Set<OptionalSetting> specified) {
+  /** Copies the set. Null stands for an empty one. */
+  public StageConfig {
+    specified = specified == null ? Set.of() : Set.copyOf(specified);
+  }
+
+  /** Creates settings that specify {@link #chained}. */
+  public StageConfig(
+      String name,
+      int maxAttempts,
+      int maxLosses,
+      Duration lease,
+      Duration backoff,
+      Duration backoffMax,
+      Duration workMax,
+      Duration deadline,
+      Duration pauseMax,
+      boolean chained) {
+    this(
+        name,
+        maxAttempts,
+        maxLosses,
+        lease,
+        backoff,
+        backoffMax,
+        workMax,
+        deadline,
+        pauseMax,
+        chained,
+        Set.of(OptionalSetting.CHAINED));
+  }
+
+  /** Creates settings that do not specify {@link #chained}. */
   public StageConfig(
       String name,
       int maxAttempts,
@@ -51,7 +87,8 @@ public record StageConfig(
         workMax,
         deadline,
         pauseMax,
-        false);
+        false,
+        Set.of());
   }
 
   /** Returns a builder for a stage with default settings. */
@@ -71,7 +108,33 @@ public record StageConfig(
     builder.deadline = deadline;
     builder.pauseMax = pauseMax;
     builder.chained = chained;
+    builder.specified = specified;
     return builder;
+  }
+
+  /** Compares the values of the settings, whether or not they are {@link #specified}. */
+  @Override
+  public boolean equals(Object other) {
+    return other instanceof StageConfig that && values().equals(that.values());
+  }
+
+  @Override
+  public int hashCode() {
+    return values().hashCode();
+  }
+
+  private List<Object> values() {
+    return Arrays.asList(
+        name,
+        maxAttempts,
+        maxLosses,
+        lease,
+        backoff,
+        backoffMax,
+        workMax,
+        deadline,
+        pauseMax,
+        chained);
   }
 
   /** Builds a {@link StageConfig}, which describes the settings. */
@@ -86,6 +149,7 @@ public record StageConfig(
     private Duration deadline = Duration.ZERO;
     private Duration pauseMax = Duration.ZERO;
     private boolean chained;
+    private Set<OptionalSetting> specified = Set.of();
 
     private Builder(String name) {
       this.name = Objects.requireNonNull(name, "name");
@@ -139,9 +203,10 @@ public record StageConfig(
       return this;
     }
 
-    /** Sets {@link StageConfig#chained()}. */
+    /** Sets {@link StageConfig#chained()}. Without this call, an update keeps the value. */
     public Builder chained(boolean chained) {
       this.chained = chained;
+      specified = Set.of(OptionalSetting.CHAINED);
       return this;
     }
 
@@ -157,7 +222,8 @@ public record StageConfig(
           workMax,
           deadline,
           pauseMax,
-          chained);
+          chained,
+          specified);
     }
   }
 }

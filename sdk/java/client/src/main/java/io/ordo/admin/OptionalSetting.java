@@ -1,0 +1,17 @@
+package io.ordo.admin;
+
+/**
+ * A setting that an update leaves as it is unless the program has set it. All settings that were
+ * added after version 0.2 are of this kind, so that a program cannot clear one that it does not
+ * know.
+ */
+public enum OptionalSetting {
+  /** {@link StageConfig#chained()}. */
+  CHAINED,
+  /** {@link InterfaceConfig#keptHeaders()}. */
+  KEPT_HEADERS,
+  /** {@link InterfaceConfig#keepOriginal()}. */
+  KEEP_ORIGINAL,
+  /** {@link InterfaceConfig#managedBy()}. */
+  MANAGED_BY
+}
