@@ -21,3 +21,13 @@ async fn main() -> anyhow::Result<()> {
     worker.run_until(tokio::signal::ctrl_c()).await?;
     Ok(())
 }
+
+#[cfg(test)]
+#[tokio::test]
+async fn a_blank_message_is_filtered() {
+    let assignment = Assignment::for_test(ordo_client::proto::WorkAssignment {
+        payload: " ".into(),
+        ..Default::default()
+    });
+    assert_eq!(validate(assignment).await, Outcome::filter("nothing in it"));
+}

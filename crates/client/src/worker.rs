@@ -71,6 +71,22 @@ fn extend_every(assignment: &WorkAssignment) -> Duration {
 }
 
 impl Assignment {
+    /// Creates an assignment for a handler's unit test. No worker has it, so [`Assignment::extend`] does nothing.
+    #[must_use]
+    pub fn for_test(fields: WorkAssignment) -> Self {
+        Self {
+            frame: Arc::new(Frame {
+                assignments: vec![fields],
+                extensions: Arc::default(),
+                extended: Mutex::default(),
+            }),
+            index: 0,
+            token: 0,
+            link: None,
+            changes: None,
+        }
+    }
+
     fn wire(&self) -> &WorkAssignment {
         &self.frame.assignments[self.index]
     }

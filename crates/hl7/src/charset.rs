@@ -7,9 +7,16 @@
 //! Sets of two bytes are decoded by `encoding_rs`. ISO 2022 (escape sequences that say what the following bytes are:
 //! ISO IR87, ISO IR159, KS X 1001, CNS 11643) is followed here: the library has only one of its sets, since the web has no
 //! other, and only the escape sequences matter, not the characters.
+//!
+//! `tests/data/hl7-charsets.tsv` has the test vectors, which the Java and Python clients share.
 
-use encoding_rs::{BIG5, DecoderResult, EUC_KR, Encoding, GB18030, GBK, ISO_2022_JP, SHIFT_JIS};
-use encoding_rs::{REPLACEMENT, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+mod names;
+#[cfg(test)]
+mod vectors;
+
+use encoding_rs::{
+    BIG5, DecoderResult, Encoding, GB18030, GBK, ISO_2022_JP, SHIFT_JIS, WINDOWS_1252,
+};
 use std::borrow::Cow;
 
 /// UTF-8's byte order mark, which some senders put before their messages.
@@ -47,35 +54,7 @@ impl Charset {
     /// Looks up a set by name: one of HL7 table 0211, as in MSH-18, or a label that is usual on the web.
     #[must_use]
     pub fn named(name: &[u8]) -> Option<Self> {
-        let name = name.trim_ascii().to_ascii_uppercase();
-        let iso_8859 = name
-            .strip_prefix(b"8859/")
-            .map(|part| [b"ISO-8859-", part].concat());
-        let (reading, encoding) = match &name[..] {
-            b"ASCII" | b"ISO IR6" => return Some(Self::ASCII),
-            b"ISO IR13" | b"ISO IR14" | b"ISO IR87" | b"ISO IR159" | b"CNS 11643-1992" => {
-                (Some(Reading::Iso2022), None)
-            }
-            b"KS X 1001" => (Some(Reading::Iso2022), Some(EUC_KR)),
-            b"GB 18030-2000" => (None, Some(GB18030)),
-            b"BIG-5" => (None, Some(BIG5)),
-            b"UNICODE" | b"UNICODE UTF-8" => (None, Some(UTF_8)),
-            label => {
-                let label = iso_8859.as_deref().unwrap_or(label);
-                (None, Some(Encoding::for_label(label)?))
-            }
-        };
-        let of = |encoding: &'static Encoding| match encoding {
-            _ if [SHIFT_JIS, GB18030, GBK, BIG5].contains(&encoding) => Reading::Decoded(encoding),
-            // `REPLACEMENT` stands for those that the library refuses to decode: all of them switch by escapes.
-            _ if [ISO_2022_JP, REPLACEMENT].contains(&encoding) => Reading::Iso2022,
-            _ => Reading::Bytes,
-        };
-        let utf_16 = encoding.is_some_and(|encoding| [UTF_16LE, UTF_16BE].contains(&encoding));
-        (!utf_16).then(|| Self {
-            reading: reading.or(encoding.map(of)).unwrap_or(Reading::Bytes),
-            encoding: encoding.filter(|known| ![ISO_2022_JP, REPLACEMENT].contains(known)),
-        })
+        names::look_up(name)
     }
 
     /// Returns true if a byte below 0x80 may be part of another character.
@@ -84,23 +63,17 @@ impl Charset {
         self.reading != Reading::Bytes
     }
 
-    /// Reads MSH-18: the first of its sets is the one in which text begins, the others are switched to by escape
-    /// sequences. `None` if it names no known set.
+    /// Reads MSH-18: text begins in the first of its sets that is more than ASCII, and escape sequences switch to the
+    /// others. `None` if it names no known set.
     pub(crate) fn declared(field: &[u8], repetition: u8) -> Option<Self> {
-        let mut names = field.split(|byte| *byte == repetition);
-        let first = names.next().and_then(Self::named);
-        let others = names.filter_map(Self::named);
-        let switched = first
-            .into_iter()
-            .chain(others)
-            .find(|set| set.is_multibyte());
-        let encoding = first.and_then(|set| set.encoding);
-        let reading = match (switched, first) {
-            (Some(set), _) => set.reading,
-            (None, Some(_)) => Reading::Bytes,
-            (None, None) => return None,
-        };
-        Some(Self { reading, encoding })
+        let names = field.split(|byte| *byte == repetition);
+        names.filter_map(Self::named).reduce(|first, next| Self {
+            reading: match first.reading {
+                Reading::Bytes => next.reading,
+                reading => reading,
+            },
+            encoding: first.encoding.or(next.encoding),
+        })
     }
 
     /// Decodes text in this set; `None` if only its ASCII part is known, or if the bytes are not valid in it.
@@ -125,7 +98,7 @@ impl Charset {
         match self.reading {
             Reading::Bytes => utf_8.or_else(declared).or_else(|| strictly(WINDOWS_1252)),
             Reading::Iso2022 if text.contains(&ESCAPE) || text.contains(&SHIFT_OUT) => {
-                strictly(ISO_2022_JP)
+                strictly(ISO_2022_JP).map(|text| with_ascii_delimiters(&text).into())
             }
             Reading::Iso2022 | Reading::Decoded(_) => declared().or(utf_8),
         }
@@ -177,6 +150,11 @@ impl Reading {
             reading: self,
         }
     }
+}
+
+/// Restores HL7's delimiters in text decoded from ISO 2022: after `ESC ( J`, their bytes are a yen sign and an overline.
+pub(crate) fn with_ascii_delimiters(text: &str) -> String {
+    text.replace('¥', "\\").replace('‾', "~")
 }
 
 /// Returns true if text is UTF-16, recognized by its mark or by the zeros in `MSH`.

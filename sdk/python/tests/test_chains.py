@@ -231,10 +231,10 @@ async def test_a_drain_finishes_the_chain(node: Node) -> None:
     assert outcomes(node.reports[0]) == ["a complete", "b complete", "c complete"]
 
 
-async def test_an_exit_reports_the_stages_before_it(node: Node) -> None:
+async def test_an_exit_reports_the_stages_before_it_and_a_retry(node: Node) -> None:
     with pytest.raises(SystemExit):
         await node.worker(c=lambda work: sys.exit()).run()
-    assert outcomes(node.reports[0]) == ["a complete", "b complete"]
+    assert outcomes(node.reports[0]) == ["a complete", "b complete", "c retry"]
 
 
 async def test_no_stage_begins_after_an_immediate_stop(node: Node) -> None:

@@ -2,6 +2,7 @@
 
 import contextlib
 import re
+import runpy
 import signal
 import sqlite3
 import subprocess
@@ -10,6 +11,8 @@ from pathlib import Path
 from uuid import uuid4
 
 import pytest
+
+import ordo.testing
 
 from support import PATIENCE, checkpoint_reaches, receive, send
 
@@ -100,6 +103,15 @@ async def test_a_stored_position_prevents_duplicates(start, client, tmp_path):
         await checkpoint_reaches(client, "orders", 3)
         finish(process, signal.SIGTERM)
         assert db.execute("SELECT payload FROM orders").fetchall() == [(b"1",), (b"2",), (b"3",)]
+
+
+def test_handlers_can_be_called_without_a_cluster() -> None:
+    runpy.run_path(str(ROOT / "examples/unit_test.py"))["test_an_empty_order_is_rejected"]()
+    first, again, other = (ordo.testing.assignment("x", sequence=sequence) for sequence in (1, 1, 2))
+    assert first.idempotency_key == again.idempotency_key != other.idempotency_key
+    delivery = ordo.testing.delivery("x", headers={"ward": "3"}, sequence=7)
+    assert (delivery.text, delivery.headers, delivery.position.sequence) == ("x", {"ward": "3"}, 7)
+    assert (delivery.may_begin(), delivery.revoked) == (True, False)
 
 
 def test_the_guide_quotes_the_examples_as_they_are():

@@ -8,7 +8,7 @@ import pytest
 import ordo
 from ordo.testing import DevServer
 
-from support import PATIENCE, receive, send, until
+from support import PATIENCE, dead_letter, send, until
 
 PROGRAM = """
 import sys, ordo
@@ -27,20 +27,18 @@ service = ordo.{kind}().{service}
     ("define", "kind", "run"),
     [("def", "Client", "ordo.run(service)"), ("async def", "blocking.Client", "service.run()")],
 )
-async def test_it_ends_the_program_and_leaves_the_message(
+async def test_it_ends_the_program_and_counts_an_attempt(
     ordo_server: DevServer, client: ordo.Client, service: str, define: str, kind: str, run: str
 ) -> None:
-    await client.admin.create_interface("a", stages=["s"] if service.startswith("worker") else [])
+    stages = [ordo.StageConfig("s", max_attempts=1)] if service.startswith("worker") else []
+    destinations = [ordo.DestinationConfig("default", max_attempts=1)]
+    await client.admin.create_interface("a", stages=stages, destinations=destinations)
     await send(client, "a", ["x"])
     command = [sys.executable, "-c", PROGRAM.format(define=define, kind=kind, service=service, run=run)]
     ended = subprocess.run(command, env=ordo_server.environment(), capture_output=True, text=True, timeout=PATIENCE)
     assert (ended.returncode, ended.stdout) == (7, "called 1\n")
     assert "Traceback" not in ended.stderr
-    worker = client.worker()
-    worker.stage("s")(lambda work: None)
-    async with worker:
-        (delivery,) = await receive(client, "a", 1)
-    assert (delivery.text, delivery.attempts) == ("x", 0)
+    assert "the handler raised SystemExit" in (await dead_letter(client, "a")).reason
 
 
 async def test_closing_the_client_raises_it_once(client: ordo.Client) -> None:

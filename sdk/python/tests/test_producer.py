@@ -1,12 +1,15 @@
 import asyncio
 import socket
+import sys
+import types
 from uuid import uuid4
 
 import pytest
 
 import ordo
+import ordo.blocking
 
-from support import SECRET, checkpoint_reaches, receive, send, until
+from support import PATIENCE, SECRET, checkpoint_reaches, receive, send, until
 
 
 async def test_concurrent_sends_keep_their_order_beyond_the_queue_and_the_dedup_window(client):
@@ -141,3 +144,37 @@ async def test_the_largest_payloads_pass_in_order(client):
     payloads = [bytes([number]) * size for number, size in enumerate([16 << 20, 1, 16 << 20, 16 << 20, 0])]
     await send(client, "a", payloads)
     assert [delivery.payload for delivery in await receive(client, "a", 5)] == payloads
+
+
+async def test_the_order_of_headers_does_not_count_in_a_repeat_and_is_delivered(client: ordo.Client) -> None:
+    await client.admin.create_interface("a")
+    producer, message_id = client.producer(), uuid4()
+    await producer.send("a", "x", message_id=message_id, headers={"ward": "3", "doctor": "7"})
+    assert (await producer.send("a", "x", message_id=message_id, headers={"doctor": "7", "ward": "3"})).duplicate
+    assert list((await receive(client, "a", 1))[0].headers) == ["ward", "doctor"]
+
+
+async def test_a_send_that_times_out_says_whether_its_message_stays_queued(client: ordo.Client) -> None:
+    await client.admin.create_interface("a", ordo.InterfaceConfig(paused=True))
+    producer, large = client.producer(queue_bytes_max=1024), "x" * 1000
+    with pytest.raises(ordo.OutcomeUnknownError, match=r"timeout of 0\.01 s") as queued:
+        await producer.send("a", large, timeout=0.01)
+    with pytest.raises(ordo.QueueFullError, match=r"0\.01 s"):
+        await producer.send("a", large, timeout=0.01)
+    await client.admin.resume_interface("a")
+    first, second = await asyncio.gather(producer.send("a", "1", timeout=PATIENCE), producer.send("a", "2"))
+    assert (first.sequence, second.sequence) == (2, 3)
+    assert (await client.admin.get_message("a", 1)).message_id == queued.value.message_id
+
+
+@pytest.mark.parametrize(
+    ("module", "query"), [("gevent.monkey", "is_module_patched"), ("eventlet.patcher", "is_monkey_patched")]
+)
+def test_patched_threads_are_refused_at_once(
+    ordo_client: ordo.blocking.Client, monkeypatch: pytest.MonkeyPatch, module: str, query: str
+) -> None:
+    with monkeypatch.context() as patched:
+        patched.setitem(sys.modules, module, types.SimpleNamespace(**{query: lambda name: True}))
+        for call in lambda: ordo_client.producer().send("a", "x"), ordo_client.admin.cluster_status:
+            with pytest.raises(RuntimeError, match=f"{module.split('.')[0]} has patched .* gthread"):
+                call()

@@ -1,17 +1,19 @@
+from pathlib import Path
+from urllib.parse import unquote, unquote_to_bytes
+
 import pytest
 
 import ordo
-from ordo import _pb as pb
+from ordo.testing import assignment as work
 
 from support import SECRET, receive, send
+
+FILE = Path(__file__).parents[3] / "tests/data/hl7-charsets.tsv"
+VECTORS = [line for line in FILE.read_text(encoding="utf-8").splitlines() if not line.startswith("#")]
 
 
 def message(msh_18: str, name: str, facility: str = "WARD") -> str:
     return f"MSH|^~\\&|HIS|{facility}|LIS|LAB|20240101||ORM^O01|1|P|2.5|||||DEU|{msh_18}\rPID|||{SECRET}||{name}\r"
-
-
-def work(payload: bytes) -> ordo.Assignment:
-    return ordo.Assignment(pb.WorkAssignment(payload=payload), lambda _: None)
 
 
 async def test_an_order_in_latin_1_passes_a_stage_with_only_the_intended_change(client: ordo.Client) -> None:
@@ -27,46 +29,25 @@ async def test_an_order_in_latin_1_passes_a_stage_with_only_the_intended_change(
     assert delivery.hl7_text() == delivery.decode("latin-1") == expected
 
 
-@pytest.mark.parametrize(
-    ("msh_18", "codec", "name"),
-    [
-        ("", "utf-8", "Müller"),
-        ("UNICODE UTF-8", "utf-8", "病院"),
-        ("ASCII", "ascii", "Miller"),
-        ("nonsense", "ascii", "Miller"),
-        ("ISO IR6~8859/2", "iso8859-2", "Łódź"),
-        (" 8859/15 ", "iso8859-15", "€"),
-        ("Windows-1252", "cp1252", "€"),
-        ("8859/1", "cp1252", "€"),
-        ("8859/9", "cp1254", "€ğ"),
-        ("TIS-620", "cp874", "€ก"),
-        ("KS X 1001", "euc-kr", "병원"),
-        ("ISO IR87~ISO IR159", "iso2022-jp-1", "丂"),
-        # Each of these has a byte that looks like the field separator.
-        ("~ISO IR87", "iso2022-jp", "日本病院"),
-        ("Shift_JIS", "shift-jis", "ポ"),
-        ("BIG-5", "big5", "會"),
-        ("GB 18030-2000", "gb18030", "億"),
-    ],
-)
-def test_msh_18_names_the_character_set(msh_18: str, codec: str, name: str) -> None:
-    text = message(msh_18, name, facility=name)
-    assert work(text.encode(codec)).hl7_text() == text
-    assert ordo.encode_hl7(text) == text.encode(codec)
-
-
-@pytest.mark.parametrize("msh_18", ["8859/1", "8859/9", "windows-1252"])
-def test_every_byte_of_a_full_set_comes_back(msh_18: str) -> None:
-    payload = message(msh_18, "").encode() + bytes(range(256))
-    assert ordo.encode_hl7(work(payload).hl7_text()) == payload
-
-
-@pytest.mark.parametrize("msh_18", ["ASCII", "nonsense"])
-def test_ascii_and_unknown_sets_are_read_as_utf_8_but_written_as_ascii(msh_18: str) -> None:
-    text = message(msh_18, "Müller")
-    assert work(text.encode()).hl7_text() == text
-    with pytest.raises(ValueError, match="not in ascii"):
-        ordo.encode_hl7(text)
+@pytest.mark.parametrize("line", VECTORS, ids=lambda line: ascii(line[:32]))
+def test_the_vectors_that_all_clients_share(line: str) -> None:
+    kind, names, escaped_bytes, escaped_text = line.split("\t")
+    for name in names.split(","):
+        payload = unquote_to_bytes(message(name, escaped_bytes, facility=escaped_bytes))
+        text = unquote(message(name, escaped_text, facility=escaped_text))
+        if kind in ("both", "read"):
+            assert work(payload).hl7_text() == text, name
+            assert kind == "read" or ordo.encode_hl7(text) == payload, name
+        elif kind == "unreadable":
+            with pytest.raises(ValueError, match="is not valid in"):
+                work(payload).hl7_text()
+        elif kind == "unwritable":
+            with pytest.raises(ValueError, match="is not in"):
+                ordo.encode_hl7(text)
+        else:
+            assert kind == "unknown"
+            with pytest.raises(ValueError, match="default"):
+                ordo.encode_hl7(text, default=name)
 
 
 @pytest.mark.parametrize("msh_18", ["", "8859/1"])

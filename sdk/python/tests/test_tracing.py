@@ -1,4 +1,5 @@
 import asyncio
+import itertools
 import json
 import subprocess
 import sys
@@ -60,6 +61,10 @@ async def traced(spans: Recorder) -> AsyncIterator[ordo.Client]:
     await client.close(timeout=0)
 
 
+def operation(name: str, kind: str) -> dict[str, str]:
+    return {"messaging.operation.name": name, "messaging.operation.type": kind}
+
+
 def check_trace(spans: Recorder, accepted: ordo.Accepted) -> None:
     """Checks the spans of one message, whose handlers each made one span. A lost lease may repeat a handler."""
     (request,), (send,) = spans.named("request"), spans.named("send")
@@ -68,9 +73,11 @@ def check_trace(spans: Recorder, accepted: ordo.Accepted) -> None:
         "messaging.destination.name": "a",
         "messaging.message.id": str(accepted.message_id),
         "ordo.sequence": 1,
+        "server.address": "127.0.0.1",
+        "server.port": int(spans.settings["addresses"].split(":")[1]),
     }
     assert (send.kind, send.parent) == (SpanKind.PRODUCER, request.context)
-    assert dict(send.attributes) == common | {"ordo.outcome": "accepted"}
+    assert dict(send.attributes) == common | {"ordo.outcome": "accepted"} | operation("send", "send")
     for name, handler, attributes in [
         ("process first", "in first", {"ordo.stage": "first", "ordo.outcome": "complete"}),
         ("process second", "in second", {"ordo.stage": "second", "ordo.outcome": "complete"}),
@@ -79,6 +86,7 @@ def check_trace(spans: Recorder, accepted: ordo.Accepted) -> None:
         span = spans.named(name)[-1]
         assert (span.kind, span.context.trace_id) == (SpanKind.CONSUMER, send.context.trace_id)
         assert span.parent.span_id == send.context.span_id
+        attributes |= operation(name.split()[0], "process")
         assert {**span.attributes, "ordo.attempt": 1} == common | attributes | {"ordo.attempt": 1}
         assert span.context in [inner.parent for inner in spans.named(handler)]
 
@@ -164,6 +172,17 @@ async def test_a_repeat_is_a_duplicate_with_any_span_or_none(
         assert refused.value.reason is ordo.Reason.CONFLICTING_PAYLOAD
     # The first may have been replayed.
     assert spans.results("send")[1:] == [("duplicate", None), *[("failed", "RefusedError")] * 2]
+
+
+async def test_the_order_of_headers_does_not_count_with_a_span_either(traced: ordo.Client, client: ordo.Client) -> None:
+    await client.admin.create_interface("a")
+    orders = {"ward": "3", "doctor": "7"}, {"doctor": "7", "ward": "3"}
+    sends = list(itertools.product((traced.producer(), client.producer()), orders))
+    for first, headers in sends:
+        message_id = uuid4()
+        await first.send("a", "x", message_id=message_id, headers=headers)
+        repeats = (again.send("a", "x", message_id=message_id, headers=other) for again, other in sends)
+        assert all(accepted.duplicate for accepted in await asyncio.gather(*repeats))
 
 
 async def test_what_the_caller_gives_is_kept(traced: ordo.Client, spans: Recorder) -> None:

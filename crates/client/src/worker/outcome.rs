@@ -191,6 +191,14 @@ fn unchanged() -> Kind {
     Kind::Complete(WorkComplete::default())
 }
 
+/// Outcomes are equal if they report the same, so that a test can compare a handler's result.
+impl PartialEq for Outcome {
+    fn eq(&self, other: &Self) -> bool {
+        let unchanged = unchanged();
+        self.kind().unwrap_or(&unchanged) == other.kind().unwrap_or(&unchanged)
+    }
+}
+
 impl fmt::Debug for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(kind) = self.kind.as_deref() else {

@@ -10,3 +10,7 @@ mod producer;
 mod support;
 mod tls;
 mod worker;
+
+#[path = "../../examples/worker.rs"]
+#[allow(dead_code, reason = "only the example's test runs here")]
+mod worker_example;

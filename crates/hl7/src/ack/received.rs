@@ -6,7 +6,7 @@ use std::fmt;
 use encoding_rs::{Encoding, ISO_2022_JP};
 
 use super::{AckCode, REASON_CHARACTERS_MAX};
-use crate::charset::{Charset, Reading};
+use crate::charset::{Charset, Reading, with_ascii_delimiters};
 use crate::message::{Message, Segment};
 use crate::msh::{EncodingCharacters, Msh, MshError, is_blank};
 
@@ -151,6 +151,9 @@ fn is_shown(character: char) -> bool {
 /// is not ASCII is read as UTF-8 if all of it is valid.
 fn decoded<'a>(text: &'a [u8], msh_18: &[u8], repetition: u8) -> Cow<'a, str> {
     match named(msh_18, repetition) {
+        Some(encoding) if encoding == ISO_2022_JP => {
+            with_ascii_delimiters(&encoding.decode_without_bom_handling(text).0).into()
+        }
         Some(encoding) => encoding.decode_without_bom_handling(text).0,
         None => match std::str::from_utf8(text) {
             Ok(text) => Cow::Borrowed(text),

@@ -73,7 +73,7 @@ class Client:
         if tracer_provider is not None:
             from ._tracing import Tracing
 
-            self._cluster.tracing = Tracing(tracer_provider)
+            self._cluster.tracing = Tracing(tracer_provider, self._cluster.server)
         timeout = values.to_seconds("timeout", timeout, positive=True)
         self.admin = Admin(self._cluster, timeout)
         self.orders = Orders(self._cluster, timeout)

@@ -13,11 +13,12 @@ from typing import TYPE_CHECKING, Protocol
 from google.protobuf.message import Message
 
 from . import _pb as pb
-from ._connection import OPEN_MAX, Connection, Fence, Metadata, R, target_of
+from ._connection import OPEN_MAX, Connection, Fence, Metadata, R, host_and_port, target_of
 from ._credentials import CredentialFiles, Credentials
 from ._enums import Reason
 from ._errors import ClosedError, Failure, OrdoError, OutcomeUnknownError, RefusedError, UnsentError
 from ._fork import GRPC, REMEDY
+from ._green import check_threads
 from ._tasks import RareWarning, cancel, catch_exit
 
 if TYPE_CHECKING:
@@ -86,7 +87,12 @@ class Cluster:
             raise ClosedError("the client is closed")
         self.check_process()
         GRPC.check()
+        check_threads()
         self._process = os.getpid()
+
+    def server(self) -> tuple[str, int]:
+        """The host and port of the leader, or of the first node while no leader is known."""
+        return host_and_port(self.leader or self.addresses[0])
 
     def connection(self, address: str) -> Connection:
         return Connection(address, self._files, self.fence)

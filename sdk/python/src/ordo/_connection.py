@@ -77,6 +77,12 @@ def target_of(address: str, files: CredentialFiles) -> str:
     return f"dns:///{host}:{port}"
 
 
+def host_and_port(address: str) -> tuple[str, int]:
+    """A node may name an invalid address as the leader's. That has the port 0."""
+    match = _ADDRESS.fullmatch(address)
+    return (match[2].strip("[]"), int(match[3])) if match else (address, 0)
+
+
 def _is_loopback(host: str) -> bool:
     try:
         return ipaddress.ip_address(host.strip("[]")).is_loopback

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import functools
 import inspect
 import itertools
@@ -70,9 +71,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
     ) -> None:
         super().__init__(cluster, "DeliveryService/Deliver", pb.DeliverResponse, _SILENCE_MAX)
         self._name = values.to_name("name", name, 0)
-        self._threads = Threads(
-            values.to_int("threads", threads, 1, values.CREDITS_MAX), with_context=cluster.tracing is not None
-        )
+        self._threads = Threads(values.to_int("threads", threads, 1, values.CREDITS_MAX))
         self._close_max = values.to_seconds("close_max", close_max)
         self._exception_text = exception_text
         if on_error is not None and (not callable(on_error) or inspect.iscoroutinefunction(on_error)):
@@ -183,6 +182,7 @@ class Consumer(Session[pb.DeliverResponse], Service):
         self._progress.set()
 
     async def _main(self) -> None:
+        self._context = contextvars.copy_context()
         stream, deadlines = asyncio.create_task(self._keep_stream()), asyncio.create_task(self._enforce_lease())
         stream.add_done_callback(lambda _: self._progress.set())
         try:
@@ -317,7 +317,8 @@ class Consumer(Session[pb.DeliverResponse], Service):
                 loop.call_later(subscription._not_before - now, self._schedule, subscription)
             elif not subscription._closing:
                 self._busy.add(subscription)
-                subscription._task = loop.create_task(subscription._handle_queue())
+                # The current context may be that of a handler which has called `subscribe`.
+                subscription._task = self._context.run(loop.create_task, subscription._handle_queue())
                 subscription._task.add_done_callback(functools.partial(self._task_ended, subscription))
         self._start_soon()
 

@@ -10,8 +10,9 @@ import logging
 import queue
 import threading
 import traceback
+import types
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Generator
 from typing import Any
 
 log = logging.getLogger("ordo")
@@ -58,9 +59,25 @@ def describe_invalid(result: object, subject: object, expected: str) -> str:
     return reason
 
 
-def _in_context(function: Callable[[Any], object]) -> Callable[[Any], object]:
-    context = contextvars.copy_context()
-    return lambda argument: context.run(function, argument)
+@types.coroutine
+def in_own_context(work: Awaitable[object]) -> Generator[Any, Any, object]:
+    """Awaits `work` with a copy of the context variables, as a new task would, but without the cost of one."""
+
+    async def wait() -> object:
+        return await work
+
+    context, steps = contextvars.copy_context(), wait()
+    resume: Callable[[Any], object] = steps.send
+    value: object = None
+    while True:
+        try:
+            awaited = context.run(resume, value)
+        except StopIteration as end:
+            return end.value
+        try:
+            resume, value = steps.send, (yield awaited)
+        except BaseException as error:
+            resume, value = steps.throw, error
 
 
 class Threads:
@@ -70,9 +87,8 @@ class Threads:
     loop once for each result.
     """
 
-    def __init__(self, limit: int, *, with_context: bool) -> None:
+    def __init__(self, limit: int) -> None:
         self._limit = limit
-        self._with_context = with_context
         self._threads = 0
         self._calls = 0
         self._jobs: queue.SimpleQueue[tuple[asyncio.Future[Result], Callable[[Any], object], object] | None]
@@ -81,16 +97,15 @@ class Threads:
         self._notified = False
 
     def call(self, function: Callable[[Any], object], argument: object) -> asyncio.Future[Result]:
-        """Canceling the future prevents a call that has not started."""
+        """Calls it in a copy of the context. Canceling the future prevents a call that has not started."""
         loop = asyncio.get_running_loop()
         if self._calls >= self._threads and self._threads < self._limit:
             threading.Thread(target=self._work, args=(loop,), name="ordo-handler", daemon=True).start()
             self._threads += 1
         future: asyncio.Future[Result] = loop.create_future()
-        if self._with_context:
-            function = _in_context(function)
+        context = contextvars.copy_context()
         self._calls += 1
-        self._jobs.put((future, function, argument))
+        self._jobs.put((future, lambda it: context.run(function, it), argument))
         return future
 
     def close(self) -> None:

@@ -13,10 +13,10 @@ from uuid import UUID, uuid4
 from . import _pb as pb
 from . import _values as values
 from ._cluster import Cluster, Kind
-from ._errors import CREDENTIALS, ClosedError, Failure, OrdoError, QueueFullError
+from ._errors import CREDENTIALS, ClosedError, Failure, OrdoError, OutcomeUnknownError, QueueFullError
 from ._send_queues import Accepted, Entry, SendQueues, in_flight_limit
 from ._session import Session
-from ._tasks import Signal, cancel
+from ._tasks import Signal, cancel, within
 from ._values import Data, Duration
 
 # Counted for each message in addition to its contents.
@@ -80,6 +80,7 @@ class Producer(Session[pb.IngestResponse]):
         headers: Mapping[str, str] | None = None,
         producer_sequence: int | None = None,
         digest: bytes = b"",
+        timeout: Duration | None = None,
     ) -> Accepted:
         """Sends a message, and waits until the cluster has stored it.
 
@@ -92,13 +93,25 @@ class Producer(Session[pb.IngestResponse]):
             key: Up to 255 bytes that related messages share, such as a patient id.
             producer_sequence: For a producer with a name: 1, 2, 3 and so on for each interface.
             digest: 16 bytes that identify the contents, if repeats of a message can differ.
+            timeout: Limits this call. A message that is queued by then keeps its place, and raises OutcomeUnknownError.
+                One that still waits for capacity raises QueueFullError.
 
         Raises:
             RefusedError, UnsentError: The message was not accepted.
             OutcomeUnknownError: It may have been. Send it again under the error's `message_id`.
         """
         entry = self._entry(interface, payload, message_id, key, headers, producer_sequence, digest)
-        return await (await self._enqueue(interface, entry))
+        if timeout is None:
+            return await (await self._enqueue(interface, entry))
+        seconds = values.to_seconds("timeout", timeout, positive=True)
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + seconds
+        receipt = await self._enqueue(interface, entry, seconds)
+        timer = loop.call_at(deadline, _expire, entry, seconds)
+        try:
+            return await receipt
+        finally:
+            timer.cancel()
 
     async def enqueue(
         self,
@@ -133,10 +146,7 @@ class Producer(Session[pb.IngestResponse]):
         """Like `enqueue`, but raises QueueFullError instead of waiting."""
         entry = self._entry(interface, payload, message_id, key, headers, producer_sequence, digest)
         if self._in_line or not self._fits(entry):
-            raise QueueFullError(
-                f"not sent: the producer's queue is full (queue_bytes_max is {self._queue_bytes_max}); retry later, or"
-                " use `enqueue` to wait for capacity"
-            )
+            raise self._full(entry, "use `enqueue` to wait for capacity")
         return self._push(interface, entry)
 
     async def flush(self) -> None:
@@ -211,17 +221,30 @@ class Producer(Session[pb.IngestResponse]):
         # A message that is larger than the queue goes alone.
         return self._closed or not self._queues.messages or self._queues.bytes + entry.size <= self._queue_bytes_max
 
-    async def _enqueue(self, interface: str, entry: Entry) -> asyncio.Future[Accepted]:
+    def _full(self, entry: Entry, remedy: str) -> QueueFullError:
+        error = QueueFullError(
+            f"not sent: the producer's queue is full (queue_bytes_max is {self._queue_bytes_max}); retry later, or"
+            f" {remedy}"
+        )
+        error.message_id = entry.message_id
+        return error
+
+    async def _enqueue(self, interface: str, entry: Entry, timeout: float | None = None) -> asyncio.Future[Accepted]:
         if not self._in_line and self._fits(entry):
             return self._push(interface, entry)
         self._in_line += 1
         try:
-            async with self._line:
-                while not self._fits(entry):
-                    await self._freed.wait()
-                return self._push(interface, entry)
+            return await within(timeout, self._wait_in_line(interface, entry))
+        except TimeoutError:
+            raise self._full(entry, f"allow more than {timeout:g} s as timeout") from None
         finally:
             self._in_line -= 1
+
+    async def _wait_in_line(self, interface: str, entry: Entry) -> asyncio.Future[Accepted]:
+        async with self._line:
+            while not self._fits(entry):
+                await self._freed.wait()
+            return self._push(interface, entry)
 
     def _push(self, interface: str, entry: Entry) -> asyncio.Future[Accepted]:
         if self._closed:
@@ -319,3 +342,13 @@ class Producer(Session[pb.IngestResponse]):
 
     def __repr__(self) -> str:
         return f"<ordo.Producer unanswered={self._queues.messages}>"
+
+
+def _expire(entry: Entry, timeout: float) -> None:
+    if not entry.receipt.done():
+        error = OutcomeUnknownError(
+            f"outcome unknown: no answer within the timeout of {timeout:g} s; the message stays queued, so repeat it"
+            " only under the same message_id"
+        )
+        error.message_id = entry.message_id
+        entry.receipt.set_exception(error)

@@ -14,7 +14,7 @@ from . import _pb as pb
 from . import _values as values
 from ._delivery import ACK, Answer, Delivery, Grant, Position, SkipMarker
 from ._errors import OrdoError
-from ._handlers import Handler, describe_failure, describe_invalid
+from ._handlers import Handler, describe_failure, describe_invalid, in_own_context
 
 if TYPE_CHECKING:
     from ._consumer import Consumer
@@ -214,7 +214,7 @@ class Subscription:
                         result.close()
                     return None
             if result is not None and inspect.isawaitable(result):
-                result = await result
+                result = await in_own_context(result)
         except (KeyboardInterrupt, GeneratorExit):
             # The program is ending, but the loop may run again. A later acknowledgment would cover this delivery.
             self._settle(delivery, None)
@@ -224,8 +224,8 @@ class Subscription:
         if span is not None and error is not None:
             span.failed(error)
         if isinstance(error, SystemExit):
+            # It also counts as an attempt, or the same message would end every consumer that is started.
             self._consumer._stop_for(error)
-            return None
         if error is not None:
             if delivery.revoked or not self._consumer.running:
                 return None

@@ -52,7 +52,7 @@ class RareWarning:
             log.warning(text, *arguments)
 
 
-async def within(seconds: float, work: Coroutine[Any, Any, T]) -> T:
+async def within(seconds: float | None, work: Coroutine[Any, Any, T]) -> T:
     """Raises TimeoutError after `seconds`. Unlike `wait_for` before Python 3.12, it never swallows a cancellation."""
     task = asyncio.create_task(work)
     try:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from uuid import UUID
 
 try:
@@ -81,10 +81,11 @@ class Span:
 
 
 class Tracing:
-    def __init__(self, provider: trace.TracerProvider) -> None:
+    def __init__(self, provider: trace.TracerProvider, server: Callable[[], tuple[str, int]]) -> None:
         if not isinstance(provider, trace.TracerProvider):
             raise TypeError(f"tracer_provider: expected OpenTelemetry's TracerProvider, got {type(provider).__name__}")
         self._tracer = provider.get_tracer("ordo")
+        self._server = server
 
     def send(self, interface: str, message_id: UUID, headers: Iterable[pb.Header]) -> Span:
         """Starts a child of the caller's span."""
@@ -92,30 +93,34 @@ class Tracing:
         span = self._tracer.start_span(
             "send",
             kind=trace.SpanKind.PRODUCER,
-            attributes=_attributes(interface, message_id),
+            attributes=self._attributes("send", interface, message_id),
             links=[trace.Link(named)] if named.is_valid else None,
         )
         return Span(span, "failed")
 
     def process(self, assignment: Assignment) -> Span:
-        return self._receive(f"process {assignment.stage}", assignment, {"ordo.stage": assignment.stage})
+        return self._receive("process", f"process {assignment.stage}", assignment, {"ordo.stage": assignment.stage})
 
     def deliver(self, delivery: Delivery) -> Span:
-        return self._receive("deliver", delivery, {"ordo.destination": delivery.destination})
+        return self._receive("deliver", "deliver", delivery, {"ordo.destination": delivery.destination})
 
-    def _receive(self, name: str, message: Assignment | Delivery, place: dict[str, str]) -> Span:
-        attributes = _attributes(message.interface, message.message_id)
+    def _receive(self, operation: str, name: str, message: Assignment | Delivery, place: dict[str, str]) -> Span:
+        attributes = self._attributes(operation, message.interface, message.message_id)
         attributes |= {"ordo.sequence": message.sequence, "ordo.attempt": message.attempts + 1, **place}
         parent = _W3C.extract(message.headers, context.Context())
         return Span(self._tracer.start_span(name, parent, trace.SpanKind.CONSUMER, attributes), "aborted")
 
-
-def _attributes(interface: str, message_id: UUID) -> dict[str, str | int]:
-    return {
-        "messaging.system": "ordo",
-        "messaging.destination.name": interface,
-        "messaging.message.id": str(message_id),
-    }
+    def _attributes(self, operation: str, interface: str, message_id: UUID) -> dict[str, str | int]:
+        host, port = self._server()
+        return {
+            "messaging.system": "ordo",
+            "messaging.operation.name": operation,
+            "messaging.operation.type": "send" if operation == "send" else "process",
+            "messaging.destination.name": interface,
+            "messaging.message.id": str(message_id),
+            "server.address": host,
+            "server.port": port,
+        }
 
 
 def _parts(headers: Iterable[pb.Header]) -> list[bytes]:
@@ -127,7 +132,7 @@ def _fit(headers: Sequence[pb.Header]) -> bool:
 
 
 def _digest(message: pb.IngestMessage) -> bytes:
-    """What a node computes for a message without a digest: see `digest` in crates/wire/src/convert.rs."""
+    """The hash of the payload and the headers in their order: see `digest` in crates/core/src/digest.rs."""
     digest = xxhash.xxh3_128()
     for part in (message.payload, *_parts(message.headers)):
         digest.update(len(part).to_bytes(8, "big"))

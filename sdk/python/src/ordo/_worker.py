@@ -95,7 +95,7 @@ class Worker(Session[pb.WorkResponse], Service):
         self._exception_text = exception_text
         self._stages: dict[str, Handler] = {}
         # The reserve is for handlers that were dropped but cannot be interrupted.
-        self._threads = Threads(2 * concurrency, with_context=cluster.tracing is not None)
+        self._threads = Threads(2 * concurrency)
 
         self._running: dict[Assignment, _Running] = {}
         self._extends: set[Report] = set()
@@ -227,13 +227,9 @@ class Worker(Session[pb.WorkResponse], Service):
         if span is not None and error is not None:
             span.failed(error)
         if isinstance(error, SystemExit):
-            # As after a crash, there is no report: the cluster gives the message to another worker.
-            work = self._running.pop(assignment, None)
-            if work is not None and work.report.outcomes:
-                self._send(work.report)  # The stages before it in the chain are done.
-            self._changed.set()
+            # It also counts as an attempt, or the same message would end every worker that is started.
             self._stop_for(error)
-        elif assignment in self._running:
+        if assignment in self._running:
             if error is not None:
                 outcome = Outcome.retry(describe_failure(error, assignment, self._exception_text))
             outcome = self._end(assignment, outcome)

@@ -1,4 +1,7 @@
-"""A development server for tests. For pytest, the package has the fixtures `ordo_server` and `ordo_client`."""
+"""Messages for the unit tests of handlers, and a development server for other tests.
+
+For pytest, the package has the fixtures `ordo_server` and `ordo_client`.
+"""
 
 from __future__ import annotations
 
@@ -14,8 +17,9 @@ from pathlib import Path
 from . import blocking
 from ._client import Client
 from ._credentials import Credentials
+from ._test_messages import assignment, delivery
 
-__all__ = ["DevServer"]
+__all__ = ["DevServer", "assignment", "delivery"]
 
 _START_MAX = 120.0
 _CALL_MAX = 60.0

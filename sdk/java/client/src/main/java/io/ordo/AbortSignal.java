@@ -3,15 +3,21 @@ package io.ordo;
 import static java.util.Objects.requireNonNull;
 
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.List;
 import java.util.concurrent.Executor;
+import java.util.concurrent.TimeUnit;
 
 /** Tells work in progress to stop, by interrupting its thread and running its callbacks. */
 final class AbortSignal {
+  static final String EXITED = "the handler called System.exit()";
+  static final long EXIT_CHECK_EVERY = TimeUnit.MILLISECONDS.toNanos(250);
+
   private final Executor executor;
   private volatile boolean aborted;
   private boolean finished;
   private Thread thread;
+  private Runnable onExit;
   private List<Runnable> callbacks;
   private int callbacksRunning;
   private Runnable afterCallbacks;
@@ -28,6 +34,35 @@ final class AbortSignal {
   synchronized boolean enter() {
     thread = aborted ? null : Thread.currentThread();
     return !aborted;
+  }
+
+  /** Sets what {@link #checkExit} runs in place of the rest of the work. */
+  synchronized void onExit(Runnable onExit) {
+    this.onExit = onExit;
+  }
+
+  /**
+   * Finishes work whose thread is in {@link System#exit}. That call never returns, and waits for
+   * the shutdown hook that waits for the work.
+   */
+  void checkExit() {
+    Runnable rest;
+    synchronized (this) {
+      if (onExit == null || thread == null || finished || !isExiting(thread)) {
+        return;
+      }
+      rest = onExit;
+      onExit = null;
+    }
+    rest.run();
+  }
+
+  private static boolean isExiting(Thread thread) {
+    return Arrays.stream(thread.getStackTrace())
+        .anyMatch(
+            it ->
+                it.getClassName().equals("java.lang.Shutdown")
+                    && it.getMethodName().equals("exit"));
   }
 
   /** Undoes {@link #enter}. */

@@ -32,19 +32,15 @@ public final class Batch implements AutoCloseable {
 
   private boolean closed;
 
-  Batch(
-      List<Delivery> deliveries,
-      List<Delivery> lasts,
-      AbortSignal signal,
-      List<OrdoObserver> observers) {
+  Batch(List<Delivery> deliveries, List<Delivery> lasts, AbortSignal signal, Cluster cluster) {
     this.deliveries = Collections.unmodifiableList(deliveries);
     this.lasts = lasts;
     this.signal = signal;
-    if (!observers.isEmpty()) {
+    if (!cluster.observers.isEmpty()) {
       for (Delivery delivery : deliveries) {
         unanswered
             .computeIfAbsent(delivery.subscription(), unused -> new ArrayDeque<>())
-            .add(new Unanswered(delivery.sequence(), Observed.deliver(observers, delivery)));
+            .add(new Unanswered(delivery.sequence(), Observed.deliver(cluster, delivery)));
       }
     }
   }

@@ -10,7 +10,9 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.regex.Pattern;
 import ordo.v1.Admin.GetClusterStatusRequest;
 import ordo.v1.AdminServiceGrpc;
 
@@ -20,6 +22,7 @@ import ordo.v1.AdminServiceGrpc;
  */
 final class Cluster {
   private static final int ADDRESSES_MAX = 64;
+  private static final Pattern HOST = Pattern.compile("[\\w.:%-]+");
   private static final Duration LEARN_MAX = Duration.ofSeconds(10);
 
   final Credentials credentials;
@@ -92,7 +95,7 @@ final class Cluster {
     } catch (IllegalArgumentException e) {
       throw new IllegalArgumentException(problem, e);
     }
-    if (parsed.getPortOrDefault(0) == 0 || !parsed.getHost().matches("[\\w.:%-]+")) {
+    if (parsed.getPortOrDefault(0) == 0 || !HOST.matcher(parsed.getHost()).matches()) {
       throw new IllegalArgumentException(problem);
     }
     return parsed;
@@ -124,6 +127,15 @@ final class Cluster {
   /** Returns the last known leader, or null. */
   synchronized String leader() {
     return leader;
+  }
+
+  /** Returns the leader, or the first node while no leader is known. */
+  HostAndPort server() {
+    try {
+      return parse(Objects.requireNonNullElse(leader(), addresses.get(0)));
+    } catch (IllegalArgumentException invalidHint) {
+      return parse(addresses.get(0));
+    }
   }
 
   synchronized void setLeader(String address) {

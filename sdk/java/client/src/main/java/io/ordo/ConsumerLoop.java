@@ -128,8 +128,7 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     name = settings.name;
     closeTimeout = settings.closeTimeout;
     lease = settings.lease();
-    dispatcher =
-        new Dispatcher(settings.concurrency, settings.sendExceptionText, cluster.observers);
+    dispatcher = new Dispatcher(settings.concurrency, settings.sendExceptionText, cluster);
   }
 
   // Any thread may call the next three methods.
@@ -168,6 +167,12 @@ final class ConsumerLoop extends StreamLoop<DeliverRequest, DeliverResponse> {
     returnBy = System.nanoTime() + RETURN_WITHIN;
     after(closeTimeout, () -> slots.values().forEach(slot -> slot.subscription.abort()));
     after(closeTimeout + LET_GO_WITHIN, () -> stop(null));
+    checkExits();
+  }
+
+  private void checkExits() {
+    slots.values().forEach(slot -> slot.subscription.checkExit());
+    after(AbortSignal.EXIT_CHECK_EVERY, this::checkExits);
   }
 
   private void admit(Subscription subscription) {

@@ -19,12 +19,12 @@ final class Dispatcher {
   final Pool callbacks;
   private final Pool handlers;
   private final boolean sendExceptionText;
-  private final List<OrdoObserver> observers;
+  private final Cluster cluster;
   private final BlockingDeque<Subscription> pollable = new LinkedBlockingDeque<>();
   private final Log failures = new Log();
 
-  Dispatcher(int concurrency, boolean sendExceptionText, List<OrdoObserver> observers) {
-    this.observers = observers;
+  Dispatcher(int concurrency, boolean sendExceptionText, Cluster cluster) {
+    this.cluster = cluster;
     this.sendExceptionText = sendExceptionText;
     handlers = new Pool("ordo-consumer", concurrency);
     callbacks = new Pool("ordo-consumer-callback", Math.max(concurrency, 8));
@@ -59,7 +59,7 @@ final class Dispatcher {
       }
       next = deliveries.size() < count && bytesLeft > 0 ? pollable.poll() : null;
     }
-    return new Batch(deliveries, lasts, signal, observers);
+    return new Batch(deliveries, lasts, signal, cluster);
   }
 
   boolean ownsCurrentThread() {
@@ -84,7 +84,13 @@ final class Dispatcher {
       if (!signal.enter()) {
         return;
       }
-      Observed observed = Observed.deliver(observers, delivery);
+      Observed observed = Observed.deliver(cluster, delivery);
+      // Without an attempt, the same message would end every consumer that is started.
+      signal.onExit(
+          () -> {
+            finish(delivery, observed, retry(delivery, AbortSignal.EXITED), null);
+            subscription.release();
+          });
       Runnable exit = observed.enter();
       Answer answer = null;
       Throwable thrown = null;
@@ -94,24 +100,29 @@ final class Dispatcher {
         thrown = e;
       }
       if (answer == null) {
-        answer = retry(delivery, thrown);
+        answer = failed(delivery, thrown);
       }
       signal.leave();
       exit.run();
-      // An aborted handler may have returned without doing its work, so its answer does not count.
-      if (signal.finish() && answer != null) {
-        observed.answered(answer, thrown);
-        subscription.answer(delivery, answer);
-      } else {
-        observed.aborted();
-      }
+      finish(delivery, observed, answer, thrown);
     } finally {
       subscription.release();
     }
   }
 
+  private static void finish(
+      Delivery delivery, Observed observed, Answer answer, Throwable thrown) {
+    // An aborted handler may have returned without doing its work, so its answer does not count.
+    if (delivery.signal.finish() && answer != null) {
+      observed.answered(answer, thrown);
+      delivery.subscription().answer(delivery, answer);
+    } else {
+      observed.aborted();
+    }
+  }
+
   /** Answers for a handler that threw or returned null. Returns null if an abort made it throw. */
-  private Answer retry(Delivery delivery, Throwable thrown) {
+  private Answer failed(Delivery delivery, Throwable thrown) {
     String reason = "the handler returned null instead of an Answer";
     if (thrown == null) {
       failures.warn(delivery + ": " + reason);
@@ -120,6 +131,10 @@ final class Dispatcher {
     } else {
       reason = failures.handlerFailed(delivery.toString(), thrown, sendExceptionText);
     }
+    return retry(delivery, reason);
+  }
+
+  private static Answer retry(Delivery delivery, String reason) {
     return Answer.retry(
         Duration.ofSeconds(Math.min(1L << Math.min(delivery.attempts(), 6), BACK_OFF_SECONDS_MAX)),
         reason);

@@ -7,16 +7,12 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import com.google.common.base.Splitter;
 import java.nio.charset.Charset;
 import java.util.List;
-import java.util.Locale;
 
 /** Finds the character set that MSH-18 names, by the rules of crates/hl7/src/charset.rs. */
 final class Hl7Charset {
-  static final String KOREAN = "x-windows-949";
-  private static final String BIG_5 = "x-MS950-HKSCS";
-
   /** Sets in which a separator's byte may be part of another character. */
   private static final List<String> MULTIBYTE =
-      List.of("ISO-2022-JP-2", "windows-31j", "GB18030", BIG_5);
+      List.of("ISO-2022-JP-2", "windows-31j", "GB18030", "BIG-5");
 
   /** UTF-8's byte order mark, read as ISO 8859-1. */
   private static final String MARK = "ï»¿";
@@ -29,9 +25,9 @@ final class Hl7Charset {
     if (!header.chars().allMatch(c -> c >= ' ' && c <= '~')) {
       byte[] bytes = header.getBytes(ISO_8859_1);
       for (String reading : MULTIBYTE) {
-        Charset found = lookUp(reading);
-        Charset said = found == null ? null : declared(names(new String(bytes, found)));
-        if (said != null && said.equals(declared(names(new String(bytes, said))))) {
+        Charset found = Hl7CharsetNames.lookUp(reading);
+        Charset said = found == null ? null : declared(names(bytes, found));
+        if (said != null && said.equals(declared(names(bytes, said)))) {
           return said;
         }
       }
@@ -81,23 +77,26 @@ final class Hl7Charset {
     return message.substring(start, end);
   }
 
+  private static List<String> names(byte[] header, Charset charset) {
+    return names(withAsciiDelimiters(new String(header, charset), charset));
+  }
+
   /** Returns the repetitions of MSH-18 that are not empty. */
   private static List<String> names(String header) {
-    // ISO IR14 has an overline in place of the tilde.
-    String plain = header.replace('‾', '~');
     List<String> fields =
-        plain.length() < 4 ? List.of() : Splitter.on(plain.charAt(3)).limit(19).splitToList(plain);
+        header.length() < 4
+            ? List.of()
+            : Splitter.on(header.charAt(3)).limit(19).splitToList(header);
     if (fields.size() < 18) {
       return List.of();
     }
     String msh2 = fields.get(1);
     char repetition = msh2.length() > 1 && msh2.charAt(1) < 0x80 ? msh2.charAt(1) : '~';
-    // The limit bounds the look-ups of unknown names, which are slow.
     return Splitter.on(repetition)
-        .trimResults()
-        .omitEmptyStrings()
-        .limit(16)
-        .splitToList(fields.get(17));
+        .limit(17)
+        .splitToStream(fields.get(17))
+        .filter(name -> !Hl7CharsetNames.key(name).isEmpty())
+        .toList();
   }
 
   /**
@@ -106,7 +105,7 @@ final class Hl7Charset {
   private static Charset declared(List<String> names) {
     Charset best = null;
     for (String name : names) {
-      Charset charset = named(name.toUpperCase(Locale.ROOT));
+      Charset charset = Hl7CharsetNames.lookUp(name);
       if (charset != null && (best == null || rank(charset) > rank(best))) {
         best = charset;
       }
@@ -123,43 +122,10 @@ final class Hl7Charset {
     };
   }
 
-  private static Charset named(String name) {
-    Charset charset =
-        lookUp(
-            switch (name) {
-              case "ASCII", "ISO IR6", "CNS 11643-1992" -> "US-ASCII";
-              case "ISO IR13", "ISO IR14", "ISO IR87" -> "ISO-2022-JP";
-              case "ISO IR159" -> "ISO-2022-JP-2";
-              case "KS X 1001" -> KOREAN;
-              case "GB 18030-2000" -> "GB18030";
-              case "BIG-5" -> BIG_5;
-              case "UNICODE", "UNICODE UTF-8" -> "UTF-8";
-              default -> name.startsWith("8859/") ? "ISO-8859-" + name.substring(5) : name;
-            });
-    // A header that was found as ASCII is not in UTF-16 or EBCDIC, whatever it says.
-    if (charset == null || !new String("MSH|".getBytes(US_ASCII), charset).equals("MSH|")) {
-      return null;
-    }
-    // As on the web, these names stand for the supersets that senders really use.
-    return switch (charset.name()) {
-      case "ISO-8859-1" -> lookUp("windows-1252");
-      case "ISO-8859-9" -> lookUp("windows-1254");
-      case "x-iso-8859-11", "TIS-620" -> lookUp("x-windows-874");
-      case "Shift_JIS" -> lookUp("windows-31j");
-      case "GB2312" -> lookUp("GBK");
-      case "Big5" -> lookUp(BIG_5);
-      case "EUC-KR" -> lookUp(KOREAN);
-      case "ISO-2022-KR", "ISO-2022-CN" -> US_ASCII;
-      default -> charset.canEncode() ? charset : null;
-    };
-  }
-
-  /** Returns null if this JVM has no such charset. */
-  private static Charset lookUp(String name) {
-    try {
-      return Charset.forName(name);
-    } catch (IllegalArgumentException e) {
-      return null;
-    }
+  /** Restores HL7's delimiters: after ESC ( J, their bytes are a yen sign and an overline. */
+  static String withAsciiDelimiters(String text, Charset charset) {
+    return charset.name().startsWith("ISO-2022-JP")
+        ? text.replace('¥', '\\').replace('‾', '~')
+        : text;
   }
 }

@@ -28,27 +28,26 @@ final class Observed {
   }
 
   static Observed send(
-      List<OrdoObserver> observers,
-      String interfaceName,
-      ByteString id,
-      List<Common.Header> headers) {
-    if (observers.isEmpty()) {
+      Cluster cluster, String interfaceName, ByteString id, List<Common.Header> headers) {
+    if (cluster.observers.isEmpty()) {
       return NONE;
     }
     return begin(
-        observers,
+        cluster.observers,
         0,
-        new Operation(Operation.Kind.SEND, interfaceName, Wire.uuid(id), "", 1, headers));
+        new Operation(
+            cluster.server(), Operation.Kind.SEND, interfaceName, Wire.uuid(id), "", 1, headers));
   }
 
-  static Observed process(List<OrdoObserver> observers, WorkAssignment work) {
-    if (observers.isEmpty()) {
+  static Observed process(Cluster cluster, WorkAssignment work) {
+    if (cluster.observers.isEmpty()) {
       return NONE;
     }
     return begin(
-        observers,
+        cluster.observers,
         work.getSequence(),
         new Operation(
+            cluster.server(),
             Operation.Kind.PROCESS,
             work.getInterface(),
             Wire.uuid(work.getMessageId()),
@@ -57,14 +56,15 @@ final class Observed {
             work.getHeadersList()));
   }
 
-  static Observed deliver(List<OrdoObserver> observers, Delivery delivery) {
-    if (observers.isEmpty() || delivery.isSkip()) {
+  static Observed deliver(Cluster cluster, Delivery delivery) {
+    if (cluster.observers.isEmpty() || delivery.isSkip()) {
       return NONE;
     }
     return begin(
-        observers,
+        cluster.observers,
         delivery.sequence(),
         new Operation(
+            cluster.server(),
             Operation.Kind.DELIVER,
             delivery.interfaceName(),
             delivery.messageId(),

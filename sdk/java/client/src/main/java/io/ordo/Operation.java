@@ -1,5 +1,6 @@
 package io.ordo;
 
+import com.google.common.net.HostAndPort;
 import java.util.List;
 import java.util.Map;
 import java.util.UUID;
@@ -17,6 +18,7 @@ public final class Operation {
     DELIVER
   }
 
+  private final HostAndPort server;
   private final Kind kind;
   private final String interfaceName;
   private final UUID messageId;
@@ -25,12 +27,14 @@ public final class Operation {
   private final List<Common.Header> headers;
 
   Operation(
+      HostAndPort server,
       Kind kind,
       String interfaceName,
       UUID messageId,
       String step,
       int attempt,
       List<Common.Header> headers) {
+    this.server = server;
     this.kind = kind;
     this.interfaceName = interfaceName;
     this.messageId = messageId;
@@ -62,6 +66,16 @@ public final class Operation {
   /** Returns the number of this attempt, from 1. */
   public int attempt() {
     return attempt;
+  }
+
+  /** Returns the host of the leader, or of the first node while no leader is known. */
+  public String serverAddress() {
+    return server.getHost();
+  }
+
+  /** Returns the port that belongs to {@link #serverAddress}. */
+  public int serverPort() {
+    return server.getPort();
   }
 
   /** Returns those of the headers {@code traceparent} and {@code tracestate} that it has. */

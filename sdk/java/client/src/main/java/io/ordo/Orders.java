@@ -107,7 +107,7 @@ public final class Orders {
   long finish(FinishOrderRequest request) {
     Observed observed =
         Observed.send(
-            caller.cluster().observers,
+            caller.cluster(),
             request.getInterface(),
             request.getOrderId(),
             request.getHeadersList());

@@ -70,12 +70,12 @@ public final class Payloads {
    * and ASCII if it is unknown.
    */
   public static byte[] encodeHl7(String text) {
-    return encode(text, Hl7Charset.of(text, null));
+    return encodeDeclared(text, Hl7Charset.of(text, null));
   }
 
   /** Like {@link #encodeHl7(String)}, with the charset to use if MSH-18 names no known set. */
   public static byte[] encodeHl7(String text, Charset undeclared) {
-    return encode(text, Hl7Charset.of(text, requireNonNull(undeclared, "undeclared")));
+    return encodeDeclared(text, Hl7Charset.of(text, requireNonNull(undeclared, "undeclared")));
   }
 
   static String decodeLeniently(byte[] payload) {
@@ -90,15 +90,22 @@ public final class Payloads {
   }
 
   private static String decodeDeclared(byte[] payload, Charset charset) {
-    boolean ascii = charset.equals(US_ASCII);
-    String text = decode(payload, ascii ? UTF_8 : charset);
-    // These two stand in for the sets of ISO 2022 whose escape sequences are not decoded.
-    if ((ascii || charset.name().equals(Hl7Charset.KOREAN)) && text.indexOf(0x1b) >= 0) {
+    String text = decode(payload, charset.equals(US_ASCII) ? UTF_8 : charset);
+    // Characters of two bytes would follow, and their halves could pass for delimiters.
+    if (text.contains("\033$")) {
       throw new PayloadTextException(
           "the payload switches character sets by escape sequences, which is supported only if"
               + " MSH-18 names a Japanese set; decode it with the sender's charset");
     }
-    return text;
+    return Hl7Charset.withAsciiDelimiters(text, charset);
+  }
+
+  private static byte[] encodeDeclared(String text, Charset charset) {
+    String read = Hl7Charset.withAsciiDelimiters(text, charset);
+    if (!read.equals(text)) {
+      throw unencodable(text, Arrays.mismatch(read.toCharArray(), text.toCharArray()), charset);
+    }
+    return encode(text, charset);
   }
 
   private static PayloadTextException unencodable(String text, int index, Charset charset) {

@@ -145,8 +145,7 @@ public final class Producer implements AutoCloseable {
       wire = wire.toBuilder().setMessageId(Wire.bytes(UUID.randomUUID())).build();
     }
     Observed observed =
-        Observed.send(
-            loop.cluster.observers, interfaceName, wire.getMessageId(), wire.getHeadersList());
+        Observed.send(loop.cluster, interfaceName, wire.getMessageId(), wire.getHeadersList());
     Refusal invalid = check(interfaceName, wire);
     if (invalid != null) {
       return failed(observed, new RefusedException(invalid));

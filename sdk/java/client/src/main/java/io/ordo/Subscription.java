@@ -380,6 +380,17 @@ public final class Subscription implements AutoCloseable {
     }
   }
 
+  /** See {@link AbortSignal#checkExit}. */
+  void checkExit() {
+    AbortSignal signal;
+    synchronized (lock) {
+      signal = inFlight;
+    }
+    if (signal != null) {
+      signal.checkExit();
+    }
+  }
+
   private void resume() {
     synchronized (lock) {
       paused = false;

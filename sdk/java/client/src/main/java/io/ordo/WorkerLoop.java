@@ -104,8 +104,14 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
         () -> {
           draining = true;
           after(drainTimeout, this::endDrain);
+          checkExits();
         });
     return true;
+  }
+
+  private void checkExits() {
+    running.forEach(job -> job.call.signal.checkExit());
+    after(AbortSignal.EXIT_CHECK_EVERY, this::checkExits);
   }
 
   private void endDrain() {
@@ -443,7 +449,9 @@ final class WorkerLoop extends StreamLoop<WorkRequest, WorkResponse> {
       }
       started = true;
       thread = Thread.currentThread();
-      observed.set(Observed.process(cluster.observers, input));
+      observed.set(Observed.process(cluster, input));
+      // Without an attempt, the same message would end every worker that is started.
+      signal.onExit(() -> finished(Outcome.retry(AbortSignal.EXITED), null));
       Runnable exit = observed.get().enter();
       try {
         CompletionStage<Outcome> result = stages.get(input.getStage()).handle(assignment);

@@ -69,11 +69,44 @@ class AdminTest extends SharedServerTest {
             .keepRecords(Duration.ofHours(25))
             .indexedHeaders("MSH-10")
             .keptHeaders("MSH-10", "PID-3.1")
+            .keepOriginal(true)
+            .managedBy("a test")
             .indexMessageIds(true)
             .silenceAlarm(Duration.ofDays(260))
             .build();
     assertThat(admin.createInterface(name, config).config()).isEqualTo(config);
     assertThat(admin.getInterface(name).config().toBuilder().build()).isEqualTo(config);
+  }
+
+  @Test
+  void anUpdateKeepsTheNewerSettingsThatItDoesNotName() {
+    StageConfig chained = StageConfig.named("b").chained(true).build();
+    var full = InterfaceConfig.builder().stages("a").stage(chained).keptHeaders("MSH-10");
+    InterfaceInfo created =
+        admin.createInterface(name, full.keepOriginal(true).managedBy("x").build());
+    var plain = InterfaceConfig.builder().stages("a", "b").window(5000);
+    InterfaceInfo kept = admin.updateInterface(name, created.configVersion(), plain.build());
+    assertThat(kept.config()).isEqualTo(created.config().toBuilder().window(5000).build());
+
+    plain.stage(chained.toBuilder().chained(false).build()).keptHeaders().keepOriginal(false);
+    assertThat(
+            admin.updateInterface(name, kept.configVersion(), plain.managedBy("").build()).config())
+        .matches(it -> !it.stages().get(1).chained() && it.keptHeaders().isEmpty())
+        .matches(it -> !it.keepOriginal() && it.managedBy().isEmpty());
+  }
+
+  @Test
+  void aFirstSequenceCanBePendingAndAHoldIsEndedByItsReason() {
+    var options = CreateOptions.defaults().withFirstSequencePending(true).withHeld(true);
+    assertThat(admin.createInterface(name, InterfaceConfig.defaults(), options))
+        .matches(InterfaceInfo::firstSequencePending);
+    assertThat(admin.setFirstSequence(name, 9).firstSequencePending()).isFalse();
+    assertThat(admin.holdDelivery(name, "downtime").destination("default").operatorHolds())
+        .hasSize(2);
+    assertThat(
+            admin.endDeliveryHold(name, "", "created held").destination("default").operatorHolds())
+        .extracting(hold -> hold.reason())
+        .containsExactly("downtime");
   }
 
   @Test

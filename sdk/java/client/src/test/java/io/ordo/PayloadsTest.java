@@ -6,7 +6,12 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
+import com.google.common.base.Splitter;
+import java.io.IOException;
+import java.net.URLDecoder;
 import java.nio.charset.Charset;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.util.List;
 import org.assertj.core.api.ThrowableAssert.ThrowingCallable;
 import org.junit.jupiter.api.Test;
@@ -23,20 +28,18 @@ class PayloadsTest {
     assertRefused(() -> Payloads.encode("5 ¥", Charset.forName("windows-31j")), "2 of 3");
   }
 
+  /** The file describes its format. */
   @Test
-  void hl7IsReadAndWrittenInTheSetOfMsh18() {
-    assertRoundTrip("8859/1", "ISO-8859-1", "Müller 5 µg");
-    assertRoundTrip("8859/1", "windows-1252", "€");
-    assertRoundTrip("ASCII~8859/2", "ISO-8859-2", "Łódź");
-    assertRoundTrip(" unicode utf-8 ", "UTF-8", "Müller");
-    assertRoundTrip("", "UTF-8", "Müller");
-    assertRoundTrip("KS X 1001", "EUC-KR", "김");
-    assertRoundTrip("~ISO IR87~ISO IR159", "ISO-2022-JP-2", "丂");
-    // The second byte of each of these is the field separator.
-    assertRoundTrip("~ISO IR87", "ISO-2022-JP", "日");
-    assertRoundTrip("Shift_JIS", "Shift_JIS", "ポ");
-    assertRoundTrip("BIG-5", "Big5", "院");
-    assertRoundTrip("GB 18030-2000", "GB18030", "億");
+  void hl7IsReadAndWrittenAsTheSharedVectorsSay() throws IOException {
+    for (String line : Files.readAllLines(Path.of("../../../tests/data/hl7-charsets.tsv"))) {
+      if (!line.startsWith("#")) {
+        List<String> columns = Splitter.on('\t').splitToList(line);
+        for (String name : Splitter.on(',').split(columns.get(1))) {
+          byte[] payload = order(name, unescaped(columns.get(2), ISO_8859_1)).getBytes(ISO_8859_1);
+          check(columns.get(0), name, payload, order(name, unescaped(columns.get(3), UTF_8)));
+        }
+      }
+    }
   }
 
   @Test
@@ -88,11 +91,26 @@ class PayloadsTest {
         .formatted(name, msh18, name);
   }
 
-  private static void assertRoundTrip(String msh18, String charset, String name) {
-    String text = order(msh18, name);
-    byte[] payload = text.getBytes(Charset.forName(charset));
-    assertThat(Payloads.decodeHl7(payload)).isEqualTo(text);
-    assertThat(Payloads.encodeHl7(text)).as(msh18).isEqualTo(payload);
+  private static String unescaped(String text, Charset charset) {
+    return URLDecoder.decode(text.replace("+", "%2B"), charset);
+  }
+
+  private static void check(String kind, String name, byte[] payload, String text) {
+    switch (kind) {
+      case "both" -> {
+        check("read", name, payload, text);
+        assertThat(Payloads.encodeHl7(text)).as(name).isEqualTo(payload);
+      }
+      case "read" -> assertThat(Payloads.decodeHl7(payload)).as(name).isEqualTo(text);
+      case "unreadable" ->
+          assertThatThrownBy(() -> Payloads.decodeHl7(payload), name)
+              .isInstanceOf(PayloadTextException.class);
+      case "unwritable" ->
+          assertThatThrownBy(() -> Payloads.encodeHl7(text), name)
+              .isInstanceOf(PayloadTextException.class);
+      case "unknown" -> assertThat(Hl7CharsetNames.lookUp(name)).as(name).isNull();
+      default -> throw new AssertionError(kind);
+    }
   }
 
   private static void assertRefused(ThrowingCallable call, String why) {

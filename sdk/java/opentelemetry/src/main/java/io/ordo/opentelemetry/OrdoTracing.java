@@ -13,6 +13,7 @@ import io.opentelemetry.context.propagation.TextMapPropagator;
 import io.ordo.Operation;
 import io.ordo.OrdoObserver;
 import java.util.HashMap;
+import java.util.Locale;
 import java.util.Map;
 
 /**
@@ -71,6 +72,13 @@ public final class OrdoTracing implements OrdoObserver {
         };
     return new Traced(
         span.setAttribute("messaging.system", "ordo")
+            .setAttribute(
+                "messaging.operation.name", operation.kind().name().toLowerCase(Locale.ROOT))
+            .setAttribute(
+                "messaging.operation.type",
+                operation.kind() == Operation.Kind.SEND ? "send" : "process")
+            .setAttribute("server.address", operation.serverAddress())
+            .setAttribute("server.port", operation.serverPort())
             .setAttribute("messaging.destination.name", operation.interfaceName())
             .setAttribute("messaging.message.id", operation.messageId().toString())
             .startSpan());

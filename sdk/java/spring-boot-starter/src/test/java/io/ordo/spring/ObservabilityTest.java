@@ -91,6 +91,14 @@ class ObservabilityTest {
                             .isEqualTo(request.getSpanContext().getTraceId());
                         assertThat(span.getAttributes().asMap())
                             .containsEntry(stringKey("messaging.system"), "ordo")
+                            .containsEntry(
+                                stringKey("messaging.operation.name"),
+                                span.getName().replaceAll(" .*", ""))
+                            .containsEntry(
+                                stringKey("messaging.operation.type"),
+                                span.getName().equals("send") ? "send" : "process")
+                            .containsEntry(stringKey("server.address"), "127.0.0.1")
+                            .containsKey(longKey("server.port"))
                             .containsEntry(stringKey("messaging.destination.name"), "traced")
                             .containsEntry(stringKey("messaging.message.id"), id.toString())
                             .containsEntry(longKey("ordo.sequence"), 1L);
