@@ -70,7 +70,7 @@ class AdminTest extends SharedServerTest {
             .indexedHeaders("MSH-10")
             .keptHeaders("MSH-10", "PID-3.1")
             .keepOriginal(true)
-            .managedBy("a test")
+            .managedBy("a-test")
             .indexMessageIds(true)
             .silenceAlarm(Duration.ofDays(260))
             .build();
