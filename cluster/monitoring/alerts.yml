@@ -1,7 +1,7 @@
 # Prometheus alert rules for Ordo; see docs/operating/monitoring.md.
 #
-# Scrape each cluster's nodes in one job, and give that job and the gateways' a name that begins with "ordo". The links
-# lead to the manual that the Debian package installs. `ordo status` names the interfaces behind an alert.
+# Scrape each cluster's nodes in one job, and give that job, the gateways' and the JMS bridges' a name that begins with
+# "ordo". The links lead to the manual that the Debian package installs. `ordo status` names the interfaces behind an alert.
 
 groups:
   - name: ordo-cluster
@@ -250,6 +250,14 @@ groups:
           summary: "Interfaces with messages and nobody to take them ({{ $labels.kind }}): {{ $value }}."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#no-worker-or-consumer-is-connected
 
+      - alert: OrdoBridgeDown
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="bridge_down"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "JMS routes whose lock no bridge holds: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-bridge-is-down
+
       - alert: OrdoHeld
         expr: max by (job, kind) (ordo_problem_interfaces{kind=~"head_held|destination_held"}) > 0
         for: 1m
@@ -410,3 +418,43 @@ groups:
         annotations:
           summary: "The gateway at {{ $labels.instance }} sends messages again that got no answer. Receivers may see duplicates."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-receiver-is-unreachable
+
+  - name: ordo-jms-bridge
+    rules:
+      - alert: OrdoBridgeRouteInactive
+        expr: sum by (job, route) (ordo_bridge_active) == 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "No bridge runs the route {{ $labels.route }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-bridge-is-down
+
+      - alert: OrdoBridgeForwardingBlocked
+        expr: ordo_bridge_forwarding_blocked == 1 and ordo_bridge_active == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Route {{ $labels.route }} at {{ $labels.instance }} holds up the old system's messages."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-bridges-route-waits
+
+      - alert: OrdoBridgeRouteWaits
+        expr: ordo_bridge_waiting_seconds > 300
+        labels: { severity: warning }
+        annotations:
+          summary: "Route {{ $labels.route }} at {{ $labels.instance }} has waited for {{ $value | humanizeDuration }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-bridges-route-waits
+
+      - alert: OrdoBridgeRouteKeepsFailing
+        expr: increase(ordo_bridge_failures_total[5m]) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Route {{ $labels.route }} at {{ $labels.instance }} keeps failing and starting over."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-bridges-route-waits
+
+      - alert: OrdoBridgeRefusesMessages
+        expr: increase(ordo_bridge_refusals_total[15m]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Route {{ $labels.route }} at {{ $labels.instance }} has moved messages to its error queue."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#messages-are-on-a-bridges-error-queue

@@ -51,6 +51,7 @@ const CASES = {
   OrdoReceiverUnreachable: [kind("destination_unreachable")],
   OrdoStageSuspended: [kind("stage_suspended")],
   OrdoClientMissing: ["no_workers", "no_consumer"].map(kind),
+  OrdoBridgeDown: [kind("bridge_down")],
   OrdoHeld: ["head_held", "destination_held"].map(kind),
   OrdoKeysOrOrdersHeld: ["keys_held", "orders_expired"].map(kind),
   OrdoHeldSinceRestore: ["restore_hold", "receiver_ahead"].map(kind),
@@ -70,6 +71,11 @@ const CASES = {
   OrdoGatewayDenied: [flag("ordo_gateway_credentials_refused")],
   OrdoGatewayRefusesMessages: [once("ordo_gateway_all_refusals_total", 2), counter("ordo_gateway_refusals_total")],
   OrdoReceiverDoesNotAnswer: [once("ordo_gateway_all_repeats_total", 6), counter("ordo_gateway_repeats_total")],
+  OrdoBridgeRouteInactive: [['ordo_bridge_active{route="out",instance="a"}', "1x30", "0x30"]],
+  OrdoBridgeForwardingBlocked: [flag('ordo_bridge_forwarding_blocked{route="in",instance="a"}')],
+  OrdoBridgeRouteWaits: [["ordo_bridge_waiting_seconds", "20x30", "0+60x30"]],
+  OrdoBridgeRouteKeepsFailing: [["ordo_bridge_failures_total", "0x24 3x5", "0+1x30"]],
+  OrdoBridgeRefusesMessages: [once("ordo_bridge_refusals_total", 2)],
 };
 
 /** What the series of the cases are compared with. */
@@ -80,6 +86,11 @@ const OTHERS = [
   ["ordo_log_sync_seconds_count", "0+60x30"],
   ["ordo_tolerated_failures_expected", "1x30"],
   ['ordo_problem_interfaces{kind="operator_hold"}', "500x30"],
+  ['ordo_problem_interfaces{kind="shadow_unread"}', "500x30"],
+  ['ordo_bridge_active{route="in",instance="a"}', "1x30"],
+  // A standby that is not ready holds up nothing.
+  ['ordo_bridge_active{route="in",instance="b"}', "0x30"],
+  ['ordo_bridge_forwarding_blocked{route="in",instance="b"}', "1x30"],
 ];
 
 /** A promtool test in which `failing` has its bad values, and exactly `alerts` fire. */
@@ -122,7 +133,7 @@ test("each alert links to a section of the troubleshooting page", () => {
 });
 
 test("the rules name only metrics that exist", () => {
-  const reference = read("docs/reference/metrics.md");
+  const reference = read("docs/reference/metrics.md") + read("docs/guides/jms-bridge.md");
   for (const name of read(RULES).match(/ordo_\w+/g)) {
     assert.ok(reference.includes(`| \`${name.replace(/_seconds_(sum|count)$/, "_seconds")}\` |`), name);
   }

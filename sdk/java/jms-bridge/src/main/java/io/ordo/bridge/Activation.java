@@ -6,6 +6,8 @@ import jakarta.jms.JMSException;
 import jakarta.jms.Queue;
 import jakarta.jms.Session;
 import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
@@ -31,7 +33,9 @@ final class Activation implements AutoCloseable {
   private final AtomicReference<String> endedBy = new AtomicReference<>();
   private final CountDownLatch ended = new CountDownLatch(1);
   private final CountDownLatch closed = new CountDownLatch(1);
+  private final List<Session> sessions = new CopyOnWriteArrayList<>();
   private volatile Runnable beforeClose = () -> {};
+  private volatile boolean sessionsFirst;
 
   /** The grant is null for a route without a lock. */
   Activation(Broker broker, Connection connection, Grant grant, BooleanSupplier stopping) {
@@ -54,11 +58,24 @@ final class Activation implements AutoCloseable {
   }
 
   Session transactedSession() throws JMSException {
-    return connection.createSession(true, Session.SESSION_TRANSACTED);
+    return remember(connection.createSession(true, Session.SESSION_TRANSACTED));
   }
 
   Session plainSession() throws JMSException {
-    return connection.createSession(false, Session.AUTO_ACKNOWLEDGE);
+    return remember(connection.createSession(false, Session.AUTO_ACKNOWLEDGE));
+  }
+
+  private Session remember(Session session) {
+    sessions.add(session);
+    return session;
+  }
+
+  /**
+   * Makes the sessions from this object end before the connection's others. A provider closes them
+   * in any order, and could free the fence's token while it still holds the route's messages.
+   */
+  void closeSessionsFirst() {
+    sessionsFirst = true;
   }
 
   Queue queue(Session session, String name) throws JMSException, RouteException {
@@ -135,6 +152,9 @@ final class Activation implements AutoCloseable {
     Thread.currentThread().setContextClassLoader(broker.loader());
     try {
       beforeClose.run();
+      if (sessionsFirst) {
+        sessions.forEach(broker::close);
+      }
     } finally {
       broker.close(connection);
       closed.countDown();

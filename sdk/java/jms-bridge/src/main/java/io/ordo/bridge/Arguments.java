@@ -23,7 +23,7 @@ record Arguments(Command command, Path config, String route, String scratchQueue
              java -jar ordo-jms-bridge.jar init --config FILE [--route NAME]
 
         run            Run the routes until SIGTERM or SIGINT (the default)
-        init           Create the lock interfaces, the fences, and the position of each [[send]]
+        init           Create and mark the locks, create the fences and the position of each [[send]]
         --config FILE  The configuration, in TOML
         --check        Check the configuration and the files that it names, and exit
         --connect      With --check, also try whether the broker's settings are safe

@@ -98,6 +98,15 @@ final class Broker {
     }
   }
 
+  /** Closes a session, which rolls back its transaction. */
+  void close(Session session) {
+    try {
+      session.close();
+    } catch (JMSException | RuntimeException e) {
+      Log.debug("closing a session failed: " + describe(e));
+    }
+  }
+
   /** A failure and its root cause on one line, without secrets or a dump of a message. */
   String describe(Throwable failure) {
     if (failure instanceof RouteException) {

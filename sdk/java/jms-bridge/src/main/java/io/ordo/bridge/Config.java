@@ -22,6 +22,9 @@ record Config(
   /** The start of the names of lock interfaces, unless a route names its own. */
   static final String LOCK_PREFIX = "jms-bridge/";
 
+  /** The setting managed_by of a lock interface. */
+  static final String LOCK_MANAGER = "jms-bridge";
+
   /** Whether this bridge or, by its name, another one uses the interface as a lock. */
   boolean isLock(String interfaceName) {
     if (interfaceName.startsWith(LOCK_PREFIX)) {

@@ -87,6 +87,7 @@ final class ConfigReader {
             broker(top.table("broker")),
             List.copyOf(routes));
     RouteConflicts.check(config);
+    Loops.check(config, queue -> queue);
     return config;
   }
 

@@ -43,7 +43,7 @@ final class ErrorQueue {
       message.setStringProperty(Headers.GROUP_ID, group);
     }
     if (id != null) {
-      message.setStringProperty("OrdoOriginalMessageId", id);
+      message.setStringProperty(Extras.ORIGINAL_ID, id);
     }
     message.setStringProperty("OrdoError", why.code());
     message.setStringProperty("OrdoErrorText", why.getMessage());

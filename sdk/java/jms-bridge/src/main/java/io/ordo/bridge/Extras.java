@@ -9,7 +9,9 @@ import jakarta.jms.Queue;
 import jakarta.jms.Topic;
 import java.net.URLDecoder;
 import java.net.URLEncoder;
+import java.util.Arrays;
 import java.util.Enumeration;
+import java.util.HexFormat;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.TreeMap;
@@ -23,8 +25,12 @@ final class Extras {
   static final String HEADER = "JMSExtras";
   static final String REPLY_TO = "JMSReplyTo";
   static final String GROUP_SEQ = "JMSXGroupSeq";
+  static final String ORIGINAL_ID = "OrdoOriginalMessageId";
   static final String QUEUE = "queue:";
   static final String TOPIC = "topic:";
+
+  /** In hexadecimal digits. One that is text is a header of its own. */
+  private static final String CORRELATION_BYTES = "JMSCorrelationID";
 
   private static final int HEADERS_MAX = 64;
   private static final int HEADER_BYTES_MAX = 16 << 10;
@@ -112,6 +118,8 @@ final class Extras {
       String legal = Headers.legalName(name);
       if (FIELDS.containsKey(name)) {
         message.setObjectProperty(FIELDS.get(name), value);
+      } else if (name.equals(CORRELATION_BYTES)) {
+        setCorrelationBytes(message, value.toString());
       } else if (CARRIED_NAME.matcher(name).matches()) {
         boolean keepsName = legal.equals("h_" + name) && !BRIDGE_NAME.matcher(name).matches();
         if (!keepsName || !trySet(message, name, value)) {
@@ -154,7 +162,48 @@ final class Extras {
       }
     }
     extras.putAll(properties);
+    String correlationBytes = correlationBytes(message);
+    if (correlationBytes != null) {
+      extras.put(CORRELATION_BYTES, correlationBytes);
+    }
+    // A message that a bridge has forwarded or refused before already has its first id.
+    if (message.getJMSMessageID() != null) {
+      extras.putIfAbsent(ORIGINAL_ID, message.getJMSMessageID());
+    }
     return extras;
+  }
+
+  /** In hexadecimal digits, the correlation id that the provider gives only as bytes, or null. */
+  static String correlationBytes(Message message) throws JMSException {
+    if (message.getJMSCorrelationID() != null) {
+      return null;
+    }
+    try {
+      byte[] id = message.getJMSCorrelationIDAsBytes();
+      return id == null || id.length == 0 ? null : HexFormat.of().formatHex(id);
+    } catch (JMSException | RuntimeException e) {
+      // JMS does not require providers to have such ids.
+      return null;
+    }
+  }
+
+  /** A provider that refuses or alters the bytes gets them as text. */
+  private static void setCorrelationBytes(Message message, String digits) throws JMSException {
+    if (digits.isEmpty()
+        || digits.length() % 2 != 0
+        || !digits.chars().allMatch(HexFormat::isHexDigit)) {
+      return;
+    }
+    byte[] id = HexFormat.of().parseHex(digits);
+    try {
+      message.setJMSCorrelationIDAsBytes(id);
+      if (Arrays.equals(id, message.getJMSCorrelationIDAsBytes())) {
+        return;
+      }
+    } catch (JMSException | RuntimeException e) {
+      Log.debug("the provider refuses a correlation id of bytes");
+    }
+    message.setJMSCorrelationID("ID:" + digits);
   }
 
   /** False if the provider reserves the name. */

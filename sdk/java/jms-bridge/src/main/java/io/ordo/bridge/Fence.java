@@ -11,6 +11,7 @@ import jakarta.jms.Queue;
 import jakarta.jms.QueueBrowser;
 import jakarta.jms.Session;
 import java.util.List;
+import java.util.Objects;
 
 /**
  * Makes a route exclusive at the broker without client ids. A connection receives the route's token
@@ -27,12 +28,15 @@ final class Fence {
 
   private final Route route;
   private final String queueName;
+  private final Connection connection;
   private final Session session;
   private final Queue queue;
   private MessageConsumer tokens;
+  private String tokenId;
 
   Fence(Broker broker, Connection connection, Route route) throws JMSException, RouteException {
     this.route = route;
+    this.connection = connection;
     queueName = route.lock().fenceQueue();
     session = connection.createSession(true, Session.SESSION_TRANSACTED);
     queue = broker.queue(session, queueName);
@@ -54,24 +58,66 @@ final class Fence {
     return true;
   }
 
-  /** Holds the token until the connection closes. */
+  /** Holds the token until the connection closes, or the broker takes it back. */
   void take() throws JMSException, RouteException {
     tokens = session.createConsumer(queue, selector(TOKEN));
-    if (tokens.receive(RECEIVE_MS) == null) {
+    Message token = tokens.receive(RECEIVE_MS);
+    if (token == null) {
       throw new RouteException(
           exists(MARKER)
               ? "the fence's token is not on %s: another bridge's connection still has it, or it is in the broker's dead letter queue"
                   .formatted(queueName)
               : "the fence's token is missing from " + queueName + "; run the init command");
     }
+    tokenId = token.getJMSMessageID();
+  }
+
+  /** Like {@link #take()}, and keeps the token until the activation's messages are given back. */
+  void take(Activation activation) throws JMSException, RouteException {
+    take();
+    activation.closeSessionsFirst();
   }
 
   /** With a second token, a second bridge could pass the fence. */
   void checkSingle() throws JMSException, RouteException {
-    if (tokens.receive(Activation.POLL_MS) != null) {
+    expectNoToken(tokens);
+  }
+
+  /**
+   * Ends the activation when the token is lost. A broker that has rolled back its transaction or
+   * ended its session either fails that session's next call, or offers the token again. A second
+   * session waits for it too, since the first may never hear from the broker again.
+   */
+  void watch(Activation activation) throws JMSException {
+    Session spare = connection.createSession(true, Session.SESSION_TRANSACTED);
+    for (MessageConsumer consumer : List.of(tokens, spare.createConsumer(queue, selector(TOKEN)))) {
+      Thread thread =
+          new Thread(() -> watch(activation, consumer), "ordo-bridge-" + route.name() + "-fence");
+      thread.setDaemon(true);
+      thread.start();
+    }
+  }
+
+  private void watch(Activation activation, MessageConsumer consumer) {
+    try {
+      while (!activation.hasEnded()) {
+        expectNoToken(consumer);
+      }
+    } catch (RouteException e) {
+      activation.end(e.getMessage());
+    } catch (JMSException | RuntimeException e) {
+      var unused = activation.fail("the fence's token on " + queueName + " may be lost", e);
+    }
+  }
+
+  private void expectNoToken(MessageConsumer consumer) throws JMSException, RouteException {
+    Message token = consumer.receive(Activation.POLL_MS);
+    if (token != null) {
       throw new RouteException(
-          "more than one token is on %s; stop the bridges, empty the queue and run the init command"
-              .formatted(queueName));
+          Objects.equals(token.getJMSMessageID(), tokenId)
+              ? "the broker has taken back the fence's token on " + queueName
+              : "more than one token is on %s; stop the bridges, empty the queue and run the init command"
+                  .formatted(queueName));
     }
   }
 

@@ -33,7 +33,7 @@ final class ForwardQueue {
       properties.put(Extras.GROUP_SEQ, number);
     }
     if (message.getJMSMessageID() != null) {
-      properties.put("OrdoOriginalMessageId", message.getJMSMessageID());
+      properties.put(Extras.ORIGINAL_ID, message.getJMSMessageID());
     }
     int mode = message.getJMSDeliveryMode();
     int priority = message.getJMSPriority();

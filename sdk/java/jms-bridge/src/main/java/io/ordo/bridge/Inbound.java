@@ -37,6 +37,10 @@ record Inbound(String interfaceName, UUID id, Message message, int payloadBytes)
       throws JMSException, UnusableMessageException {
     String property = route.idProperty();
     String id = property == null ? jms.getJMSMessageID() : text(jms, property);
+    if (id == null && "JMSCorrelationID".equals(property)) {
+      String digits = Extras.correlationBytes(jms);
+      id = digits == null ? null : "ID:" + digits;
+    }
     if (id == null || id.isEmpty()) {
       String source = property == null ? "JMSMessageID" : "property " + property;
       throw new UnusableMessageException("MISSING_ID", "the message has no " + source);

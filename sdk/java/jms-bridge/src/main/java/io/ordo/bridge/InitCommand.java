@@ -3,7 +3,8 @@ package io.ordo.bridge;
 import io.ordo.Admin;
 import io.ordo.OrdoClient;
 import io.ordo.OrdoException;
-import io.ordo.Reason;
+import io.ordo.admin.InterfaceConfig;
+import io.ordo.admin.InterfaceInfo;
 import io.ordo.bridge.Config.Route;
 import io.ordo.bridge.Config.Send;
 import jakarta.jms.Connection;
@@ -13,6 +14,7 @@ import jakarta.jms.Session;
 import java.io.PrintStream;
 import java.time.Duration;
 import java.util.List;
+import java.util.Optional;
 
 /** Creates what routes need before their first start: lock interfaces, tokens and positions. */
 final class InitCommand {
@@ -23,6 +25,9 @@ final class InitCommand {
 
   /** Long enough for a cluster that is still starting, as it may be in a deployment script. */
   private static final Duration ORDO_TIMEOUT = Duration.ofMinutes(1);
+
+  /** The feature level that has the setting managed_by. */
+  private static final int MARK_LEVEL = 5;
 
   private final Config config;
   private final Admin admin;
@@ -47,7 +52,7 @@ final class InitCommand {
         if (route.lock() == null) {
           out.println(route.name() + ": needs nothing");
         } else {
-          createLock(route);
+          markLock(route, createLock(route));
         }
         boolean newFence =
             route.lock() != null && route.lock().fenceQueue() != null && createFence(route);
@@ -62,21 +67,43 @@ final class InitCommand {
     return succeeded;
   }
 
-  private void createLock(Route route) throws RouteException {
+  private InterfaceInfo createLock(Route route) throws RouteException {
     String name = route.lock().interfaceName();
     try {
-      if (admin.findInterface(name).isEmpty()) {
-        admin.createInterface(name);
-        out.println(route.name() + ": created the lock interface " + name);
-        return;
+      Optional<InterfaceInfo> found = admin.findInterface(name);
+      if (found.isPresent()) {
+        out.println(route.name() + ": the lock interface " + name + " exists");
+        return found.get();
       }
+      String mark = admin.clusterStatus().featureLevel() < MARK_LEVEL ? "" : Config.LOCK_MANAGER;
+      InterfaceInfo lock =
+          admin.ensureInterface(name, InterfaceConfig.builder().managedBy(mark).build());
+      out.println(route.name() + ": created the lock interface " + name);
+      return lock;
     } catch (OrdoException e) {
-      if (e.reason() != Reason.INTERFACE_EXISTS) {
-        throw new RouteException(
-            "cannot create the lock interface " + name + ": " + e.getMessage());
+      throw new RouteException("cannot create the lock interface " + name + ": " + e.getMessage());
+    }
+  }
+
+  /** A route works without the mark, so a failure is only reported. */
+  private void markLock(Route route, InterfaceInfo lock) {
+    String name = lock.name();
+    if (lock.config().managedBy().equals(Config.LOCK_MANAGER)) {
+      return;
+    }
+    try {
+      admin.updateInterface(name, config -> config.managedBy(Config.LOCK_MANAGER));
+      out.println(route.name() + ": marked " + name + " as a lock");
+    } catch (OrdoException e) {
+      if (name.startsWith(Config.LOCK_PREFIX)) {
+        out.println(route.name() + ": " + name + " is not marked, but its name shows it as a lock");
+      } else {
+        err.println(
+            ("warning: %s: cannot mark %s as a lock: %s. Until init has marked it, ordo apply"
+                    + " --prune can delete it, and ordo status does not report a stopped bridge")
+                .formatted(route.name(), name, e.getMessage()));
       }
     }
-    out.println(route.name() + ": the lock interface " + name + " exists");
   }
 
   /** Returns false if the token was created before. */

@@ -14,11 +14,13 @@ import java.io.IOException;
 import java.io.PrintStream;
 import java.nio.file.Path;
 import java.util.ArrayList;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.TreeMap;
 import java.util.UUID;
 import java.util.concurrent.TimeUnit;
+import java.util.function.UnaryOperator;
 import java.util.stream.IntStream;
 
 /** Tries on a scratch queue what the bridge needs of a provider. It takes only its own messages. */
@@ -40,6 +42,10 @@ final class ProviderCheck {
       "remove the redelivery limit (Artemis: max-delivery-attempts -1; Classic:"
           + " jms.redeliveryPolicy.maximumRedeliveries=-1; IBM MQ: BOTHRESH(0); Oracle AQ:"
           + " max_retries; WebLogic: Redelivery Limit)";
+  private static final String NO_EXPIRY =
+      "remove the expiry that the broker or the connection factory imposes (Artemis: expiry-delay"
+          + " and max-expiry-delay; Classic: zeroExpirationOverride; IBM MQ: CAPEXPRY; WebLogic:"
+          + " Time-to-Live Override)";
   private static final Map<String, Object> PROPERTIES =
       Map.ofEntries(
           Map.entry("aBoolean", true),
@@ -69,9 +75,11 @@ final class ProviderCheck {
   /** Returns whether everything is safe. */
   boolean run() throws JMSException, RouteException, IOException, InterruptedException {
     Thread.currentThread().setContextClassLoader(broker.loader());
-    refuseRouteQueues(arguments.scratchQueue(), null);
+    refuseRouteQueues(arguments.scratchQueue(), name -> name);
     try (Scratch scratch = new Scratch()) {
-      refuseRouteQueues(scratch.queue.getQueueName(), scratch.session);
+      Map<String, String> brokerNames = brokerNames(scratch.session);
+      refuseRouteQueues(scratch.queue.getQueueName(), brokerNames::get);
+      Loops.check(config, brokerNames::get);
       QueueBrowser browser = scratch.session.createBrowser(scratch.queue);
       if (browser.getEnumeration().hasMoreElements()) {
         throw refusal("which is not empty");
@@ -82,7 +90,7 @@ final class ProviderCheck {
           "provider: " + provider.getJMSProviderName() + " " + provider.getProviderVersion());
     }
     try {
-      checkProperties();
+      checkArrival();
       checkOrder();
       checkRedelivery();
     } finally {
@@ -95,13 +103,21 @@ final class ProviderCheck {
     return safe;
   }
 
-  /** With a session, compares the broker's names, which a JNDI name may hide. */
-  private void refuseRouteQueues(String scratch, Session session)
-      throws JMSException, RouteException {
+  /** The broker's name for each queue of the routes, which a JNDI name may hide. */
+  private Map<String, String> brokerNames(Session session) throws JMSException, RouteException {
+    Map<String, String> names = new HashMap<>();
+    for (Route route : config.routes()) {
+      for (String name : RouteConflicts.queues(route).values()) {
+        names.put(name, broker.queue(session, name).getQueueName());
+      }
+    }
+    return names;
+  }
+
+  private void refuseRouteQueues(String scratch, UnaryOperator<String> brokerName) {
     for (Route route : config.routes()) {
       for (Map.Entry<String, String> queue : RouteConflicts.queues(route).entrySet()) {
-        String name = queue.getValue();
-        if (scratch.equals(session == null ? name : broker.queue(session, name).getQueueName())) {
+        if (scratch.equals(brokerName.apply(queue.getValue()))) {
           throw refusal("which is the " + queue.getKey() + " of route " + route.name());
         }
       }
@@ -114,7 +130,7 @@ final class ProviderCheck {
             .formatted(arguments.scratchQueue(), why));
   }
 
-  private void checkProperties() throws JMSException, RouteException {
+  private void checkArrival() throws JMSException, RouteException {
     try (Scratch scratch = new Scratch()) {
       scratch.send(0, 1, PROPERTIES);
       Message message = scratch.first(0);
@@ -123,6 +139,15 @@ final class ProviderCheck {
         changed.remove(name, message.getObjectProperty(name));
       }
       scratch.session.commit();
+      if (message.getJMSExpiration() == 0) {
+        ok("expiry", "a message that is sent without an expiry arrives without one");
+      } else {
+        long leftMs = Math.max(0, message.getJMSExpiration() - System.currentTimeMillis());
+        unsafe(
+            "expiry",
+            "a message that was sent without one expires in " + leftMs + " ms",
+            NO_EXPIRY);
+      }
       if (changed.isEmpty()) {
         ok("property types", "every type and an empty string arrive unchanged");
       } else {
@@ -264,7 +289,7 @@ final class ProviderCheck {
       Message message = find(index);
       if (message == null) {
         throw new RouteException(
-            "a message sent to %s did not arrive; the queue must keep properties and have no other consumer"
+            "a message sent to %s did not arrive; the queue must keep properties, and have no expiry and no other consumer"
                 .formatted(arguments.scratchQueue()));
       }
       return message;

@@ -38,6 +38,7 @@ final class ReceiveRoute implements RouteWork {
   private final Receive route;
   private final OrdoClient client;
   private final RouteStatus status;
+  private final ErrorReports reports;
 
   /** Null without forward_queue. */
   private final PendingForwards pending;
@@ -50,11 +51,13 @@ final class ReceiveRoute implements RouteWork {
       Receive route,
       OrdoClient client,
       RouteStatus status,
+      ErrorReports reports,
       PendingForwards pending) {
     this.config = config;
     this.route = route;
     this.client = client;
     this.status = status;
+    this.reports = reports;
     this.pending = pending;
   }
 
@@ -212,6 +215,7 @@ final class ReceiveRoute implements RouteWork {
     status.add(Counter.MESSAGES, transaction.size());
     if (!refusals.isEmpty()) {
       refusals.values().forEach(count -> status.add(Counter.REFUSALS, count));
+      refusals.forEach(reports::add);
       Log.warn("route " + route.name() + ": moved to " + route.errorQueue() + ": " + refusals);
     }
   }

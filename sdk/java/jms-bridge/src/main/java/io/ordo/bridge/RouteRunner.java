@@ -36,10 +36,12 @@ final class RouteRunner {
   private final Broker broker;
   private final RouteStatus status;
   private final PendingForwards forwards;
+  private final ErrorReports reports;
   private final Thread thread;
   private final CountDownLatch stopping = new CountDownLatch(1);
   private volatile Activation current;
   private boolean failedLast;
+  private boolean brokerInDoubt;
   private boolean providerChecked;
 
   RouteRunner(Config config, Route route, OrdoClient client, Broker broker) {
@@ -51,6 +53,8 @@ final class RouteRunner {
         route instanceof Config.Receive receive && receive.forwardQueue() != null
             ? new PendingForwards(receive)
             : null;
+    this.reports =
+        route instanceof Config.Receive receive ? new ErrorReports(receive, client) : null;
     this.status = new RouteStatus(route.name(), forwards != null);
     this.thread = new Thread(this::run, "ordo-bridge-" + route.name());
     thread.setContextClassLoader(broker.loader());
@@ -130,16 +134,37 @@ final class RouteRunner {
       activate(null);
       return;
     }
+    if (brokerInDoubt) {
+      tryBroker();
+    }
     try (Consumer consumer = client.consumer().name("jms-bridge " + route.name()).start()) {
       Subscription subscription =
           consumer.subscribe(SubscribeTo.of(lock.interfaceName()).credits(1));
       Optional<Grant> grant = awaitGrant(consumer, subscription);
       if (grant.isPresent()) {
+        brokerInDoubt = true;
         grant.get().onLost(this::onGrantLost);
+        if (reports != null) {
+          reports.start(consumer);
+        }
         do {
           activate(grant.get());
         } while (!isStopping());
       }
+    }
+  }
+
+  /** A route that cannot reach the broker leaves its lock free, which the cluster reports. */
+  private void tryBroker() throws RouteException {
+    Connection connection = connect(null);
+    try {
+      // Some providers log in only now.
+      connection.start();
+      brokerInDoubt = false;
+    } catch (JMSException | RuntimeException e) {
+      throw cannotConnect(e);
+    } finally {
+      broker.close(connection);
     }
   }
 
@@ -185,17 +210,18 @@ final class RouteRunner {
   private void activate(Grant grant) throws RouteException, InterruptedException {
     RouteWork work = newWork();
     work.prepare();
-    Connection connection = connect();
+    Connection connection = connect(route.lock() == null ? null : route.lock().clientId());
     try (Activation activation = new Activation(broker, connection, grant, this::isStopping)) {
       current = activation;
       try {
         activation.start();
         if (grant != null) {
-          Fence fence = takeFence(connection);
+          Fence fence = takeFence(activation, connection);
           // A broker may free the client id or the token just before it rolls back the rest.
           activation.sleep(config.timing().settle());
           if (fence != null) {
             fence.checkSingle();
+            fence.watch(activation);
           }
           activation.awaitMayBegin();
         }
@@ -211,10 +237,11 @@ final class RouteRunner {
   }
 
   /** Null if the route has no fence. */
-  private Fence takeFence(Connection connection) throws JMSException, RouteException {
+  private Fence takeFence(Activation activation, Connection connection)
+      throws JMSException, RouteException {
     if (route.lock().fenceQueue() != null) {
       Fence fence = new Fence(broker, connection, route);
-      fence.take();
+      fence.take(activation);
       return fence;
     }
     if (!providerChecked) {
@@ -230,20 +257,23 @@ final class RouteRunner {
     return null;
   }
 
-  private Connection connect() throws RouteException {
-    String clientId = route.lock() == null ? null : route.lock().clientId();
+  private Connection connect(String clientId) throws RouteException {
     try {
       return broker.connect(clientId);
     } catch (InvalidClientIDException e) {
       throw new RouteException("the broker still has a connection with the client id " + clientId);
     } catch (JMSException | RuntimeException e) {
-      throw new RouteException("cannot connect to the broker: " + broker.describe(e));
+      throw cannotConnect(e);
     }
+  }
+
+  private RouteException cannotConnect(Exception cause) {
+    return new RouteException("cannot connect to the broker: " + broker.describe(cause));
   }
 
   private RouteWork newWork() {
     if (route instanceof Config.Receive receive) {
-      return new ReceiveRoute(config, receive, client, status, forwards);
+      return new ReceiveRoute(config, receive, client, status, reports, forwards);
     }
     if (route instanceof Config.Send send) {
       return new SendRoute(config, send, client, status);

@@ -136,6 +136,7 @@ final class Subscriptions implements AutoCloseable {
             : client.admin().findInterface(route.stem()).stream().toList();
     return all.stream()
         .filter(info -> !config.isLock(info.name()) && hasDestination(info))
+        .filter(info -> !info.config().managedBy().equals(Config.LOCK_MANAGER))
         .toList();
   }
 

@@ -7,10 +7,13 @@ import jakarta.jms.MessageConsumer;
 import jakarta.jms.Queue;
 import jakarta.jms.Session;
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.List;
 import java.util.Objects;
 import java.util.UUID;
 import org.apache.activemq.broker.BrokerService;
+import org.apache.activemq.broker.region.Subscription;
+import org.apache.activemq.command.ActiveMQQueue;
 import org.junit.jupiter.api.extension.AfterAllCallback;
 import org.junit.jupiter.api.extension.BeforeAllCallback;
 import org.junit.jupiter.api.extension.ExtensionContext;
@@ -58,6 +61,16 @@ final class EmbeddedBroker implements BeforeAllCallback, AfterAllCallback {
 
   Queue newQueue() throws JMSException {
     return session.createQueue(UUID.randomUUID().toString());
+  }
+
+  /** Takes back the messages of a queue's oldest consumer, which is not told. */
+  void dropFirstConsumer(String queue) throws Exception {
+    Subscription first =
+        service.getDestination(new ActiveMQQueue(queue)).getConsumers().stream()
+            .filter(consumer -> !consumer.isBrowser())
+            .min(Comparator.comparing(it -> it.getConsumerInfo().getConsumerId().getSessionId()))
+            .orElseThrow();
+    service.getBroker().removeConsumer(first.getContext(), first.getConsumerInfo());
   }
 
   /** The message as a consumer gets it. */

@@ -46,6 +46,28 @@ class MappingTest {
   }
 
   @Test
+  void aReceiverGetsTheFirstMessageId() throws Exception {
+    Message sent = session.createTextMessage("a");
+    Message received = jms.deliver(sent);
+    for (int hop = 0; hop < 2; hop++) {
+      Message copy = session.createMessage();
+      Headers.write(copy, Headers.read(received));
+      received = jms.deliver(copy);
+      assertThat(received.getStringProperty("OrdoOriginalMessageId"))
+          .isEqualTo(sent.getJMSMessageID());
+    }
+  }
+
+  @Test
+  void correlationBytesThatTheProviderWouldAlterAreSentAsText() throws Exception {
+    Message message = session.createMessage();
+    Headers.write(message, Map.of(Extras.HEADER, "JMSCorrelationID=no+digits!"));
+    assertThat(message.getJMSCorrelationID()).isNull();
+    Headers.write(message, Map.of(Extras.HEADER, "JMSCorrelationID=0102c8"));
+    assertThat(message.getJMSCorrelationID()).isEqualTo("ID:0102c8");
+  }
+
+  @Test
   void aValueThatNoLongerFitsItsTypeIsSentAsText() throws Exception {
     Message message = session.createMessage();
     Headers.write(

@@ -55,6 +55,12 @@ class OutageIT {
         bridge.awaitMetric(route, "failures_total", 3);
       }
       rig.workspace.until("the bridge is not ready", () -> !bridge.isReady());
+      // The lock stays free, so that the cluster can report the route.
+      bridge.awaitState("out", "waiting: cannot connect to the broker.*");
+      long epoch = rig.cluster.destination("jms-bridge/out").required("epoch").asLong();
+      bridge.awaitMetric("out", "failures_total", bridge.metric("out", "failures_total") + 2);
+      assertThat(rig.cluster.destination("jms-bridge/out").required("epoch").asLong())
+          .isEqualTo(epoch);
 
       rig.broker.restart();
       try (var service = new Responder(rig.broker, "check")) {

@@ -28,8 +28,15 @@ class ProviderIT {
       rig.configure(ReceiveIT.route("in", route));
       Bridge first = rig.startBridge();
       first.awaitState("in", "waiting: the fence's token is missing from fence.*");
-      assertThat(rig.command("init").succeed()).contains("created the fence's token");
+      assertThat(rig.command("init").succeed())
+          .contains("marked jms-bridge/in as a lock", "created the fence's token");
       first.awaitState("in", "active");
+      if (provider == Provider.ARTEMIS) {
+        rig.broker.rollBack("fence");
+        String lost = "waiting: the broker has taken back the fence's token on fence";
+        rig.workspace.until(lost, () -> first.process().log().contains(lost));
+        first.awaitState("in", "active");
+      }
       assertThat(rig.command("init").succeed()).contains("was created before");
       rig.configure(ReceiveIT.route("in", route + "client_id = 'other'"));
       Bridge second = rig.startBridge();
@@ -65,7 +72,8 @@ class ProviderIT {
       rig.configure(ReceiveIT.route("in", "interface = 'in'"));
       assertThat(rig.command(CHECK).succeed())
           .contains("ok: property types", "ok: rollback order", "ok: redelivery delay")
-          .contains("ok: redelivery limit", "ok: client ids: a second process cannot");
+          .contains("ok: redelivery limit", "ok: client ids: a second process cannot")
+          .contains("ok: expiry");
       assertThat(rig.broker.drain("scratch")).isEmpty();
 
       if (provider == Provider.CLASSIC) {
@@ -74,11 +82,15 @@ class ProviderIT {
             Files.readString(rig.workspace.path("bridge.toml"))
                 .replace("maximumRedeliveries=-1", "maximumRedeliveries=2")
                 .replace("edeliveryDelay=0", "edeliveryDelay=1000"));
-        Child unsafe = rig.command(CHECK);
+        Child unsafe = rig.command("--check", "--connect", "--scratch-queue=expiring");
         assertThat(unsafe.status()).isEqualTo(1);
         assertThat(unsafe.output())
-            .contains("UNSAFE: redelivery delay", "UNSAFE: redelivery limit")
+            .contains("UNSAFE: redelivery delay", "UNSAFE: redelivery limit", "UNSAFE: expiry")
             .contains("maximumRedeliveries=-1");
+      } else {
+        Child unsafe = rig.command("--check", "--connect", "--scratch-queue=expiring");
+        assertThat(unsafe.status()).isEqualTo(1);
+        assertThat(unsafe.output()).containsOnlyOnce("UNSAFE").contains("UNSAFE: expiry");
       }
 
       rig.broker.send("scratch", List.of("an order"));

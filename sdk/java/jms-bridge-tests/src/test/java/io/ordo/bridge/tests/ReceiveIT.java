@@ -39,6 +39,7 @@ class ReceiveIT {
         interface = [
           { name = 'mapping' },
           { name = 'ids' },
+          { name = 'correlated' },
           { name = 'to/a' },
           { name = 'to/b' },
           { name = 'redelivered' },
@@ -65,6 +66,9 @@ class ReceiveIT {
       routes.append(route(name, "interface = '" + name + "'"));
     }
     routes.append(route("ids", "interface = 'ids'\nid_property = 'orderId'"));
+    routes.append(
+        route("correlated", "interface = 'correlated'\nid_property = 'JMSCorrelationID'"));
+    routes.append(SendIT.route("correlated.out", "interface = 'correlated'"));
     routes.append(route("routed", "interface_property = 'target'\ninterface_prefix = 'to/'"));
     return routes.toString();
   }
@@ -118,7 +122,7 @@ class ReceiveIT {
     // A header that changed with each delivery would make a redelivered message a different one.
     assertThat(headers.fieldNames())
         .toIterable()
-        .containsOnly("ward", "bed", "JMSCorrelationID", "JMSPropertyTypes");
+        .containsOnly("ward", "bed", "JMSCorrelationID", "JMSPropertyTypes", "JMSExtras");
   }
 
   @EachProvider
@@ -131,6 +135,32 @@ class ReceiveIT {
     assertThat(property(rig.broker.receive("ids.errors", 1), "OrdoError"))
         .containsExactly("MISSING_ID");
     SHARED.bridge(provider).awaitMetric("ids", "duplicates_total", 1);
+  }
+
+  @EachProvider
+  void aCorrelationIdOfBytesIsKeptAndIdentifiesAMessage(Provider provider) throws Exception {
+    Rig rig = SHARED.rig(provider);
+    // Classic itself keeps only bytes that are UTF-8.
+    byte[] id = {1, 0, (byte) (provider == Provider.CLASSIC ? 100 : 200)};
+    List<Message> sent = new ArrayList<>();
+    rig.broker.send(
+        "correlated",
+        2,
+        (session, index) -> {
+          Message message =
+              index == 0 ? session.createTextMessage("a") : session.createMapMessage();
+          message.setJMSCorrelationIDAsBytes(id);
+          sent.add(message);
+          return message;
+        });
+
+    for (int index = 0; index < 2; index++) {
+      String queue = index == 0 ? "correlated.out" : "correlated.errors";
+      Message message = rig.broker.receive(queue, 1).get(0);
+      assertThat(message.getJMSCorrelationIDAsBytes()).isEqualTo(id);
+      assertThat(message.getStringProperty("OrdoOriginalMessageId"))
+          .isEqualTo(sent.get(index).getJMSMessageID());
+    }
   }
 
   @EachProvider
@@ -192,6 +222,12 @@ class ReceiveIT {
     assertThat(property(errors, "OrdoRoute")).containsExactly("refused");
     assertThat(errors.get(0).getStringProperty("OrdoOriginalMessageId")).startsWith("ID:");
     assertThat(rig.workspace.logs()).doesNotContain("confidential");
+
+    String reason = "route refused moved messages to the error queue refused.errors: TOO_LARGE (1)";
+    rig.cluster.awaitCheckpoint("jms-bridge/refused", 1);
+    assertThat(rig.cluster.run("status", "--prefix=jms-bridge/refused")).contains(reason);
+    assertThat(rig.cluster.run("dlq", "show", "jms-bridge/refused", "1"))
+        .doesNotContain("confidential");
   }
 
   @EachProvider

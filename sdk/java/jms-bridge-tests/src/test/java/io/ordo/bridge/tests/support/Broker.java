@@ -56,6 +56,11 @@ public final class Broker {
     process.kill();
   }
 
+  /** Makes Artemis roll back the sessions that consume a queue, without telling them. */
+  public void rollBack(String queue) throws IOException {
+    process.writeLine(queue);
+  }
+
   /** Starts a killed broker with the same address and data. */
   public void restart() throws Exception {
     launch();

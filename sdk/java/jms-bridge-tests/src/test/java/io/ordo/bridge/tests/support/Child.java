@@ -42,6 +42,11 @@ public final class Child {
     return output().contains("\n");
   }
 
+  void writeLine(String line) throws IOException {
+    process.getOutputStream().write((line + "\n").getBytes(UTF_8));
+    process.getOutputStream().flush();
+  }
+
   /** Waits for the exit status. */
   public int status() throws Exception {
     if (!process.waitFor(Workspace.PATIENCE.toSeconds(), TimeUnit.SECONDS)) {

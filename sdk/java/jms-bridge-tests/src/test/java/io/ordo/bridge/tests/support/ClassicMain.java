@@ -2,7 +2,10 @@ package io.ordo.bridge.tests.support;
 
 import java.util.List;
 import org.apache.activemq.broker.BrokerPlugin;
+import org.apache.activemq.broker.BrokerPluginSupport;
 import org.apache.activemq.broker.BrokerService;
+import org.apache.activemq.broker.ProducerBrokerExchange;
+import org.apache.activemq.command.Message;
 import org.apache.activemq.security.AuthenticationUser;
 import org.apache.activemq.security.SimpleAuthenticationPlugin;
 
@@ -17,7 +20,17 @@ public final class ClassicMain {
     broker.setDataDirectory(args[1]);
     broker.setUseJmx(false);
     var user = new AuthenticationUser(args[2], args[3], "users");
-    broker.setPlugins(new BrokerPlugin[] {new SimpleAuthenticationPlugin(List.of(user))});
+    var expiry =
+        new BrokerPluginSupport() {
+          @Override
+          public void send(ProducerBrokerExchange exchange, Message message) throws Exception {
+            if (message.getDestination().getPhysicalName().equals("expiring")) {
+              message.setExpiration(System.currentTimeMillis() + 3_600_000);
+            }
+            super.send(exchange, message);
+          }
+        };
+    broker.setPlugins(new BrokerPlugin[] {new SimpleAuthenticationPlugin(List.of(user)), expiry});
     broker.start();
     System.out.println("ready");
     System.in.readAllBytes();
