@@ -465,7 +465,8 @@ test("an interface starts held at a sequence, and is switched back and over", as
   const { turn } = (await show("move/a")).destinations[0];
   assert.deepEqual((await admin.post("delivery/end-hold", { ...at, turn })).destinations, ["default"]);
   assert.deepEqual((await admin.post("delivery/hold", { ...of, reason: "downtime" })).destinations, ["default"]);
-  assert.deepEqual((await admin.post("delivery/hold", { ...of, reason: "again" })).destinations, []);
+  assert.deepEqual((await admin.post("delivery/hold", { ...of, reason: "again" })).destinations, ["default"]);
+  assert.deepEqual((await admin.post("delivery/end-hold", { ...of, reason: "again" })).destinations, ["default"]);
   await refused("delivery/end-hold", { ...at, turn }, 409, "STALE");
   assert.equal((await hold()).reason, "downtime");
   await admin.post("delivery/end-hold", of);

@@ -137,14 +137,18 @@ test("a delivery is held, and neither a retry nor a stale page ends a hold", asy
   const link = await destinations().getByRole("link", { name: "End hold" }).getAttribute("href");
   await user.open(link);
   await api.post("delivery/end-hold", at);
-  await api.post("delivery/hold", { ...at, reason: "later" });
+  await api.post("delivery/hold", { ...at, reason: markup("downtime") });
   assert.match(await user.confirm("End hold", "too late"), /Nothing was changed.*out of date/s);
   const result = user.page.url();
   assert.equal(await user.open(link), 409);
-  assert.equal((await holdOf("rad")).reason, "later");
+  assert.equal((await holdOf("rad")).reason, markup("downtime"));
+  await api.post("delivery/hold", { ...at, reason: "migration" });
   await user.open(result);
   await user.follow("Review the current state");
-  assert.match(await user.confirm("End hold", "it is back"), /has ended/);
+  assert.match(await user.confirm("End hold", "it is back"), /has ended.*Nothing is sent yet.*migration/s);
+  await user.open("/interface?name=rad");
+  await user.open(await destinations().getByRole("link", { name: "End hold" }).getAttribute("href"));
+  await user.confirm("End hold", "it has moved");
   assert.equal(await holdOf("rad"), null);
 });
 

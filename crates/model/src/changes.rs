@@ -25,6 +25,10 @@ use crate::settings;
 pub const STAYS_SWITCHED_BACK: &str =
     "it stays switched back, and accepts no messages until `ordo interface switch-over`";
 
+/// Goes with an interface that pruning would otherwise delete.
+const MANAGED: &str = "a program needs it (managed_by, or a name under jms-bridge/), so it is not pruned; `ordo interface \
+                       delete` removes it";
+
 /// Whether an interface accepts and processes messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
@@ -49,7 +53,7 @@ impl State {
 pub struct Options {
     /// Only interfaces whose names start with this are changed.
     pub prefix: String,
-    /// Delete the interfaces that the file does not declare.
+    /// Delete the interfaces that the file does not declare, and that no program manages.
     pub prune: bool,
     /// Delete interfaces and remove destinations even if they have messages or dead letters.
     pub discard: bool,
@@ -138,11 +142,13 @@ impl Plan {
             }
         }
         left.retain(|name, _| name.starts_with(&options.prefix));
-        match options.prune {
-            true => left
-                .into_values()
-                .for_each(|it| plan.delete(it, options.discard)),
-            false => plan.settled.undeclared = left.len() as u64,
+        for interface in left.into_values() {
+            match (options.prune, is_managed(&interface)) {
+                (true, true) => plan.ignore(&interface, MANAGED),
+                (true, false) => plan.delete(interface, options.discard),
+                (false, true) => {}
+                (false, false) => plan.settled.undeclared += 1,
+            }
         }
         Ok(plan)
     }
@@ -332,6 +338,7 @@ impl Plan {
                 config: Some(config),
                 held: start.held,
                 first_sequence: start.first_sequence,
+                first_sequence_pending: start.is_pending,
             }),
         });
     }
@@ -341,6 +348,9 @@ impl Plan {
         if let Some(before) = &interface.config {
             declared.config.paused |= before.paused && !declared.names("paused");
             declared.config.draining |= before.draining && !declared.names("draining");
+            if !declared.names("managed_by") {
+                declared.config.managed_by.clone_from(&before.managed_by);
+            }
         }
         for text in declared.start.ignored_by(&interface) {
             self.ignore(&interface, text);
@@ -405,6 +415,9 @@ impl Plan {
         if before.kept_headers.is_some() {
             config.kept_headers.get_or_insert_default();
         }
+        if before.managed_by.is_some() {
+            config.managed_by.get_or_insert_default();
+        }
         if before.keep_original() {
             config.keep_original.get_or_insert(false);
         }
@@ -466,6 +479,15 @@ impl Step {
             change: Some(self.change.clone()),
         }
     }
+}
+
+/// True if a program needs an interface. Below feature level 5, only its name marks a bridge's lock.
+fn is_managed(interface: &Interface) -> bool {
+    let is_marked = interface
+        .config
+        .as_ref()
+        .is_some_and(|it| !it.managed_by().is_empty());
+    is_marked || interface.name.starts_with("jms-bridge/")
 }
 
 /// True if an interface has had messages and still accepts them. It may be empty at the moment, but deleting it would

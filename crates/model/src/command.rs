@@ -21,6 +21,14 @@ pub fn option(name: &str, value: &str) -> String {
     }
 }
 
+/// The options of `ordo delivery resume` that end only the operator holds with a reason, which may be empty.
+pub fn hold_with(reason: &str) -> String {
+    match reason {
+        "" => " --operator-holds --reason=".to_owned(),
+        reason => format!(" --operator-holds{}", option("reason", reason)),
+    }
+}
+
 /// The option that selects the interfaces with a prefix.
 pub(crate) fn scope(prefix: &str) -> String {
     match prefix {

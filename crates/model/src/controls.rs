@@ -1,5 +1,7 @@
 //! Operator holds and switches of many interfaces: first a plan that records what was read, then its execution.
 
+use std::collections::BTreeMap;
+
 use ordo_client::proto::{self, ProblemKind};
 use ordo_client::{Admin, CallError, Reason};
 use ordo_format::Row;
@@ -10,11 +12,17 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use crate::calls::{self, refused};
-use crate::resume::{CALLS_MAX, FAILURES_MAX, PlanError};
+use crate::destination::OperatorHold;
+use crate::names::Names;
+use crate::resume::{CALLS_MAX, FAILURES_MAX, PlanError, selected};
 use crate::{changes, instance, query};
 
 /// The feature level that brings all controls.
 const LEVEL: u32 = 4;
+/// The feature level from which a destination has one hold for each reason.
+const LEVEL_OF_REASONS: u32 = 5;
+
+const HELD_OTHERWISE: &str = "held for another reason";
 
 /// What to do with each selected interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,11 +33,16 @@ pub enum Control {
         reason: String,
     },
     /// End its operator holds, and no other hold or pause.
-    EndHold,
+    EndHold {
+        /// Only the holds with exactly this reason; `None` for all.
+        reason: Option<String>,
+    },
     /// Mark it as belonging to another system.
     SwitchBack,
     /// Clear that mark, which holds its destinations.
     SwitchOver,
+    /// Set its first sequence to [`PlannedControl::first_sequence`].
+    SetFirstSequence,
 }
 
 /// Which interfaces and destinations are meant. Every field that is not empty has to match.
@@ -39,6 +52,8 @@ pub struct ControlSelection {
     pub interface: Option<String>,
     /// The prefix of the interfaces' names.
     pub prefix: String,
+    /// The interfaces' names. They replace the prefix and the problem.
+    pub names: Option<Names>,
     /// The id of a problem. If that is at a destination, only this destination is meant.
     pub problem_id: String,
     /// The name of a destination. Switches are about whole interfaces.
@@ -54,6 +69,8 @@ pub struct ControlPlan {
     pub interfaces: Vec<PlannedControl>,
     /// Number of selected interfaces that are in that state already.
     pub unchanged: u64,
+    /// Number of selected interfaces that keep a hold with another reason than the given one.
+    pub held_otherwise: u64,
     /// What is done with them.
     #[serde(skip)]
     pub control: Control,
@@ -72,7 +89,10 @@ pub struct PlannedControl {
     pub instance: String,
     /// The destinations whose operator hold begins or ends.
     pub destinations: Vec<PlannedDestination>,
-    /// Why it cannot be switched back; otherwise empty.
+    /// The first sequence that it gets; absent for other changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub first_sequence: Option<u64>,
+    /// Why it cannot be changed; otherwise empty.
     pub refusal: String,
 }
 
@@ -83,8 +103,13 @@ pub struct PlannedDestination {
     pub name: String,
     /// Its turn. A hold ends only while the destination is still at this turn.
     pub turn: u32,
-    /// The reason of the hold that ends.
+    /// The first of `reasons`.
     pub reason: String,
+    /// The reasons of the holds that end.
+    pub reasons: Vec<String>,
+    /// True if it has holds that do not end.
+    #[serde(skip)]
+    has_others: bool,
 }
 
 /// What became of a plan. `selected` is the sum of `changed`, `failed` and `unfinished`.
@@ -100,6 +125,10 @@ pub struct ControlOutcome {
     pub unfinished: u64,
     /// Number of further interfaces that were in that state already.
     pub unchanged: u64,
+    /// Number of selected interfaces that keep a hold with another reason than the given one.
+    pub held_otherwise: u64,
+    /// The number of holds that have ended, by reason.
+    pub ended: BTreeMap<String, u64>,
     /// The first 100 failures.
     pub failures: Vec<ControlFailure>,
     /// The error that stopped the work, or else that of the first failure.
@@ -123,14 +152,16 @@ impl Control {
     pub const fn verbs(&self) -> [&'static str; 2] {
         match self {
             Self::Hold { .. } => ["hold delivery on", "held delivery on"],
-            Self::EndHold => ["end the operator holds on", "ended the operator holds on"],
+            Self::EndHold { .. } => ["end the operator holds on", "ended the operator holds on"],
             Self::SwitchBack => ["switch back", "switched back"],
             Self::SwitchOver => ["switch over", "switched over"],
+            Self::SetFirstSequence => ["set the first sequence of", "set the first sequence of"],
         }
     }
 
-    /// Refuses once what the cluster would refuse for every interface, so that a dry run shows it too.
-    async fn check(&self, admin: &Admin) -> Result<(), CallError> {
+    /// Refuses once what the cluster would refuse for every interface, so that a dry run shows it too. Returns true if
+    /// a new hold is added to those that a destination has.
+    pub(crate) async fn check(&self, admin: &Admin) -> Result<bool, CallError> {
         if let Self::Hold { reason } = self
             && reason.len() > HOLD_REASON_BYTES_MAX
         {
@@ -139,46 +170,50 @@ impl Control {
                 format!("reason has {bytes} bytes; allowed: at most {HOLD_REASON_BYTES_MAX}");
             return Err(refused(Failure::field("reason", text)));
         }
-        // Below the level there is no hold to end and no mark to clear.
-        let needs_level = matches!(self, Self::Hold { .. } | Self::SwitchBack);
-        if needs_level && admin.cluster_status().await?.feature_level < LEVEL {
+        if matches!(self, Self::EndHold { .. }) {
+            return Ok(false);
+        }
+        let level = admin.cluster_status().await?.feature_level;
+        // Below the level there is no mark to clear.
+        if level < LEVEL && *self != Self::SwitchOver {
             let text = format!(
-                "operator holds and switches need feature level {LEVEL}; upgrade all nodes, then run `ordo cluster \
+                "operator holds, first sequences and switches need feature level {LEVEL}; upgrade all nodes, then run `ordo cluster \
                  level raise`"
             );
             return Err(refused(Failure::new(Reason::FeatureLevel, text)));
         }
-        Ok(())
+        Ok(level >= LEVEL_OF_REASONS)
     }
 }
 
 /// Reads the selected interfaces, and plans a control for those that need it. It changes nothing.
 pub async fn plan(
     admin: &Admin,
-    control: Control,
+    mut control: Control,
     selection: &ControlSelection,
 ) -> Result<ControlPlan, PlanError> {
     let (prefix, id) = (&selection.prefix, &selection.problem_id);
-    let (mut destination, mut reason) = (selection.destination.clone(), None);
+    let mut destination = selection.destination.clone();
     let interfaces = if let Some(name) = &selection.interface {
         vec![admin.get_interface(name).await?]
     } else if id.is_empty() {
-        let interfaces = admin.all_interfaces(prefix).await?;
-        if interfaces.is_empty() && !prefix.is_empty() {
-            return Err(PlanError::NotFound(query::no_such_prefix(prefix)));
-        }
-        interfaces
+        selected(admin, prefix, selection.names.as_ref()).await?
     } else {
         let found = query::of_problem(admin, id, prefix).await?;
         let (problem, interfaces) =
             found.ok_or_else(|| PlanError::NotFound(query::no_such_problem(id)))?;
-        if control == Control::EndHold {
+        if let Control::EndHold { reason } = &mut control {
             if problem.kind() != ProblemKind::OperatorHold {
                 return Err(PlanError::WrongKind(format!(
                     "problem {id} is not about operator holds; see `ordo status` for its commands"
                 )));
             }
-            reason = Some(problem.reason.clone());
+            if *reason.get_or_insert_with(|| problem.reason.clone()) != problem.reason {
+                return Err(PlanError::NotFound(format!(
+                    "the holds of problem {id} have the reason {:?}; give that reason, or none",
+                    problem.reason
+                )));
+            }
         }
         if !problem.destination.is_empty() {
             crate::resume::check_destination(&problem, &destination)?;
@@ -187,34 +222,36 @@ pub async fn plan(
         interfaces
     };
     // The reads above have found the leader, whose feature level is current.
-    control.check(admin).await?;
-    ControlPlan::of(control, &interfaces, destination, reason.as_deref())
+    let are_holds_added = control.check(admin).await?;
+    ControlPlan::of(control, &interfaces, destination, are_holds_added)
 }
 
 impl ControlPlan {
-    /// With a `reason`, only holds that have it end.
     fn of(
         control: Control,
         interfaces: &[proto::Interface],
         destination: String,
-        reason: Option<&str>,
+        are_holds_added: bool,
     ) -> Result<Self, PlanError> {
         let is_meant =
             |it: &&proto::DestinationState| destination.is_empty() || it.name == destination;
-        let (mut planned, mut unchanged) = (Vec::new(), 0);
+        let (mut planned, mut unchanged, mut held_otherwise) = (Vec::new(), 0, 0);
         for interface in interfaces {
             let mut meant = interface.destinations.iter().filter(is_meant).peekable();
             if meant.peek().is_none() {
                 continue;
             }
-            let changing = meant.filter(|it| match (&control, &it.operator_hold) {
-                (Control::Hold { .. } | Control::SwitchOver, None) => true,
-                (Control::EndHold, Some(hold)) => reason.is_none_or(|it| it == hold.reason),
-                _ => false,
-            });
-            let destinations: Vec<_> = changing.map(PlannedDestination::of).collect();
+            let (mut destinations, mut is_held_otherwise) = (Vec::new(), false);
+            for state in meant {
+                let (changes, at) = PlannedDestination::of(state, &control, are_holds_added);
+                is_held_otherwise |= at.has_others;
+                destinations.extend(changes.then_some(at));
+            }
+            held_otherwise += u64::from(is_held_otherwise);
             let (is_needed, refusal) = match control {
-                Control::Hold { .. } | Control::EndHold => (!destinations.is_empty(), None),
+                Control::Hold { .. } | Control::EndHold { .. } | Control::SetFirstSequence => {
+                    (!destinations.is_empty(), None)
+                }
                 Control::SwitchBack => (!interface.forwarding, why_not_back(interface)),
                 Control::SwitchOver => (interface.forwarding, None),
             };
@@ -223,6 +260,7 @@ impl ControlPlan {
                     interface: interface.name.clone(),
                     instance: instance::of(interface),
                     destinations,
+                    first_sequence: None,
                     refusal: refusal.unwrap_or_default(),
                 }),
                 false => unchanged += 1,
@@ -236,8 +274,12 @@ impl ControlPlan {
         // The turn of a destination without a hold rises with each automatic retry.
         let plan_id = instance::plan_id(planned.iter().map(|it| {
             let places = it.destinations.iter();
-            let places =
-                places.map(|at| (&at.name, (control == Control::EndHold).then_some(at.turn)));
+            let places = places.map(|at| {
+                (
+                    &at.name,
+                    matches!(control, Control::EndHold { .. }).then_some(at.turn),
+                )
+            });
             let step = (&control, Vec::from_iter(places), it.refusal.is_empty());
             (it.instance.as_str(), format!("{step:?}"))
         }));
@@ -245,12 +287,13 @@ impl ControlPlan {
             plan_id,
             interfaces: planned,
             unchanged,
+            held_otherwise,
             control,
             destination,
         })
     }
 
-    /// Number of interfaces that cannot be switched back.
+    /// Number of interfaces that cannot be changed.
     pub fn refused(&self) -> u64 {
         let all = self.interfaces.iter();
         all.filter(|it| !it.refusal.is_empty()).count() as u64
@@ -260,7 +303,11 @@ impl ControlPlan {
     pub fn sentence(&self) -> String {
         let ([verb, _], refused) = (self.control.verbs(), self.refused());
         let count = counted(self.interfaces.len() as u64 - refused, "interface");
-        let others = calls::other_outcomes(&[(refused, "refused"), (self.unchanged, "unchanged")]);
+        let others = calls::other_outcomes(&[
+            (refused, "refused"),
+            (self.unchanged, "unchanged"),
+            (self.held_otherwise, HELD_OTHERWISE),
+        ]);
         format!("would {verb} {count}{others}")
     }
 
@@ -271,6 +318,7 @@ impl ControlPlan {
         let mut outcome = ControlOutcome {
             selected: self.interfaces.len() as u64,
             unchanged: self.unchanged,
+            held_otherwise: self.held_otherwise,
             done,
             ..ControlOutcome::default()
         };
@@ -293,12 +341,24 @@ impl ControlPlan {
             Control::Hold { reason } => {
                 admin.hold_delivery(name, &self.destination, reason).await?;
             }
-            Control::EndHold => {
+            Control::EndHold { .. } => {
                 for at in &planned.destinations {
-                    admin
-                        .end_delivery_hold(name, &at.name, Some(at.turn))
-                        .await?;
+                    // The turn says that the destination has the holds that were read.
+                    let turn = Some(at.turn);
+                    match at.has_others {
+                        true => {
+                            admin
+                                .end_delivery_hold_for(name, &at.name, turn, &at.reason)
+                                .await?
+                        }
+                        false => admin.end_delivery_hold(name, &at.name, turn).await?,
+                    };
                 }
+            }
+            Control::SetFirstSequence => {
+                admin
+                    .set_first_sequence(name, planned.first_sequence.unwrap_or(0))
+                    .await?;
             }
             Control::SwitchBack | Control::SwitchOver => {
                 admin
@@ -326,13 +386,35 @@ fn why_not_back(interface: &proto::Interface) -> Option<String> {
 }
 
 impl PlannedDestination {
-    fn of(state: &proto::DestinationState) -> Self {
-        let hold = state.operator_hold.as_ref();
-        Self {
+    /// Also returns true if the control changes the destination.
+    fn of(
+        state: &proto::DestinationState,
+        control: &Control,
+        are_holds_added: bool,
+    ) -> (bool, Self) {
+        let all = Vec::from_iter(OperatorHold::all(state).into_iter().map(|it| it.reason));
+        let may_add = all.is_empty() || are_holds_added;
+        let mut planned = Self {
             name: state.name.clone(),
             turn: state.turn,
-            reason: hold.map(|it| it.reason.clone()).unwrap_or_default(),
-        }
+            ..Self::default()
+        };
+        let changes = match control {
+            Control::Hold { reason } => {
+                planned.has_others = all.iter().any(|it| it != reason);
+                may_add && !all.contains(reason)
+            }
+            Control::EndHold { reason } => {
+                let is_meant = |it: &&String| reason.as_ref().is_none_or(|reason| reason == *it);
+                planned.reasons = all.iter().filter(is_meant).cloned().collect();
+                planned.reason = planned.reasons.first().cloned().unwrap_or_default();
+                planned.has_others = planned.reasons.len() < all.len();
+                !planned.reasons.is_empty()
+            }
+            Control::SwitchOver => may_add,
+            Control::SwitchBack | Control::SetFirstSequence => false,
+        };
+        (changes, planned)
     }
 }
 
@@ -341,6 +423,9 @@ impl ControlOutcome {
     fn record(&mut self, planned: &PlannedControl, result: Result<(), CallError>) -> bool {
         let Err(error) = result else {
             self.changed += 1;
+            for reason in planned.destinations.iter().flat_map(|at| &at.reasons) {
+                *self.ended.entry(reason.clone()).or_default() += 1;
+            }
             return false;
         };
         self.failed += 1;
@@ -363,6 +448,7 @@ impl ControlOutcome {
             (self.failed, "failed"),
             (self.unfinished, "not attempted"),
             (self.unchanged, "unchanged"),
+            (self.held_otherwise, HELD_OTHERWISE),
         ]);
         match self.selected {
             0 => format!("nothing to change{others}"),
@@ -372,16 +458,35 @@ impl ControlOutcome {
             }
         }
     }
+
+    /// Describes the holds that have ended, in one line for each reason.
+    pub fn ended_lines(&self) -> impl Iterator<Item = String> {
+        let line = |(reason, count): (&String, &u64)| {
+            format!("ended {} {}", counted(*count, "hold"), with_reason(reason))
+        };
+        self.ended.iter().map(line)
+    }
+}
+
+/// Names the reason of a hold, as the end of a sentence.
+pub fn with_reason(reason: &str) -> String {
+    match reason {
+        "" => "without a reason".to_owned(),
+        reason => format!("with the reason {reason:?}"),
+    }
 }
 
 impl Row for PlannedControl {
     const HEADINGS: &'static [&'static str] = &["interface", "operator holds", "refused because"];
 
     fn cells(&self) -> Vec<String> {
-        let holds = self.destinations.iter().map(|it| match it.reason.as_str() {
-            "" => it.name.clone(),
-            reason => format!("{} ({reason})", it.name),
-        });
+        let holds = self
+            .destinations
+            .iter()
+            .map(|it| match it.reasons.join("; ").as_str() {
+                "" => it.name.clone(),
+                reasons => format!("{} ({reasons})", it.name),
+            });
         vec![
             self.interface.clone(),
             Vec::from_iter(holds).join(", "),
@@ -419,28 +524,38 @@ mod tests {
             interface("a", &[("lab", Some("batch 1")), ("pacs", None)]),
             interface("b", &[("lab", Some("batch 2"))]),
         ];
-        let planned = |control, destination: &str, reason| {
-            let plan = ControlPlan::of(control, &all, destination.to_owned(), reason).ok()?;
+        let planned = |control, destination: &str, are_holds_added| {
+            let plan =
+                ControlPlan::of(control, &all, destination.to_owned(), are_holds_added).ok()?;
             let rows = plan.interfaces.iter().map(|it| it.cells()[..2].join(" "));
-            Some((Vec::from_iter(rows).join("; "), plan.unchanged))
+            Some((
+                Vec::from_iter(rows).join("; "),
+                plan.unchanged,
+                plan.held_otherwise,
+            ))
         };
         let hold = || Control::Hold {
-            reason: String::new(),
+            reason: "batch 2".to_owned(),
         };
-        for (found, rows, unchanged) in [
-            (planned(hold(), "", None), "a pacs", 1),
-            (planned(hold(), "lab", None), "", 2),
-            (planned(Control::EndHold, "pacs", None), "", 1),
+        let end = |reason: Option<&str>| Control::EndHold {
+            reason: reason.map(str::to_owned),
+        };
+        for (found, rows, unchanged, held_otherwise) in [
+            (planned(hold(), "", false), "a pacs", 1, 1),
+            (planned(hold(), "lab", false), "", 2, 1),
+            (planned(hold(), "lab", true), "a lab", 1, 1),
+            (planned(end(None), "pacs", false), "", 1, 0),
             (
-                planned(Control::EndHold, "lab", Some("batch 2")),
+                planned(end(Some("batch 2")), "lab", false),
                 "b lab (batch 2)",
                 1,
+                1,
             ),
-            (planned(Control::SwitchOver, "", None), "", 2),
+            (planned(Control::SwitchOver, "", false), "", 2, 0),
         ] {
-            assert_eq!(found, Some((rows.to_owned(), unchanged)));
+            assert_eq!(found, Some((rows.to_owned(), unchanged, held_otherwise)));
         }
-        assert_eq!(planned(hold(), "typo", None), None);
+        assert_eq!(planned(hold(), "typo", false), None);
     }
 
     #[test]
@@ -448,11 +563,11 @@ mod tests {
         let id = |control, reason, turn| {
             let mut all = [interface("a", &[("lab", reason)])];
             all[0].destinations[0].turn = turn;
-            ControlPlan::of(control, &all, String::new(), None)
+            ControlPlan::of(control, &all, String::new(), false)
                 .unwrap()
                 .plan_id
         };
-        let end = |turn| id(Control::EndHold, Some(""), turn);
+        let end = |turn| id(Control::EndHold { reason: None }, Some(""), turn);
         assert_ne!(end(2), end(4));
         let hold = |reason: &str, turn| {
             id(

@@ -16,6 +16,7 @@ use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::dead_letter::place;
+use super::names::Names;
 use super::reasons::{self, ExactReason};
 use super::{DeadLetterRow, time, word};
 
@@ -41,6 +42,8 @@ pub struct Selection {
     pub prefix: String,
     /// Only this interface. Not together with `prefix`.
     pub interface: String,
+    /// Only the interfaces with these names. Not together with `interface` or `prefix`.
+    pub names: Option<Names>,
     /// Every field that is set has to match.
     pub filter: DeadLetterFilter,
 }
@@ -162,23 +165,30 @@ impl Selection {
         by_reason: bool,
         calls_max: usize,
     ) -> Result<Summary, CallError> {
-        let mut request = SummarizeDeadLettersRequest {
-            prefix: self.prefix.clone(),
-            interface: self.interface.clone(),
-            filter: Some(self.filter.clone()),
-            cursor: String::new(),
-            by_reason,
+        let interfaces = match &self.names {
+            Some(names) => names.0.iter().collect(),
+            None => vec![&self.interface],
         };
-        let mut summary = Summary::default();
-        for _ in 0..calls_max {
-            let mut page = admin.summarize_dead_letters(request.clone()).await?;
-            request.cursor = std::mem::take(&mut page.next_cursor);
-            summary.add(page);
-            if request.cursor.is_empty() {
-                summary.complete = true;
-                break;
+        let (mut summary, mut is_complete) = (Summary::default(), true);
+        for interface in interfaces {
+            let mut request = SummarizeDeadLettersRequest {
+                prefix: self.prefix.clone(),
+                interface: interface.clone(),
+                filter: Some(self.filter.clone()),
+                cursor: String::new(),
+                by_reason,
+            };
+            for _ in 0..calls_max {
+                let mut page = admin.summarize_dead_letters(request.clone()).await?;
+                request.cursor = std::mem::take(&mut page.next_cursor);
+                summary.add(page);
+                if request.cursor.is_empty() {
+                    break;
+                }
             }
+            is_complete &= request.cursor.is_empty();
         }
+        summary.complete = is_complete;
         Ok(summary)
     }
 
@@ -191,7 +201,10 @@ impl Selection {
         calls_max: usize,
     ) -> Result<Page, CallError> {
         let mut request = SearchDeadLettersRequest {
-            prefix: self.prefix.clone(),
+            prefix: self
+                .names
+                .as_ref()
+                .map_or(self.prefix.clone(), Names::prefix),
             interface: self.interface.clone(),
             filter: Some(self.filter.clone()),
             cursor: cursor.to_owned(),
@@ -199,7 +212,11 @@ impl Selection {
         };
         let mut dead_letters = Vec::new();
         for _ in 0..calls_max {
-            let page = admin.search_dead_letters(request.clone()).await?;
+            let mut page = admin.search_dead_letters(request.clone()).await?;
+            if let Some(names) = &self.names {
+                page.dead_letters
+                    .retain(|it| names.0.contains(&it.interface));
+            }
             request.cursor = page.next_cursor;
             request.limit = request.limit.saturating_sub(page.dead_letters.len() as u32);
             dead_letters.extend(page.dead_letters.into_iter().map(|it| {

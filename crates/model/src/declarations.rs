@@ -4,6 +4,7 @@
 mod csv_file;
 mod errors;
 mod export;
+pub(crate) mod listed;
 mod start;
 mod stray_rows;
 mod toml_file;

@@ -6,7 +6,7 @@ use ordo_format::{Row, table};
 use serde::Serialize;
 use utoipa::ToSchema;
 
-use super::command::{about, option};
+use super::command::{about, hold_with, option};
 use super::held::decide_message;
 use super::restored::{Ahead, RECEIVED_CAVEAT};
 use super::{span, time, word};
@@ -42,8 +42,10 @@ pub struct Destination {
     pub suspended_ms: u64,
     /// True if nothing is sent until an operator decides.
     pub held: bool,
-    /// Set while an operator has stopped its deliveries. It is independent of `held`.
+    /// The oldest of `operator_holds`.
     pub operator_hold: Option<OperatorHold>,
+    /// One for each reason, oldest first. Nothing is sent until all have ended. They are independent of `held`.
+    pub operator_holds: Vec<OperatorHold>,
     /// Set while the destination is held because its receiver is ahead.
     pub ahead: Option<Ahead>,
     /// Sequences through this one count as acknowledged once they are released; 0 for none.
@@ -69,7 +71,7 @@ pub struct Destination {
 }
 
 /// An operator has stopped the deliveries to a destination.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub struct OperatorHold {
     /// When it began, in milliseconds since 1970.
     pub since_ms: u64,
@@ -78,6 +80,19 @@ pub struct OperatorHold {
 }
 
 impl OperatorHold {
+    /// Those of a destination, oldest first. Nodes before version 0.4 report their one hold in another field.
+    pub fn all(state: &proto::DestinationState) -> Vec<Self> {
+        let holds = match state.operator_holds.is_empty() {
+            true => state.operator_hold.as_slice(),
+            false => &state.operator_holds,
+        };
+        let convert = |hold: &proto::OperatorHold| Self {
+            since_ms: hold.since_ms,
+            reason: hold.reason.clone(),
+        };
+        holds.iter().map(convert).collect()
+    }
+
     /// Describes it for people.
     pub fn sentence(&self) -> String {
         let since = time(self.since_ms);
@@ -119,6 +134,7 @@ impl Row for Try {
 
 impl From<proto::DestinationState> for Destination {
     fn from(state: proto::DestinationState) -> Self {
+        let operator_holds = OperatorHold::all(&state);
         Self {
             max_attempts: 0,
             max_in_flight: 0,
@@ -134,10 +150,8 @@ impl From<proto::DestinationState> for Destination {
             holder: state.holder,
             suspended_ms: state.suspended_ms,
             held: state.held,
-            operator_hold: state.operator_hold.map(|hold| OperatorHold {
-                since_ms: hold.since_ms,
-                reason: hold.reason,
-            }),
+            operator_hold: operator_holds.first().cloned(),
+            operator_holds,
             ahead: state.ahead.map(Ahead::from),
             received_through: state.received_through,
             attempts: state.attempts,
@@ -201,7 +215,7 @@ impl Destination {
                 self.late_rejections
             ));
         }
-        if let Some(hold) = &self.operator_hold {
+        for hold in &self.operator_holds {
             text.push_str(&format!(", {}", hold.sentence()));
         }
         if self.received_through > 0 {
@@ -262,8 +276,14 @@ impl Destination {
         (!self.tries.is_empty()).then(|| format!("{title}\n{}", table(&self.tries)))
     }
 
-    /// What stops it apart from an operator hold, for people.
-    pub(super) fn obstacle(&self) -> Option<String> {
+    /// What stops it, for people.
+    pub(super) fn obstacles(&self) -> impl Iterator<Item = String> {
+        let holds = self.operator_holds.iter();
+        let holds = holds.map(|hold| format!("{} has an {}", self.name, hold.sentence()));
+        holds.chain(self.other_obstacle())
+    }
+
+    fn other_obstacle(&self) -> Option<String> {
         let what = if self.ahead.is_some() {
             "is held because its receiver is ahead".to_owned()
         } else if self.held {
@@ -281,17 +301,25 @@ impl Destination {
         Some(format!("{} {what}", self.name))
     }
 
-    /// The command that ends its operator hold, while it has one.
+    /// The commands that end its operator holds, one for each.
     fn end_of_hold(&self, interface: &str, instance: &str) -> Option<String> {
-        self.operator_hold.as_ref()?;
-        let (name, instance) = (&self.name, crate::instance::option(instance));
-        let destination = option("destination", name);
-        let options = format!(
-            "{destination} --turn {}{instance} --operator-holds",
-            self.turn
-        );
-        let command = about("delivery resume", interface, "", &options);
-        Some(format!("to end the operator hold of {name}:\n  {command}"))
+        let place = option("destination", &self.name) + &crate::instance::option(instance);
+        let commands = self.operator_holds.iter().map(|hold| {
+            let options = place.clone() + &hold_with(&hold.reason);
+            about("delivery resume", interface, "", &options)
+        });
+        let commands = Vec::from_iter(commands).join("\n  ");
+        match self.operator_holds.len() {
+            0 => None,
+            1 => Some(format!(
+                "to end the operator hold of {}:\n  {commands}",
+                self.name
+            )),
+            _ => Some(format!(
+                "to end each operator hold of {}:\n  {commands}",
+                self.name
+            )),
+        }
     }
 
     /// The commands by which an operator decides, while it is held.

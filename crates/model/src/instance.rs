@@ -72,20 +72,26 @@ pub async fn release_plan_id(
     ingest: bool,
     delivery: bool,
 ) -> Result<String, CallError> {
+    let interfaces = admin.all_interfaces(prefix).await?;
+    Ok(release_plan_id_of(&interfaces, ingest, delivery))
+}
+
+/// The same for interfaces that were read.
+pub fn release_plan_id_of(interfaces: &[Interface], ingest: bool, delivery: bool) -> String {
     let mut steps = Vec::new();
-    for interface in admin.all_interfaces(prefix).await? {
+    for interface in interfaces {
         let ended = [
             ingest && interface.ingest_held,
             delivery && interface.delivery_held,
         ];
         if ended.contains(&true) {
-            steps.push((of(&interface), ended));
+            steps.push((of(interface), ended));
         }
     }
     let steps = steps
         .iter()
         .map(|(instance, ended)| (instance.as_str(), format!("release {ended:?}")));
-    Ok(plan_id(steps))
+    plan_id(steps)
 }
 
 /// Fails if an id is `given`, and is not that of the plan which has just been made.

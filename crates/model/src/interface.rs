@@ -78,6 +78,8 @@ pub struct Interface {
     pub indexed_headers: Vec<String>,
     /// True if messages can be found by id for as long as their records are kept.
     pub index_message_ids: bool,
+    /// The program that needs it, such as `jms-bridge`; empty for none. Pruning leaves such an interface alone.
+    pub managed_by: String,
     /// It expects a message at least this often; 0 if it has no silence alarm.
     pub silence_ms: u64,
     /// While its silence alarm is raised, the time for which it has waited for a message; otherwise 0.
@@ -88,6 +90,8 @@ pub struct Interface {
     pub last_delivered_ms: u64,
     /// The sequence of its first message.
     pub first_sequence: u64,
+    /// True while it accepts nothing because its first sequence has yet to be set.
+    pub first_sequence_pending: bool,
     /// The last sequence that was assigned; one less than `first_sequence` if there is none.
     pub last_sequence: u64,
     /// All sequences through this one are released.
@@ -200,11 +204,13 @@ impl From<proto::Interface> for Interface {
             kept_headers: config.kept_headers.unwrap_or_default().names,
             indexed_headers: config.indexed_headers,
             index_message_ids: config.index_message_ids,
+            managed_by: config.managed_by.unwrap_or_default(),
             silence_ms: config.silence_ms.unwrap_or(0),
             silent_for_ms: wire.silent_for_ms,
             last_accepted_ms: wire.last_accepted_ms,
             last_delivered_ms: wire.last_delivered_ms,
             first_sequence: wire.first_sequence.max(1),
+            first_sequence_pending: wire.first_sequence_pending,
             last_sequence: wire.last_sequence,
             watermark: wire.watermark,
             failed: wire.failed,
@@ -341,6 +347,7 @@ impl Card for Interface {
             ),
             ("instance", instance::short(&self.instance)),
             ("configuration", format!("version {}", self.config_version)),
+            ("managed by", self.managed_by.clone()),
             (
                 "paused",
                 if self.paused {
@@ -486,7 +493,7 @@ impl Interface {
         }
     }
 
-    /// What stops the named destinations apart from operator holds, for people.
+    /// What stops the named destinations, for people.
     pub fn obstacles(&self, destinations: &[String]) -> Vec<String> {
         let of_all = [
             (self.quarantine.is_some(), "the interface is quarantined"),
@@ -498,7 +505,7 @@ impl Interface {
             .iter()
             .filter(|it| destinations.contains(&it.name));
         let all = of_all.map(|(_, text)| text.to_owned());
-        all.chain(named.filter_map(Destination::obstacle)).collect()
+        all.chain(named.flat_map(Destination::obstacles)).collect()
     }
 
     /// The command that releases it, while it is held.
@@ -526,6 +533,9 @@ impl Interface {
     /// The sequences that it has, for people.
     pub fn sequences(&self) -> String {
         match (self.first_sequence, self.last_sequence) {
+            _ if self.first_sequence_pending => {
+                "none yet; new messages are refused until the first sequence is set".to_owned()
+            }
             (_, 0) => "none yet".to_owned(),
             (first, last) if last < first => format!("none yet; the first will be {first}"),
             (first, last) => format!("{first} to {last}"),
@@ -578,6 +588,9 @@ impl Interface {
         }
         if self.paused {
             states.push("paused".to_owned());
+        }
+        if self.first_sequence_pending {
+            states.push("first sequence pending".to_owned());
         }
         if self.forwarding {
             states.push("switched back".to_owned());

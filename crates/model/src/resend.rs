@@ -187,7 +187,7 @@ impl Plan {
                 }
                 error => error,
             })?;
-            plan.leave_out("an operator has canceled them", tried.cancelled);
+            plan.leave_out("they were canceled or corrected", tried.cancelled);
             plan.leave_out(
                 "they have a dead letter; redrive that from its original",
                 tried.dead_letters,

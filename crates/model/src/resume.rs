@@ -7,10 +7,11 @@ use ordo_wire::units::counted;
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::names::Names;
 use crate::{calls, instance, query, word};
 
 /// Calls in flight. The leader commits concurrent changes together.
-pub(crate) const CALLS_MAX: usize = 256;
+pub const CALLS_MAX: usize = 256;
 /// Most failures that an outcome names.
 pub(crate) const FAILURES_MAX: usize = 100;
 
@@ -22,6 +23,8 @@ pub const KEEP_OPERATOR_HOLD: &str = " --keep-operator-hold";
 pub struct ResumeSelection {
     /// The prefix of the interfaces' names.
     pub prefix: String,
+    /// The interfaces' names. They replace the prefix and the problem.
+    pub names: Option<Names>,
     /// The id of a problem at a destination.
     pub problem_id: String,
     /// The name of the destination.
@@ -114,10 +117,7 @@ pub struct ResumeFailure {
 pub async fn plan(admin: &Admin, selection: &ResumeSelection) -> Result<ResumePlan, PlanError> {
     let (prefix, id) = (&selection.prefix, &selection.problem_id);
     if id.is_empty() {
-        let interfaces = admin.all_interfaces(prefix).await?;
-        if interfaces.is_empty() && !prefix.is_empty() {
-            return Err(PlanError::NotFound(query::no_such_prefix(prefix)));
-        }
+        let interfaces = selected(admin, prefix, selection.names.as_ref()).await?;
         return ResumePlan::of(interfaces, &selection.destination).map(ResumePlan::identified);
     }
     let Some((problem, interfaces)) = query::of_problem(admin, id, prefix).await? else {
@@ -129,6 +129,22 @@ pub async fn plan(admin: &Admin, selection: &ResumeSelection) -> Result<ResumePl
     let is_about_holds = problem.kind() == ProblemKind::DestinationHeld;
     plan.deliveries.retain(|it| it.held == is_about_holds);
     Ok(plan.identified())
+}
+
+/// Reads the interfaces of a list, or else those with a prefix, of which there must be one.
+pub async fn selected(
+    admin: &Admin,
+    prefix: &str,
+    names: Option<&Names>,
+) -> Result<Vec<proto::Interface>, PlanError> {
+    if let Some(names) = names {
+        return Ok(names.interfaces(admin).await?);
+    }
+    let interfaces = admin.all_interfaces(prefix).await?;
+    if interfaces.is_empty() && !prefix.is_empty() {
+        return Err(PlanError::NotFound(query::no_such_prefix(prefix)));
+    }
+    Ok(interfaces)
 }
 
 fn check(problem: &proto::Problem, destination: &str) -> Result<(), PlanError> {

@@ -16,7 +16,7 @@ const HOUR_MS: u64 = 3_600_000;
 
 /// Each setting's key, which follows its command line option, and its field in the protocol and in JSON. Files may use
 /// either.
-const SETTINGS: [(&str, &str); 20] = [
+const SETTINGS: [(&str, &str); 21] = [
     ("stages", "stages"),
     ("destinations", "destinations"),
     ("expect_every", "silence_ms"),
@@ -35,6 +35,7 @@ const SETTINGS: [(&str, &str); 20] = [
     ("keep_headers", "kept_headers"),
     ("index_headers", "indexed_headers"),
     ("index_ids", "index_message_ids"),
+    ("managed_by", "managed_by"),
     ("paused", "paused"),
     ("draining", "draining"),
 ];
@@ -199,6 +200,7 @@ impl Key {
             "kept_headers" => set_kept_headers(config, &value::names(text)?),
             "indexed_headers" => config.indexed_headers = value::names(text)?,
             "index_message_ids" => config.index_message_ids = value::boolean(text)?,
+            "managed_by" => set_managed_by(config, text),
             "paused" => config.paused = value::boolean(text)?,
             "draining" => config.draining = value::boolean(text)?,
             _ => unreachable!("every field of SETTINGS has an arm"),
@@ -257,6 +259,14 @@ pub fn set_kept_headers(config: &mut InterfaceConfig, names: &[String]) {
 pub fn set_keep_original(config: &mut InterfaceConfig, keep: bool) {
     if config.keep_original() != keep {
         config.keep_original = Some(keep);
+    }
+}
+
+/// Names the program that needs the interface, or none. As with [`set_kept_headers`], an unchanged configuration stays
+/// equal to the one that a node sent.
+pub fn set_managed_by(config: &mut InterfaceConfig, program: &str) {
+    if config.managed_by() != program {
+        config.managed_by = Some(program.to_owned());
     }
 }
 
@@ -365,6 +375,7 @@ fn texts(config: &InterfaceConfig) -> [String; SETTINGS.len()] {
         value::names_text(kept_headers(config)),
         value::names_text(&config.indexed_headers),
         config.index_message_ids.to_string(),
+        config.managed_by().to_owned(),
         config.paused.to_string(),
         config.draining.to_string(),
     ]

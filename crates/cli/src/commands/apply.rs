@@ -31,7 +31,7 @@ A CSV file has a `name` column and one column for each setting. An empty cell me
   name,stages,destinations,expect_every,stage.enrich.max_attempts
   lab/north,validate enrich,lis,30m,5
 
-The settings are the options of `ordo interface create`: stages, destinations, expect_every, on_failure, halt_after_failures, hold_key, window, backlog, dedup_messages, payload_max, dead_letters_max, dead_letter_bytes_max, keep_payload, keep_original, keep_records, keep_headers, index_headers, index_ids, stage.NAME.KEY and destination.NAME.KEY. A setting that is not named gets its default; hold_key does not change the default of a destination's on_failure. `paused` and `draining` change only if the file names them. `held` and `first_sequence` act only when an interface is created, and no file ends an operator hold or switches an interface over. Where the default of an omitted setting would delete stored data, the file is refused without --reset-omitted.
+The settings are the options of `ordo interface create`: stages, destinations, expect_every, on_failure, halt_after_failures, hold_key, window, backlog, dedup_messages, payload_max, dead_letters_max, dead_letter_bytes_max, keep_payload, keep_original, keep_records, keep_headers, index_headers, index_ids, managed_by, stage.NAME.KEY and destination.NAME.KEY. A setting that is not named gets its default; hold_key does not change the default of a destination's on_failure. `paused`, `draining` and `managed_by` change only if the file names them. `held` and `first_sequence` (a number, or `pending`) act only when an interface is created, and no file ends an operator hold or switches an interface over. Where the default of an omitted setting would delete stored data, the file is refused without --reset-omitted.
 
 Nothing is changed if the file has an error, or if the cluster would refuse one of the changes."#;
 
@@ -53,7 +53,8 @@ pub struct Args {
     /// deletes no others.
     #[arg(long, value_parser = args::not_blank)]
     prefix: Option<String>,
-    /// Delete the interfaces that the file does not declare. Those that have had messages must be drained.
+    /// Delete the interfaces that the file does not declare. Those that have had messages must be drained. Those
+    /// that have `managed_by` or a name under `jms-bridge/` are left alone.
     #[arg(long)]
     prune: bool,
     #[command(flatten)]

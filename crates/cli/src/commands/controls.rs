@@ -3,7 +3,7 @@
 use anyhow::{Error, Result, bail};
 use ordo_client::{Admin, CallError};
 use ordo_format::{Row, table};
-use ordo_model::controls::{self, Control, ControlSelection};
+use ordo_model::controls::{self, Control, ControlPlan, ControlSelection, PlannedControl};
 use ordo_wire::units::counted;
 
 use super::expected::{ExpectedInstance, ExpectedPlan};
@@ -30,33 +30,49 @@ impl Request<'_> {
             Some(name) => self.expected.on(admin, name),
             None => self.expected.forbid().map(|()| admin.clone())?,
         };
-        let [verb, _] = self.control.verbs();
         let plan = controls::plan(&reader, self.control, &self.selection).await;
         let plan = plan.map_err(plan_error)?;
-        self.plan.check(&plan.plan_id)?;
-        if self.dry_run {
-            // Those that would be refused come first, so that the table has them.
-            let mut rows = plan.interfaces.clone();
-            rows.sort_by_key(|it| it.refusal.is_empty());
-            let printed = output.done(&preview(&rows, &plan.sentence()), &plan);
-            if plan.refused() > 0 {
-                let refused = counted(plan.refused(), "interface");
-                bail!(Conflict(format!(
-                    "nothing was changed: cannot {verb} {refused}"
-                )));
-            }
-            if !rows.is_empty() {
-                ExpectedPlan::offer(output, &plan.plan_id);
-            }
-            return printed;
-        }
-        let outcome = plan.run(admin).await;
-        let printed = output.done(&outcome.sentence(), &outcome);
-        let failures = outcome.failures.iter();
-        let failures = failures.map(|it| format!("{}: {}", it.interface, it.error));
-        let left = counted(outcome.failed + outcome.unfinished, "interface");
-        report_failures(output, outcome.error, failures, &format!("{verb} {left}")).and(printed)
+        carry_out(admin, output, plan, self.plan, self.dry_run, |row| row).await
     }
+}
+
+/// Carries out a plan, or previews it as a table of what `row` returns. Fails if it does for one of the interfaces.
+pub async fn carry_out<T: Row>(
+    admin: &Admin,
+    output: Output,
+    plan: ControlPlan,
+    expected: &ExpectedPlan,
+    dry_run: bool,
+    row: fn(PlannedControl) -> T,
+) -> Result<()> {
+    let [verb, _] = plan.control.verbs();
+    expected.check(&plan.plan_id)?;
+    if dry_run {
+        // Those that would be refused come first, so that the table has them.
+        let mut rows = plan.interfaces.clone();
+        rows.sort_by_key(|it| it.refusal.is_empty());
+        let rows = Vec::from_iter(rows.into_iter().map(row));
+        let printed = output.done(&preview(&rows, &plan.sentence()), &plan);
+        if plan.refused() > 0 {
+            let refused = counted(plan.refused(), "interface");
+            bail!(Conflict(format!(
+                "nothing was changed: cannot {verb} {refused}"
+            )));
+        }
+        if !rows.is_empty() {
+            ExpectedPlan::offer(output, &plan.plan_id);
+        }
+        return printed;
+    }
+    let outcome = plan.run(admin).await;
+    let lines = [outcome.sentence()]
+        .into_iter()
+        .chain(outcome.ended_lines());
+    let printed = output.done(&Vec::from_iter(lines).join("\n"), &outcome);
+    let failures = outcome.failures.iter();
+    let failures = failures.map(|it| format!("{}: {}", it.interface, it.error));
+    let left = counted(outcome.failed + outcome.unfinished, "interface");
+    report_failures(output, outcome.error, failures, &format!("{verb} {left}")).and(printed)
 }
 
 /// Lists the failures of a bulk command, and fails with its error, if it has one. That takes precedence over an error in

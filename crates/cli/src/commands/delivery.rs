@@ -22,11 +22,13 @@ pub enum Command {
     /// Stop sending to a destination, or to many, until `ordo delivery resume` ends this operator hold.
     ///
     /// Ingest and the stages continue until the backlog is full. Deliveries that were already sent can still be answered.
-    /// The hold survives restarts and restores, and needs feature level 4.
+    /// The hold survives restarts and restores, and needs feature level 4. From level 5 a destination has one hold for each
+    /// reason, at most 8, and is sent nothing until all have ended.
     Hold(hold::Args),
     /// Resume a suspended or held destination, or many of them: the next message is sent immediately.
     ///
-    /// If the one interface that is named has operator holds, the command ends those and nothing else. If a destination has
+    /// If the one interface that is named has operator holds, the command ends all of them, or those with --reason, and
+    /// nothing else. If a destination has
     /// another hold too, say which to end with --operator-holds or --keep-operator-hold.
     ///
     /// After a restore, naming one interface also ends the hold of a receiver that is ahead. It then gets everything after the

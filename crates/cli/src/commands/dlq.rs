@@ -61,14 +61,14 @@ pub struct Summary {
 }
 
 #[derive(Debug, clap::Args)]
-#[command(group(ArgGroup::new("where").required(true).args(["interface", "prefix", "all"])))]
+#[command(group(ArgGroup::new("where").required(true).args(["interface", "prefix", "names_from", "all"])))]
 pub struct List {
     #[command(flatten)]
     interfaces: Interfaces,
     #[command(flatten)]
     filter: Filter,
     /// List only sequences after this one.
-    #[arg(long, value_name = "SEQUENCE", default_value_t = 0, conflicts_with_all = ["prefix", "all"])]
+    #[arg(long, value_name = "SEQUENCE", default_value_t = 0, conflicts_with_all = ["prefix", "names_from", "all"])]
     after: u64,
     /// Maximum number of dead letters to list. Default: all, but 1,000 in a table with --prefix or --all.
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
@@ -136,7 +136,7 @@ pub struct Discard {
 }
 
 #[derive(Debug, clap::Args)]
-#[command(group(ArgGroup::new("where").required(true).args(["interface", "prefix", "all"])))]
+#[command(group(ArgGroup::new("where").required(true).args(["interface", "prefix", "names_from", "all"])))]
 pub struct Export {
     #[command(flatten)]
     interfaces: Interfaces,
@@ -144,8 +144,20 @@ pub struct Export {
     filter: Filter,
 }
 
-pub async fn run(global: &Global, command: Command) -> Result<()> {
+pub async fn run(global: &Global, mut command: Command) -> Result<()> {
     let admin = global.admin()?;
+    match &mut command {
+        Command::Summary(Summary { interfaces, .. })
+        | Command::List(List { interfaces, .. })
+        | Command::Export(Export { interfaces, .. }) => {
+            interfaces.names.keep_with_dead_letters(&admin).await?;
+        }
+        Command::Redrive(Redrive { selection, .. })
+        | Command::Discard(Discard { selection, .. }) => {
+            selection.names.keep_with_dead_letters(&admin).await?;
+        }
+        Command::Show(_) | Command::Edit(_) => {}
+    }
     let output = Output::new(global.output);
     match command {
         Command::Summary(Summary { interfaces, filter }) => {

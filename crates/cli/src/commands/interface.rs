@@ -2,6 +2,8 @@
 
 pub mod bulk;
 mod export;
+mod first_sequences;
+mod hand_back;
 mod list;
 mod parts;
 mod release;
@@ -20,6 +22,8 @@ use serde_json::json;
 
 use self::bulk::Selection;
 use self::export::Export;
+use self::first_sequences::SetFirstSequences;
+use self::hand_back::HandBack;
 use self::list::List;
 use self::parts::Part;
 use self::release::Release;
@@ -43,6 +47,11 @@ pub enum Command {
     Export(Export),
     /// Change an interface's settings. Settings that are not given keep their values.
     Update(Box<Update>),
+    /// Continue another system's numbers: set the first sequence of many interfaces to its last one + 1.
+    ///
+    /// Nothing is changed if the file has an error or an unknown name, or if an interface can no longer start there. A
+    /// second run changes nothing. Needs feature level 4.
+    SetFirstSequences(SetFirstSequences),
     /// Stop accepting messages and assigning work. Released messages are still delivered.
     Pause(Selection),
     /// Resume a paused or draining interface.
@@ -54,6 +63,13 @@ pub enum Command {
     Release(Release),
     /// Stop accepting messages, and finish processing and delivering those already accepted.
     Drain(Selection),
+    /// Move undelivered messages, as they were ingested and in order, to an interface that feeds the system that had them
+    /// before. Use it to switch back while the workers are broken.
+    ///
+    /// The interfaces must be draining and have an operator hold. Their waiting messages and the dead letters of their
+    /// stages are copied, and then cancelled. If the command fails, run it again. It needs the roles operator and reader,
+    /// the role producer for --to, and feature level 5; a payload that a stage has replaced needs --keep-original.
+    HandBack(HandBack),
     /// Give an interface back to the system that had it before: a JMS bridge with `forward_queue` sends its new messages
     /// there.
     ///
@@ -63,7 +79,8 @@ pub enum Command {
     /// Take over an interface that was switched back: it accepts messages again, and every destination gets an operator
     /// hold.
     ///
-    /// Run `ordo delivery resume` once the other system has delivered its last message.
+    /// The hold's reason is that of --why. Run `ordo delivery resume --reason` once the other system has delivered its last
+    /// message.
     SwitchOver(Selection),
     /// Delete an interface that is drained and has no dead letters. Its name can then be reused.
     Delete(Delete),
@@ -82,12 +99,17 @@ pub struct Create {
     /// Create the interface paused: it accepts no messages until it is resumed.
     #[arg(long)]
     paused: bool,
-    /// Put an operator hold on every destination: nothing is sent until `ordo delivery resume`. Needs feature level 4.
+    /// Put an operator hold on every destination: nothing is sent until `ordo delivery resume`. Its reason is that of
+    /// --why. Needs feature level 4.
     #[arg(long)]
     held: bool,
     /// The sequence of the first message, from 1 (the default) to 10^14. Above 1 it needs feature level 4.
     #[arg(long, value_name = "SEQUENCE", value_parser = first_sequence())]
     first_sequence: Option<u64>,
+    /// Accept no message until the first sequence is set, with `ordo interface set-first-sequences` or `update
+    /// --first-sequence`. Needs feature level 5.
+    #[arg(long, conflicts_with = "first_sequence")]
+    first_sequence_pending: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -125,6 +147,8 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
             output.card(&Interface::from(interface))
         }
         Command::Update(update) => update.run(&admin, output).await,
+        Command::SetFirstSequences(set) => set.run(&admin, output).await,
+        Command::HandBack(hand_back) => hand_back.run(global, &admin, output).await,
         Command::Release(release) => release.run(&admin, output).await,
         Command::Export(export) => export.run(&admin).await,
         Command::Pause(selection) => set_state(&admin, output, &selection, State::Paused).await,
@@ -230,6 +254,7 @@ async fn create(admin: &Admin, create: Create) -> Result<Interface> {
         config: Some(config),
         held: create.held,
         first_sequence: create.first_sequence.unwrap_or(0),
+        first_sequence_pending: create.first_sequence_pending,
     };
     let created = match admin.create_interface_with(request(preferred)).await {
         Err(error) if is_implied && error.refusal().reason == Reason::FeatureLevel => {

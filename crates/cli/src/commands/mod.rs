@@ -36,6 +36,7 @@ pub mod held;
 pub mod interface;
 pub mod manpages;
 pub mod message;
+mod names;
 pub mod order;
 pub mod produce;
 pub mod resend;

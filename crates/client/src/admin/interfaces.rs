@@ -2,7 +2,10 @@
 
 use super::Admin;
 use super::call::{Kind, needs_version, present};
-use super::levels::{LEVEL_4, field_of_level_4, setting_of_level_3, setting_of_level_4};
+use super::levels::{
+    LEVEL_4, LEVEL_5, field_of_level_4, field_of_level_5, setting_of_level_3, setting_of_level_4,
+    setting_of_level_5,
+};
 use crate::error::{CallError, Refusal};
 use ordo_wire::v1::interface_change::Change;
 use ordo_wire::v1::{
@@ -11,10 +14,6 @@ use ordo_wire::v1::{
     InterfaceChange, InterfaceConfig, ListInterfacesRequest, ListInterfacesResponse,
     RepairInterfaceRequest, UpdateInterfaceRequest,
 };
-
-fn keeps_original(config: Option<&InterfaceConfig>) -> bool {
-    config.is_some_and(InterfaceConfig::keep_original)
-}
 
 impl Admin {
     /// Creates an interface. Values that are 0 or empty in `config` get their defaults.
@@ -35,7 +34,8 @@ impl Admin {
     }
 
     /// Like [`Admin::create_interface`], with everything that the request may say: `held` puts an operator hold on every
-    /// destination, and `first_sequence` numbers the first message. Both need feature level 4.
+    /// destination, and `first_sequence` numbers the first message. Both need feature level 4, and
+    /// `first_sequence_pending` needs level 5.
     ///
     /// # Errors
     /// See [`CallError`].
@@ -43,9 +43,9 @@ impl Admin {
         &self,
         request: CreateInterfaceRequest,
     ) -> Result<Interface, CallError> {
-        self.check_keep_original(keeps_original(request.config.as_ref()))
-            .await?;
-        if let Some(field) = field_of_level_4(&request) {
+        if let Some(field) = field_of_level_5(&request) {
+            self.require_level(LEVEL_5, field).await?;
+        } else if let Some(field) = field_of_level_4(&request) {
             self.require_level(LEVEL_4, field).await?;
         } else if let Some(setting) = request.config.as_ref().and_then(setting_of_level_3) {
             self.check_level(setting).await?;
@@ -83,9 +83,9 @@ impl Admin {
         &self,
         request: UpdateInterfaceRequest,
     ) -> Result<Interface, CallError> {
-        self.check_keep_original(keeps_original(request.config.as_ref()))
-            .await?;
-        if let Some(setting) = request.config.as_ref().and_then(setting_of_level_4) {
+        if let Some(setting) = request.config.as_ref().and_then(setting_of_level_5) {
+            self.require_level(LEVEL_5, setting).await?;
+        } else if let Some(setting) = request.config.as_ref().and_then(setting_of_level_4) {
             self.require_level(LEVEL_4, setting).await?;
         } else if let Some(setting) = request.config.as_ref().and_then(setting_of_level_3) {
             self.check_level(setting).await?;
@@ -134,12 +134,14 @@ impl Admin {
         instances: Vec<String>,
         dry_run: bool,
     ) -> Result<Vec<Result<u64, Refusal>>, CallError> {
-        let has_original = changes.iter().any(|change| match &change.change {
-            Some(Change::Create(request)) => keeps_original(request.config.as_ref()),
-            Some(Change::Update(request)) => keeps_original(request.config.as_ref()),
-            _ => false,
+        let field = changes.iter().find_map(|change| match &change.change {
+            Some(Change::Create(request)) => field_of_level_5(request),
+            Some(Change::Update(request)) => request.config.as_ref().and_then(setting_of_level_5),
+            _ => None,
         });
-        self.check_keep_original(has_original).await?;
+        if let Some(field) = field {
+            self.require_level(LEVEL_5, field).await?;
+        }
         let field = changes.iter().find_map(|change| match &change.change {
             Some(Change::Create(request)) => field_of_level_4(request),
             Some(Change::Update(request)) => request.config.as_ref().and_then(setting_of_level_4),

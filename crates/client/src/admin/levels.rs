@@ -13,7 +13,7 @@ use tonic::Code;
 const DESTINATION_POLICIES_LEVEL: u32 = 3;
 /// Feature level that brings operator holds, first sequences, switching back, kept headers and chained stages.
 pub(super) const LEVEL_4: u32 = 4;
-/// Feature level that brings originals and the receivers' replies.
+/// Feature level that brings originals, the receivers' replies, `managed_by`, pending first sequences and holds by reason.
 pub(super) const LEVEL_5: u32 = 5;
 
 impl Admin {
@@ -33,14 +33,6 @@ impl Admin {
             .await
     }
 
-    /// Refuses `keep_original` below [`LEVEL_5`]. Nodes before version 0.4 would ignore it.
-    pub(super) async fn check_keep_original(&self, is_set: bool) -> Result<(), CallError> {
-        match is_set {
-            true => self.require_level(LEVEL_5, "keep_original").await,
-            false => Ok(()),
-        }
-    }
-
     /// Refuses an edit from the original below [`LEVEL_5`]. Nodes before version 0.4 would store an empty payload.
     pub(super) async fn check_edit(&self, edit: Option<&MessageEdit>) -> Result<(), CallError> {
         match edit.is_some_and(|it| it.from_original) {
@@ -53,16 +45,20 @@ impl Admin {
     }
 
     pub(super) async fn require_level(&self, level: u32, feature: &str) -> Result<(), CallError> {
+        match self.has_level(level).await? {
+            true => Ok(()),
+            false => Err(needs_level(level, feature)),
+        }
+    }
+
+    pub(super) async fn has_level(&self, level: u32) -> Result<bool, CallError> {
         // Finds the leader: a follower may not have applied the level yet.
         let request = ListInterfacesRequest {
             limit: 1,
             ..ListInterfacesRequest::default()
         };
         self.list_interfaces(request).await?;
-        if self.cluster_status().await?.feature_level >= level {
-            return Ok(());
-        }
-        Err(needs_level(level, feature))
+        Ok(self.cluster_status().await?.feature_level >= level)
     }
 }
 
@@ -104,6 +100,22 @@ pub(super) fn before_version_0_4(
             false => error,
         }
     }
+}
+
+/// Names a field of the request that needs [`LEVEL_5`]. Nodes before version 0.4 would ignore it.
+pub(super) fn field_of_level_5(request: &CreateInterfaceRequest) -> Option<&'static str> {
+    if request.first_sequence_pending {
+        return Some("a pending first sequence");
+    }
+    request.config.as_ref().and_then(setting_of_level_5)
+}
+
+/// Names a setting of the configuration that needs [`LEVEL_5`].
+pub(super) fn setting_of_level_5(config: &InterfaceConfig) -> Option<&'static str> {
+    if config.keep_original() {
+        return Some("keep_original");
+    }
+    (!config.managed_by().is_empty()).then_some("managed_by")
 }
 
 /// Names a field of the request that needs [`LEVEL_4`]. Nodes before version 0.3 would ignore it.

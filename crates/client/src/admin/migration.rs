@@ -2,18 +2,18 @@
 
 use super::Admin;
 use super::call::{Kind, present};
-use super::levels::on_older_nodes;
+use super::levels::{LEVEL_5, on_older_nodes};
 use crate::error::CallError;
 use ordo_wire::v1::{
-    EndDeliveryHoldRequest, EndDeliveryHoldResponse, GetOwnershipRequest, GetOwnershipResponse,
-    HoldDeliveryRequest, HoldDeliveryResponse, Interface, OwnershipQuery, SetFirstSequenceRequest,
-    SetForwardingRequest, SetForwardingResponse,
+    EndDeliveryHoldRequest, EndDeliveryHoldResponse, EndedHold, GetOwnershipRequest,
+    GetOwnershipResponse, HoldDeliveryRequest, HoldDeliveryResponse, Interface, OwnershipQuery,
+    SetFirstSequenceRequest, SetForwardingRequest, SetForwardingResponse,
 };
 
 impl Admin {
     /// Puts an operator hold on a destination, or on all of them if `destination` is empty: nothing more is sent until
-    /// [`Admin::end_delivery_hold`]. A destination that has such a hold keeps it unchanged. `reason` is shown with the
-    /// hold, and has at most 255 bytes.
+    /// [`Admin::end_delivery_hold`]. A destination has one hold for each `reason`, or only its first below feature
+    /// level 5. The reason is shown with the hold, and has at most 255 bytes.
     ///
     /// # Errors
     /// See [`CallError`]. Needs feature level 4.
@@ -32,7 +32,7 @@ impl Admin {
         called.await.map_err(on_older_nodes("an operator hold"))
     }
 
-    /// Ends the operator hold of a destination, or of all of them if `destination` is empty, and no other hold or pause.
+    /// Ends all operator holds of a destination, or of all of them if `destination` is empty, and no other hold or pause.
     /// With a destination and its `turn`, the call is refused ([`Reason::Stale`](ordo_wire::v1::Reason::Stale)) if the
     /// turn has changed since it was read.
     ///
@@ -48,13 +48,56 @@ impl Admin {
             interface: interface.to_owned(),
             destination: destination.to_owned(),
             turn: turn.unwrap_or(0),
+            reason: None,
         };
         let called = self.call(Kind::Change, request);
         called.await.map_err(on_older_nodes("an operator hold"))
     }
 
+    /// Like [`Admin::end_delivery_hold`], but ends only the holds with exactly this `reason`.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Needs feature level 4.
+    pub async fn end_delivery_hold_for(
+        &self,
+        interface: &str,
+        destination: &str,
+        turn: Option<u32>,
+        reason: &str,
+    ) -> Result<EndDeliveryHoldResponse, CallError> {
+        if self.has_level(LEVEL_5).await? {
+            let request = EndDeliveryHoldRequest {
+                interface: interface.to_owned(),
+                destination: destination.to_owned(),
+                turn: turn.unwrap_or(0),
+                reason: Some(reason.to_owned()),
+            };
+            return self.call(Kind::Change, request).await;
+        }
+        // An older node would ignore the reason. A destination has only one hold there, which its turn identifies.
+        let read = self.get_interface(interface).await?;
+        let mut answer = EndDeliveryHoldResponse {
+            interface: Some(read.clone()),
+            ..EndDeliveryHoldResponse::default()
+        };
+        for there in read.destinations {
+            let is_meant = destination.is_empty() || there.name == destination;
+            if is_meant && there.operator_hold.is_some_and(|it| it.reason == reason) {
+                let turn = turn.filter(|turn| *turn > 0).or(Some(there.turn));
+                let one = self.end_delivery_hold(interface, &there.name, turn).await?;
+                answer.interface = one.interface;
+                answer.destinations.extend(one.destinations);
+                answer.ended.push(EndedHold {
+                    destination: there.name,
+                    reason: reason.to_owned(),
+                });
+            }
+        }
+        Ok(answer)
+    }
+
     /// Sets the sequence of the first message of an interface that has never had one. The current value is always
-    /// accepted, and changes nothing.
+    /// accepted, and changes nothing unless the first sequence is pending.
     ///
     /// # Errors
     /// See [`CallError`]. Needs feature level 4.

@@ -117,7 +117,12 @@ impl Problem {
             },
             advice: remedies::advice(kind).to_owned(),
             commands: remedies::of(&wire, prefix),
-            troubleshooting: troubleshooting(kind),
+            troubleshooting: match kind {
+                ProblemKind::DeadLetters if remedies::is_of_error_queue(&wire.reason) => {
+                    "messages-are-on-a-bridges-error-queue"
+                }
+                kind => troubleshooting(kind),
+            },
             examples: examples.collect(),
             id: wire.id,
             stage: wire.stage,
@@ -152,6 +157,8 @@ const fn troubleshooting(kind: ProblemKind) -> &'static str {
         ProblemKind::HeadStuck | ProblemKind::DeliveryStuck | ProblemKind::DestinationRetrying => {
             "messages-are-late"
         }
+        ProblemKind::BridgeDown => "a-bridge-is-down",
+        ProblemKind::ShadowUnread => "a-shadow-interface-is-not-read",
         ProblemKind::OperatorHold => "operator-hold",
         ProblemKind::RejectedLate => "a-message-was-rejected-after-its-delivery",
         ProblemKind::DeadLetters => "dead-letters",

@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 
 use super::Problem;
 use super::sentences::has_similar_reasons;
-use crate::command::{about, option, scope};
+use crate::command::{about, hold_with, option, scope};
 use crate::holds::{HoldAction, HoldSelection};
 use crate::instance;
 use crate::resume::KEEP_OPERATOR_HOLD;
@@ -27,6 +27,11 @@ impl Remedy {
             command: command.into(),
         }
     }
+}
+
+/// True for the reason of a dead letter by which a JMS bridge reports on its error queue. A redrive would only repeat it.
+pub(super) fn is_of_error_queue(reason: &str) -> bool {
+    reason.starts_with("route ") && reason.contains(" moved messages to the error queue ")
 }
 
 /// What to do that no command does.
@@ -59,7 +64,15 @@ pub(super) const fn advice(kind: ProblemKind) -> &'static str {
         ProblemKind::RestoreHold => {
             "Release it in the order that the manual gives under \"Return to service\"."
         }
-        ProblemKind::OperatorHold => "Messages wait in order until the hold is ended.",
+        ProblemKind::OperatorHold => {
+            "Messages wait in order until all holds of their destination are ended."
+        }
+        ProblemKind::BridgeDown => {
+            "Start the bridge, or see its /readyz. Messages wait at the broker or in Ordo until then."
+        }
+        ProblemKind::ShadowUnread => {
+            "No live message waits. Read the copies, or delete the shadow interface when you are done with it."
+        }
         ProblemKind::RejectedLate => {
             "The receiver has not filed these messages, and Ordo does not send them again by itself."
         }
@@ -154,6 +167,17 @@ impl Commands<'_> {
                 )]
             }
             ProblemKind::NoConsumer | ProblemKind::DeliveryStuck => vec![consumers()],
+            ProblemKind::BridgeDown => vec![
+                self.for_first("See the lock", "interface show", ""),
+                self.for_first(
+                    "Only if the route is retired, delete its lock",
+                    "interface delete",
+                    " --discard",
+                ),
+            ],
+            ProblemKind::ShadowUnread => {
+                vec![self.for_first("See how many copies wait", "interface show", "")]
+            }
             ProblemKind::NoWorkers => vec![workers()],
             ProblemKind::HeadStuck => vec![why(), workers()],
             ProblemKind::RejectedLate => self.late_rejections(),
@@ -167,7 +191,9 @@ impl Commands<'_> {
             ProblemKind::Paused => vec![self.for_first("Resume it", "interface resume", "")],
             ProblemKind::SenderRefused => match self.problem.reason.as_str() {
                 "paused" | "draining" => vec![self.for_first("Resume it", "interface resume", "")],
-                "switched back" => vec![self.for_first("See its state", "interface show", "")],
+                "switched back" | "waiting for its first sequence" => {
+                    vec![self.for_first("See its state", "interface show", "")]
+                }
                 _ => vec![Remedy::new(
                     "See the nodes' memory and disk",
                     "ordo cluster status",
@@ -215,12 +241,10 @@ impl Commands<'_> {
                 format!("ordo delivery resume{} --operator-holds", self.group()),
             );
         }
-        let options = format!(
-            "{} --turn {}{} --operator-holds",
-            option("destination", &self.problem.destination),
-            self.first.turn,
-            instance::option(&self.first.instance)
-        );
+        // Without the turn, which the end of another hold would make stale.
+        let options = option("destination", &self.problem.destination)
+            + &instance::option(&self.first.instance)
+            + &hold_with(&self.problem.reason);
         self.for_first(
             "Once its reason is over, end the hold",
             "delivery resume",
@@ -311,6 +335,12 @@ impl Commands<'_> {
             true => instance::option(&self.first.instance),
             false => String::new(),
         };
+        if is_of_error_queue(&self.problem.reason) {
+            let purpose =
+                "Once the messages on the error queue are dealt with, discard these reports";
+            remedies.push(dlq(purpose, "dlq discard", &instance));
+            return remedies;
+        }
         remedies.push(dlq(
             "Once the cause is fixed, redrive them (--dry-run shows the effect on order)",
             "dlq redrive",

@@ -77,6 +77,17 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
         ProblemKind::DeliveryStuck => at_destination("whose consumer has not answered"),
         ProblemKind::OperatorHold => format!("{who} {have} had an operator hold{place}{lasting}"),
         ProblemKind::NoConsumer => at_destination("without a consumer"),
+        ProblemKind::ShadowUnread => format!(
+            "{who} {have} copies for the shadow destination {destination} that no consumer has read{lasting}"
+        ),
+        ProblemKind::BridgeDown => match problem.interfaces {
+            1 => format!(
+                "{who}, the lock of a JMS route, has had no bridge{lasting}, so the route does not run"
+            ),
+            count => format!(
+                "{count} locks of JMS routes have had no bridge{lasting}, so the routes do not run"
+            ),
+        },
         ProblemKind::ReceiverAhead => format!(
             "{who} {wait} for destination {destination}, whose receiver has messages that a restore lost"
         ),

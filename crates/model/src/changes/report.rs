@@ -30,7 +30,7 @@ pub struct Report {
     pub deleted: u64,
     /// Number of interfaces that already had their settings.
     pub unchanged: u64,
-    /// Number of interfaces that the file does not declare, and that were left as they are.
+    /// Number of interfaces that the file does not declare, and that only pruning would delete.
     pub undeclared: u64,
     /// Number of changes that failed.
     pub failed: u64,

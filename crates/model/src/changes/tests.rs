@@ -54,6 +54,33 @@ fn equal_changes_are_shown_once_and_deletions_first() {
 }
 
 #[test]
+fn a_managed_interface_is_not_pruned_and_keeps_its_mark() {
+    let current = cluster("name,managed_by\na,\njms-bridge/wards,\nlock,jms-bridge\n");
+    let options = Options {
+        prune: true,
+        discard: true,
+        ..Options::default()
+    };
+    let plan = |file| Plan::declared(file, current.clone(), &options).unwrap();
+    let pruned = plan(declarations("name\na"));
+    assert_eq!(pruned.changes(), 0);
+    assert_eq!(pruned.ignored[MANAGED], ["jms-bridge/wards", "lock"]);
+    assert_eq!(plan(declarations("name\na\nlock")).changes(), 0);
+
+    let exported = crate::declarations::export(&current, Format::Toml);
+    let toml = |text: &str| read(text.as_bytes(), Format::Toml, "").unwrap();
+    assert_eq!(plan(toml(&exported)).changes(), 0);
+    let cleared = plan(toml(&exported.replace("\"jms-bridge\"", "\"\"")));
+    let Change::Update(update) = &cleared.steps[0].change else {
+        panic!("not an update")
+    };
+    assert_eq!(
+        update.config.as_ref().unwrap().managed_by.as_deref(),
+        Some("")
+    );
+}
+
+#[test]
 fn a_pause_ends_only_if_the_file_says_so() {
     let plan = |csv| {
         Plan::declared(

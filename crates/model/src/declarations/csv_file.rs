@@ -8,7 +8,7 @@ use super::stray_rows::{Look, Row, Usual, is_sum, may_be_sum};
 use super::{Entry, Lines, Reader, extend};
 use crate::settings::{self, Key, identifier};
 
-const SEPARATORS: [u8; 4] = *b",;\t|";
+pub(super) const SEPARATORS: [u8; 4] = *b",;\t|";
 /// Rows among which the header is looked for.
 const HEAD_ROWS: usize = 20;
 /// Most columns of a header.
@@ -223,7 +223,7 @@ fn is_placeholder(text: &str) -> bool {
 }
 
 /// The separator that a first line such as `sep=;` names.
-fn separator_in(line: &str) -> Option<u8> {
+pub(super) fn separator_in(line: &str) -> Option<u8> {
     let line = line.trim_start_matches('"').to_ascii_lowercase();
     line.strip_prefix("sep=")?
         .bytes()
@@ -232,7 +232,7 @@ fn separator_in(line: &str) -> Option<u8> {
 }
 
 /// The rows that have any text, each with its offset.
-fn rows(text: &str, separator: u8) -> impl Iterator<Item = (usize, StringRecord)> {
+pub(super) fn rows(text: &str, separator: u8) -> impl Iterator<Item = (usize, StringRecord)> {
     let csv = ReaderBuilder::new()
         .delimiter(separator)
         .has_headers(false)

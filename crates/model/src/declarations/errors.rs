@@ -19,7 +19,7 @@ pub struct FileErrors(BTreeSet<(usize, String)>);
 
 impl FileErrors {
     /// Adds an error. `line` is 0 for the whole file; `place` names a column or a key, or is empty.
-    pub(super) fn add(&mut self, line: usize, place: &str, text: &str) {
+    pub(crate) fn add(&mut self, line: usize, place: &str, text: &str) {
         let (place, text) = (cut(place, PLACE_CHARS_MAX), cut(text, TEXT_CHARS_MAX));
         let sentence = match (line, place.as_str()) {
             (0, _) => text,
@@ -31,7 +31,7 @@ impl FileErrors {
         }
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

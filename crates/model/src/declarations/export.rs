@@ -104,7 +104,7 @@ fn to_toml(interfaces: &[(&str, &InterfaceConfig, Start)]) -> String {
             }
         }
         for (key, text) in start.non_defaults() {
-            tables += &format!("{key} = {text}\n");
+            tables += &format!("{key} = {}\n", scalar(&text));
         }
     }
     head + &tables
@@ -132,6 +132,7 @@ fn body(config: &InterfaceConfig) -> String {
             "destinations" => parts(&config.destinations, settings::destination_non_defaults),
             "keep_headers" => literals(settings::kept_headers(config)),
             "index_headers" => literals(&config.indexed_headers),
+            "managed_by" => literal(&text),
             _ => scalar(&text),
         };
         lines += &format!("{key} = {value}\n");

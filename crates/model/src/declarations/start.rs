@@ -5,6 +5,9 @@ use ordo_core::limits::FIRST_SEQUENCE_MAX;
 
 use crate::settings::value;
 
+/// The value of `first_sequence` that leaves it to be set later.
+const PENDING: &str = "pending";
+
 /// How a new interface starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Start {
@@ -12,6 +15,8 @@ pub struct Start {
     pub held: bool,
     /// The sequence of its first message; 0 if the file gives none.
     pub first_sequence: u64,
+    /// It accepts nothing until its first sequence is set.
+    pub is_pending: bool,
 }
 
 impl Start {
@@ -21,6 +26,7 @@ impl Start {
         Self {
             held: !all.is_empty() && all.iter().all(|it| it.operator_hold.is_some()),
             first_sequence: interface.first_sequence,
+            is_pending: interface.first_sequence_pending,
         }
     }
 
@@ -28,7 +34,15 @@ impl Start {
     pub(super) fn set(&mut self, field: &str, text: &str) -> Option<Result<(), String>> {
         match field {
             "held" => Some(value::boolean(text).map(|held| self.held = held)),
-            "first_sequence" => Some(first_sequence(text).map(|it| self.first_sequence = it)),
+            "first_sequence" => {
+                self.is_pending = text.eq_ignore_ascii_case(PENDING);
+                let first = if self.is_pending {
+                    Ok(0)
+                } else {
+                    first_sequence(text)
+                };
+                Some(first.map(|it| self.first_sequence = it))
+            }
             _ => None,
         }
     }
@@ -36,8 +50,11 @@ impl Start {
     /// The values that differ from their defaults, as [`Start::set`] reads them.
     pub(crate) fn non_defaults(self) -> Vec<(&'static str, String)> {
         let held = self.held.then(|| ("held", true.to_string()));
-        let first = self.first_sequence;
-        let first = (first > 1).then(|| ("first_sequence", first.to_string()));
+        let first = match self.first_sequence {
+            _ if self.is_pending => Some(PENDING.to_owned()),
+            first => (first > 1).then(|| first.to_string()),
+        };
+        let first = first.map(|text| ("first_sequence", text));
         held.into_iter().chain(first).collect()
     }
 
@@ -45,7 +62,9 @@ impl Start {
     pub(crate) fn ignored_by(self, interface: &Interface) -> impl Iterator<Item = &'static str> {
         let held = (self.held && !Self::of(interface).held)
             .then_some("`held` acts only at creation, so delivery is not held again");
-        let differs = ![0, interface.first_sequence.max(1)].contains(&self.first_sequence);
+        let differs = self.first_sequence > 0
+            && (interface.first_sequence_pending
+                || self.first_sequence != interface.first_sequence.max(1));
         held.into_iter().chain(differs.then_some(
             "`first_sequence` acts only at creation, so it keeps another value; before the first message, `ordo \
              interface update --first-sequence` changes it",
@@ -57,7 +76,7 @@ fn first_sequence(text: &str) -> Result<u64, String> {
     match value::count(text, 0)? {
         number @ 1..=FIRST_SEQUENCE_MAX => Ok(number),
         _ => Err(format!(
-            "first_sequence is {text}; allowed: 1 to {FIRST_SEQUENCE_MAX}"
+            "first_sequence is {text}; allowed: 1 to {FIRST_SEQUENCE_MAX}, or {PENDING}"
         )),
     }
 }

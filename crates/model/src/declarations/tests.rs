@@ -78,6 +78,7 @@ fn unusual() -> InterfaceConfig {
         kept_headers: Some(ordo_client::proto::KeptHeaders {
             names: vec!["PID-3.1".into(), "name".into()],
         }),
+        managed_by: Some("007".into()),
     }
 }
 

@@ -125,7 +125,7 @@ struct ApplyQuery {
     prefix: Option<String>,
     /// The `plan_id` of a dry run. The call fails with 409 if it would not do the same, on the same instances.
     plan_id: Option<String>,
-    /// Delete the interfaces that the file does not have.
+    /// Delete the interfaces that the file does not have, except those with `managed_by` or a name under `jms-bridge/`.
     #[serde(default)]
     prune: bool,
     /// Reset settings that the file omits even if that deletes stored data, such as kept payloads.

@@ -94,6 +94,7 @@ impl LetterFilter {
         Ok(Selection {
             prefix,
             interface,
+            names: None,
             filter,
         })
     }

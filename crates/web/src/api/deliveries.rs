@@ -126,6 +126,7 @@ async fn resume_all(caller: Caller, body: ResumeDeliveries) -> BulkAnswer<Delive
     let all = body.all || (body.problem.is_some() && body.prefix.is_none());
     let selection = ResumeSelection {
         prefix: values::prefix(body.prefix, all)?,
+        names: None,
         problem_id: values::condition("problem", body.problem)?,
         destination: values::condition("destination", body.destination)?,
     };

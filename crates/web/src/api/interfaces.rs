@@ -123,6 +123,9 @@ struct CreateInterface {
     /// The sequence of its first message, at most 10^14; default 1.
     #[serde(default)]
     first_sequence: u64,
+    /// It accepts nothing until its first sequence is set. Not together with `first_sequence`. Needs feature level 5.
+    #[serde(default)]
+    first_sequence_pending: bool,
 }
 
 /// Create an interface
@@ -139,6 +142,7 @@ async fn create_interface(
         config: Some(config),
         held: body.held,
         first_sequence: body.first_sequence,
+        first_sequence_pending: body.first_sequence_pending,
     };
     let created = caller.admin().create_interface_with(request).await?;
     Ok((StatusCode::CREATED, Json(created.into())))

@@ -49,7 +49,7 @@ struct OperatorHoldsChanged {
 
 /// Put an operator hold on destinations, so that nothing more is sent
 ///
-/// A destination that has such a hold keeps it unchanged. The calls that resume deliveries do not end it.
+/// A destination has one hold for each reason, at most 8; below feature level 5 it keeps its first. The calls that resume deliveries do not end it.
 #[utoipa::path(post, path = "/api/v1/delivery/hold", tag = "deliveries", request_body = HoldDelivery,
     responses((status = 200, description = "They are held.", body = OperatorHoldsChanged)))]
 async fn hold_delivery(
@@ -80,13 +80,15 @@ struct EndDeliveryHold {
     /// later hold. 0: any turn.
     #[serde(default)]
     turn: u32,
+    /// End only the holds with exactly this reason, which may be empty. Default: all.
+    reason: Option<String>,
 }
 
 /// End the operator holds of destinations
 ///
-/// Other holds and suspensions remain.
+/// Holds with another `reason`, other kinds of hold and suspensions remain.
 #[utoipa::path(post, path = "/api/v1/delivery/end-hold", tag = "deliveries", request_body = EndDeliveryHold,
-    responses((status = 200, description = "They have no operator hold.", body = OperatorHoldsChanged)))]
+    responses((status = 200, description = "The selected holds have ended.", body = OperatorHoldsChanged)))]
 async fn end_delivery_hold(
     caller: Caller,
     Json(body): Json<EndDeliveryHold>,
@@ -95,10 +97,16 @@ async fn end_delivery_hold(
     if body.turn != 0 && destination.is_empty() {
         return Err(Problem::invalid("turn", "it needs `destination`"));
     }
-    let ended = caller
-        .admin_for(&body.interface, body.instance.as_deref())?
-        .end_delivery_hold(&body.interface, &destination, Some(body.turn))
-        .await?;
+    let (name, turn) = (&body.interface, Some(body.turn));
+    let admin = caller.admin_for(name, body.instance.as_deref())?;
+    let ended = match &body.reason {
+        Some(reason) => {
+            admin
+                .end_delivery_hold_for(name, &destination, turn, reason)
+                .await?
+        }
+        None => admin.end_delivery_hold(name, &destination, turn).await?,
+    };
     Ok(Json(OperatorHoldsChanged {
         interface: ended.interface.unwrap_or_default().into(),
         destinations: ended.destinations,
@@ -112,7 +120,7 @@ struct SetFirstSequence {
     /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
     /// created again, or restored.
     instance: Option<String>,
-    /// 1 to 10^14. The current value is always accepted, and changes nothing.
+    /// 1 to 10^14. The current value is always accepted, and changes nothing unless it is pending.
     first_sequence: u64,
 }
 
@@ -209,7 +217,8 @@ struct ControlInterfaces {
     all: bool,
     /// For `hold` and `end_hold`: only destinations of this name.
     destination: Option<String>,
-    /// For `hold`: shown with the holds. At most 255 bytes, without patient data.
+    /// For `hold`: shown with the holds. At most 255 bytes, without patient data. For `end_hold`: only the holds
+    /// with exactly this reason.
     reason: Option<String>,
     /// Change nothing, and only return the plan.
     #[serde(default)]
@@ -239,14 +248,21 @@ async fn control_interfaces(
 }
 
 async fn control_all(caller: Caller, body: ControlInterfaces) -> BulkAnswer<InterfacesControlled> {
-    if body.reason.is_some() && body.action != ControlAction::Hold {
-        return Err(Problem::invalid("reason", "it needs the action `hold`"));
+    if body.reason.is_some()
+        && ![ControlAction::Hold, ControlAction::EndHold].contains(&body.action)
+    {
+        return Err(Problem::invalid(
+            "reason",
+            "it needs the action `hold` or `end_hold`",
+        ));
     }
     let control = match body.action {
         ControlAction::Hold => Control::Hold {
             reason: body.reason.unwrap_or_default(),
         },
-        ControlAction::EndHold => Control::EndHold,
+        ControlAction::EndHold => Control::EndHold {
+            reason: body.reason,
+        },
         _ if body.destination.is_some() => {
             let text = "it needs the action `hold` or `end_hold`";
             return Err(Problem::invalid("destination", text));
@@ -257,6 +273,7 @@ async fn control_all(caller: Caller, body: ControlInterfaces) -> BulkAnswer<Inte
     let all = body.all || (body.problem.is_some() && body.prefix.is_none());
     let selection = ControlSelection {
         interface: None,
+        names: None,
         prefix: values::prefix(body.prefix, all)?,
         problem_id: values::condition("problem", body.problem)?,
         destination: values::condition("destination", body.destination)?,

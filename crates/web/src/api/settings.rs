@@ -49,6 +49,8 @@ pub(super) struct InterfaceSettings {
     index_message_ids: Option<bool>,
     /// Raise an alarm if no message arrives for this long; 0: never.
     silence_ms: Option<u64>,
+    /// The program that needs the interface, so that pruning leaves it alone; empty: none. Needs feature level 5.
+    managed_by: Option<String>,
 }
 
 /// A stage. A setting that is omitted or null stays as it is in the stage of this name, if there is one.
@@ -105,6 +107,9 @@ impl InterfaceSettings {
         }
         if let Some(keep) = self.keep_original {
             ordo_model::settings::set_keep_original(config, keep);
+        }
+        if let Some(program) = &self.managed_by {
+            ordo_model::settings::set_managed_by(config, program);
         }
         config.silence_ms = self.silence_ms.or(config.silence_ms);
         config.on_failure =

@@ -214,7 +214,7 @@ async fn an_empty_selection_never_means_everything() {
         ),
         (
             "interfaces/control",
-            r#"{"action": "end_hold", "all": true, "reason": "a"}"#,
+            r#"{"action": "switch_over", "all": true, "reason": "a"}"#,
         ),
         (
             "interfaces/control",

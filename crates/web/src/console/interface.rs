@@ -210,7 +210,7 @@ mod tests {
         ] {
             assert!(html.contains(text), "{text}");
         }
-        for text in ["5,000", "#5000", "Hold delivery", "actions&#x2f;pause"] {
+        for text in ["5,000", "#5000", "actions&#x2f;pause"] {
             assert!(!html.contains(text), "{text}");
         }
     }

@@ -256,6 +256,9 @@ impl From<proto::InterfaceStatus> for Row {
         let (tone, state) = match &status.problem {
             Some(problem) => (problems::tone(problem.severity), problems::label(problem)),
             None if status.interface.forwarding => ("neutral", "Switched back".to_owned()),
+            None if status.interface.first_sequence_pending => {
+                ("neutral", "First sequence pending".to_owned())
+            }
             None if status.interface.paused => ("neutral", "Paused".to_owned()),
             None if status.interface.draining => ("neutral", "Draining".to_owned()),
             None => ("ok", "Healthy".to_owned()),

@@ -63,6 +63,7 @@ pub(super) fn label(problem: &Problem) -> String {
         "head_stuck" => "message stuck",
         "rejected_late" => "rejected after delivery",
         "dead_letter_cap" => "dead letter limit",
+        "shadow_unread" => "shadow not read",
         "restore_hold" => "held since a restore",
         kind => ["destination_", "stage_"]
             .iter()
@@ -118,8 +119,8 @@ fn buttons(problem: &Problem) -> Vec<Button> {
     let holds = || button("Show holds", "/holds", &[interface]);
     let its_holds = [interface, ("problem", problem.id.as_str())];
     let dead_letters = || button("Show dead letters", "/dead-letters", &group);
-    // Messages that are parked behind a key follow the decision about that key.
-    let may_redrive = !problem.dead_letter_group.is_empty() && problem.cause != "held_key";
+    let mut commands = problem.commands.iter();
+    let may_redrive = commands.any(|it| it.command.starts_with("ordo dlq redrive"));
     match (problem.kind.as_str(), only.is_some()) {
         _ if problem.interfaces == 0 => vec![button("Show the nodes", "/cluster", &[])],
         ("destination_unreachable" | "destination_retrying", _) => vec![resume("Retry now")],
@@ -140,7 +141,11 @@ fn buttons(problem: &Problem) -> Vec<Button> {
         ],
         ("operator_hold", true) => {
             let turn = ordo_model::unless_zero(only.map_or(0, |only| only.turn.into()));
-            let hold = [deliveries.as_slice(), &[("turn", turn.as_str())]].concat();
+            let hold = [
+                deliveries.as_slice(),
+                &[("hold", &problem.reason), ("turn", &turn)],
+            ]
+            .concat();
             vec![button("End hold", "/actions/end-hold", &hold)]
         }
         ("operator_hold", false) => vec![
@@ -181,6 +186,13 @@ fn buttons(problem: &Problem) -> Vec<Button> {
                 "Show interfaces",
                 "/interfaces",
                 &[("state", "forwarding")],
+            )]
+        }
+        ("sender_refused", _) if problem.reason == "waiting for its first sequence" => {
+            vec![button(
+                "Show interfaces",
+                "/interfaces",
+                &[("problem", &problem.id)],
             )]
         }
         ("sender_refused", _) if !matches!(&*problem.reason, "paused" | "draining") => {

@@ -182,6 +182,7 @@ impl Filter {
         Ok(Selection {
             prefix: self.prefix.clone(),
             interface: self.interface.clone(),
+            names: None,
             filter,
         })
     }

@@ -183,7 +183,7 @@ fn page(found: Found, revealed: Option<Revealed>, may_operate: bool, may_read: b
             "is_next": message.released && there.checkpoint + 1 == message.sequence,
             "head": there.checkpoint + 1,
             "held": there.held,
-            "operator_hold": there.operator_hold.as_ref().map(|it| json!({ "since_ms": it.since_ms, "reason": it.reason })),
+            "operator_holds": ordo_model::destination::OperatorHold::all(there),
             "suspended_ms": there.suspended_ms,
             "has_consumer": !there.holder.is_empty(),
             "reason": there.reason,

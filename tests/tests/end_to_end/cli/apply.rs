@@ -72,6 +72,19 @@ async fn a_file_declares_interfaces_and_a_prefix_changes_many() {
         .await;
     assert!(shell.json("ordo interface show lab/a").await["last_accepted_ms"].as_u64() > Some(0));
     let prune = "ordo apply b.csv --prefix lab/ --prune";
+    shell
+        .ok("ordo interface update lab/a --managed-by jms-bridge")
+        .await;
+    shell
+        .says(
+            &format!("{prune} --dry-run"),
+            0,
+            "lab/a: a program needs it",
+        )
+        .await;
+    shell
+        .ok("ordo interface update lab/a --no-managed-by")
+        .await;
     shell.says(prune, 4, "cannot delete lab/a").await;
     assert_eq!(
         shell.json("ordo interface show lab/b").await["window"],

@@ -23,9 +23,12 @@ template = "moved"
 async fn interfaces_are_held_numbered_and_switched_and_stay_so_after_a_restart() {
     let mut shell = Shell::new().await;
     holds_end_only_when_they_are_selected(&shell).await;
+    downtime_and_migration_end_separately(&shell).await;
     a_refusal_and_an_operator_hold_end_separately(&shell).await;
     the_first_sequence_is_set_before_the_first_message(&shell).await;
     a_file_acts_only_at_creation(&shell).await;
+    numbers_continue_from_a_checkpoint_table(&shell).await;
+    originals_are_handed_back_in_order(&shell).await;
     only_a_drained_interface_is_switched_back(&shell).await;
 
     shell.nodes.nodes[0].kill().unwrap();
@@ -51,8 +54,8 @@ async fn holds(shell: &Shell, prefix: &str) -> Value {
     let interfaces = shell.json(&format!("ordo interface list {prefix}")).await;
     for interface in interfaces.as_array().unwrap() {
         for at in interface["destinations"].as_array().unwrap() {
-            if let Some(reason) = at["operator_hold"]["reason"].as_str() {
-                holds.push(json!([interface["name"], at["name"], reason]));
+            for hold in at["operator_holds"].as_array().unwrap() {
+                holds.push(json!([interface["name"], at["name"], hold["reason"]]));
             }
         }
     }
@@ -86,9 +89,13 @@ async fn holds_end_only_when_they_are_selected(shell: &Shell) {
         ("delivery hold lab/a --destination lob", 3, "lob"),
         (too_long.as_str(), 2, "256 bytes"),
         ("delivery hold lab/c --reason 'batch 2'", 0, "(batch 2)"),
-        ("delivery hold lab/c --reason other", 0, "nothing changed"),
         (
-            "delivery hold --all --dry-run",
+            "delivery hold lab/c --reason 'batch 2'",
+            0,
+            "nothing changed",
+        ),
+        (
+            "delivery hold --all --reason 'batch 2' --dry-run",
             0,
             "would hold delivery on 2 interfaces; 1 unchanged",
         ),
@@ -100,10 +107,10 @@ async fn holds_end_only_when_they_are_selected(shell: &Shell) {
         (
             "delivery hold --prefix lab/ --destination lis --reason 'batch 1'",
             0,
-            "on 2 of 2",
+            "on 3 of 3 interfaces; 1 held for another reason",
         ),
         (
-            "delivery hold --prefix lab/ --destination lis",
+            "delivery hold --prefix lab/ --destination lis --reason 'batch 1'",
             0,
             "nothing to change",
         ),
@@ -130,7 +137,7 @@ async fn holds_end_only_when_they_are_selected(shell: &Shell) {
         .says(&end.replace(" --operator-holds", ""), 2, "--operator-holds")
         .await;
     shell
-        .says(&end, 0, "ended the operator holds on 2 of 2")
+        .says(&end, 0, "on 3 of 3 interfaces; 1 held for another reason")
         .await;
     shell.says(&end, 3, "may be resolved already").await;
     assert_eq!(
@@ -156,6 +163,52 @@ async fn holds_end_only_when_they_are_selected(shell: &Shell) {
         ("audit list lab/a", 0, "end-delivery-hold"),
     ];
     run(shell, &steps).await;
+}
+
+async fn downtime_and_migration_end_separately(shell: &Shell) {
+    let (migration, downtime) = ("-site 0's $batch", "LIS upgrade");
+    shell.write("site.csv", "name,held\nsite/a,true\nsite/b,true\n");
+    shell
+        .ok(r#"ordo apply site.csv --why="-site 0's \$batch""#)
+        .await;
+    shell
+        .ok("ordo delivery hold --prefix site/ --reason 'LIS upgrade'")
+        .await;
+    // The commands for one interface, printed before either hold ends.
+    let shown = shell.ok("ordo interface show site/a").await;
+    let ends = Vec::from_iter(
+        shown
+            .lines()
+            .filter(|it| it.contains("ordo delivery resume")),
+    );
+    shell
+        .says(ends[0], 0, "still stopped: default has an operator hold")
+        .await;
+    shell
+        .says(
+            "ordo delivery resume --prefix site/ --reason 'LIS'",
+            0,
+            "2 held for another reason",
+        )
+        .await;
+    shell
+        .ok("echo site/b | ordo delivery resume --names-from - --reason 'LIS upgrade'")
+        .await;
+    assert_eq!(
+        holds(shell, "site/").await,
+        json!([
+            ["site/a", "default", downtime],
+            ["site/b", "default", migration]
+        ])
+    );
+    shell
+        .says(ends[1], 0, "the hold with the reason \"LIS upgrade\"")
+        .await;
+    shell.ok("ordo delivery hold site/b").await;
+    let ended = shell
+        .json("ordo delivery resume --prefix site/ --operator-holds")
+        .await;
+    assert_eq!(ended["ended"], json!({ "": 1, migration: 1 }));
 }
 
 async fn a_refusal_and_an_operator_hold_end_separately(shell: &Shell) {
@@ -284,6 +337,125 @@ async fn a_file_acts_only_at_creation(shell: &Shell) {
     ];
     run(shell, &steps).await;
     assert_eq!(holds(shell, "new/").await, json!([]));
+}
+
+async fn numbers_continue_from_a_checkpoint_table(shell: &Shell) {
+    shell.write(
+        "old.csv",
+        "name,first_sequence\nold/a,pending\nold/b,pending\n",
+    );
+    shell.write(
+        "last.csv",
+        "interface;sequence\r\nold/a;48211\r\nold/b;0\r\nold/later;5\r\n",
+    );
+    shell.write("used.csv", "old/a,7\nlate,7\n");
+    let set = "interface set-first-sequences last.csv --prefix old/";
+    let steps = [
+        ("apply old.csv", 0, "2 created"),
+        (
+            "interface export --prefix old/",
+            0,
+            "first_sequence = \"pending\"",
+        ),
+        (
+            "interface set-first-sequences last.csv",
+            3,
+            "1 unknown interface, so nothing was changed: old/later",
+        ),
+        (
+            "interface set-first-sequences used.csv",
+            4,
+            "it has had messages",
+        ),
+        (
+            "interface set-first-sequences used.csv --prefix old/",
+            3,
+            "no row for old/b",
+        ),
+        ("interface pause --names-from last.csv", 3, "old/later"),
+        ("interface pause --names-from ''", 2, "--names-from"),
+        (
+            "interface list --names-from old.csv",
+            0,
+            "first sequence pending",
+        ),
+        (set, 0, "2 of 2 interfaces"),
+        (set, 0, "nothing to change; 2 unchanged"),
+    ];
+    run(shell, &steps).await;
+    shell
+        .says("echo one | ordo produce old/a", 0, "#48212")
+        .await;
+    shell.says("echo one | ordo produce old/b", 0, "#1").await;
+}
+
+/// The messages are delivered, failed, ready with a replaced payload, cancelled, and waiting for a worker.
+async fn originals_are_handed_back_in_order(shell: &Shell) {
+    shell.write(
+        "broken.csv",
+        "name,stages,keep_original\nbroken/a,fix,true\nbroken/b,other,\n",
+    );
+    shell
+        .ok("ordo apply broken.csv && seq 4 | ordo produce broken/a")
+        .await;
+    let worker =
+        shell.start("ordo work --stage fix --exec 'read n; test $n = 2 && exit 65; echo changed'");
+    shell.ok("ordo consume broken/a --count 1").await;
+    shell
+        .until("ordo interface show broken/a | grep -q 'released.*through 4'")
+        .await;
+    drop(worker);
+    shell
+        .ok("ordo cancel broken/a 4 --destination default")
+        .await;
+    shell.ok("seq 5 40 | ordo produce broken/a && echo 41 | ordo produce broken/b --key k --header ward=3").await;
+    let hand_back = "interface hand-back --prefix broken/ --to back";
+    let steps = [
+        ("interface create back", 0, "back"),
+        (hand_back, 4, "not draining"),
+        ("interface drain --names-from broken.csv", 0, "2 updated"),
+        (hand_back, 4, "ordo delivery hold"),
+        ("delivery hold --names-from broken.csv", 0, "2 of 2"),
+        (
+            "dlq summary --names-from broken.csv",
+            0,
+            "1 dead letter in 1 interface",
+        ),
+    ];
+    run(shell, &steps).await;
+    shell
+        .until(&format!("ordo {hand_back} 2>&1 | grep -q 'its consumer'"))
+        .await;
+    let _consumer = shell.start("ordo consume broken/a");
+    shell
+        .until(&format!("ordo {hand_back} 2>&1 | grep -q 'back must have'"))
+        .await;
+    let steps = [
+        ("delivery hold back", 0, "operator hold since"),
+        (
+            &format!("{hand_back} --dry-run"),
+            0,
+            "would move 39 messages",
+        ),
+        (hand_back, 0, "moved 39 messages of 2 interfaces"),
+        (hand_back, 0, "moved 0 messages"),
+        ("message read back 39 -o json", 0, "\"ward\": \"3\""),
+        ("interface switch-back --names-from broken.csv", 0, "2 of 2"),
+        ("delivery resume back", 0, "ended"),
+    ];
+    run(shell, &steps).await;
+    let got = shell.ok("ordo consume back --count 39 -o json").await;
+    let payload = |line| serde_json::from_str::<Value>(line).unwrap()["payload"].clone();
+    let expected = (2..=41)
+        .filter(|it| *it != 4)
+        .map(|it| json!(it.to_string()));
+    assert_eq!(
+        Vec::from_iter(got.lines().map(payload)),
+        Vec::from_iter(expected)
+    );
+    shell
+        .ok("ordo interface delete broken/a && ordo interface delete broken/b")
+        .await;
 }
 
 async fn only_a_drained_interface_is_switched_back(shell: &Shell) {

@@ -8,30 +8,34 @@ use ordo_model::controls::{Control, ControlSelection};
 use crate::args;
 use crate::commands::controls::Request;
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
+use crate::commands::names::NamesFrom;
 use crate::output::{self, Output};
 use crate::views::Interface;
 
 #[derive(Debug, clap::Args)]
 #[command(group(
-    ArgGroup::new("interfaces").required(true).multiple(true).args(["interface", "prefix", "all", "problem"])
+    ArgGroup::new("interfaces").required(true).multiple(true).args(["interface", "prefix", "names_from", "all", "problem"])
 ))]
 pub struct Args {
     /// The interface's name.
-    #[arg(value_parser = args::not_blank, conflicts_with_all = ["prefix", "all", "problem"])]
+    #[arg(value_parser = args::not_blank, conflicts_with_all = ["prefix", "names_from", "all", "problem"])]
     interface: Option<String>,
     /// Hold the interfaces whose names start with this prefix.
     #[arg(long, value_parser = args::not_blank)]
     prefix: Option<String>,
+    #[command(flatten)]
+    names: NamesFrom,
     /// Hold all interfaces.
-    #[arg(long, conflicts_with_all = ["prefix", "problem"])]
+    #[arg(long, conflicts_with_all = ["prefix", "names_from", "problem"])]
     all: bool,
     /// Hold the deliveries that this problem affects, as shown by `ordo status`. --prefix narrows them.
-    #[arg(long, value_name = "ID", value_parser = args::not_blank)]
+    #[arg(long, value_name = "ID", value_parser = args::not_blank, conflicts_with = "names_from")]
     problem: Option<String>,
     /// Hold only the destination with this name. Default: all destinations.
     #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
     destination: Option<String>,
-    /// Shown with the hold; `ordo status` groups holds by it. At most 255 bytes, without patient data.
+    /// A destination has one hold for each reason, and `ordo delivery resume --reason` ends only that one. At most 255
+    /// bytes, without patient data.
     #[arg(long, value_name = "TEXT", value_parser = args::not_blank)]
     reason: Option<String>,
     /// List what would be held, without changing anything.
@@ -56,7 +60,7 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
         let held = admin.hold_delivery(name, &destination, &reason).await?;
         if held.destinations.is_empty() {
             output::note(
-                "nothing changed: an operator hold is already there, and keeps its reason",
+                "nothing changed: a hold with this reason is already there, or below feature level 5 one with any reason",
             );
         }
         return output.card(&Interface::from(held.interface.unwrap_or_default()));
@@ -66,6 +70,7 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
         selection: ControlSelection {
             interface: args.interface,
             prefix: args.prefix.unwrap_or_default(),
+            names: args.names.names_from,
             problem_id: args.problem.unwrap_or_default(),
             destination,
         },

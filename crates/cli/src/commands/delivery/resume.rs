@@ -4,7 +4,9 @@ use anyhow::{Result, bail};
 use clap::ArgGroup;
 use ordo_client::Admin;
 use ordo_client::proto::DestinationState;
-use ordo_model::controls::{Control, ControlSelection};
+use ordo_format::escape::one_line;
+use ordo_model::controls::{Control, ControlSelection, with_reason};
+use ordo_model::destination::{Destination, OperatorHold};
 use ordo_model::resume::{self, ResumeSelection};
 use ordo_wire::units::counted;
 use serde_json::json;
@@ -13,44 +15,51 @@ use crate::args;
 use crate::commands::controls::{Request, preview, report_failures};
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
 use crate::commands::held::plan_error;
+use crate::commands::names::NamesFrom;
 use crate::exit::Conflict;
 use crate::output::{self, Output};
 use crate::views::Interface;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    group(ArgGroup::new("interfaces").required(true).multiple(true).args(["interface", "prefix", "all", "problem"])),
-    after_help = "With --prefix, --all or --problem, the command resumes each suspended or held destination only if it \
+    group(ArgGroup::new("interfaces").required(true).multiple(true).args(["interface", "prefix", "names_from", "all", "problem"])),
+    after_help = "With several interfaces, the command resumes each suspended or held destination only if it \
                   is still at the turn that was read, and leaves operator holds and receivers that are ahead alone. \
                   If one fails, the others are still resumed."
 )]
 pub struct Args {
     /// The interface's name.
-    #[arg(conflicts_with_all = ["prefix", "all", "problem", "dry_run"])]
+    #[arg(conflicts_with_all = ["prefix", "names_from", "all", "problem", "dry_run"])]
     interface: Option<String>,
     /// Resume the interfaces whose names start with this prefix.
     #[arg(long, value_parser = args::not_blank)]
     prefix: Option<String>,
+    #[command(flatten)]
+    names: NamesFrom,
     /// Resume all interfaces.
-    #[arg(long, conflicts_with_all = ["prefix", "problem"])]
+    #[arg(long, conflicts_with_all = ["prefix", "names_from", "problem"])]
     all: bool,
     /// Resume the deliveries that this problem affects, as shown by `ordo status`. --prefix narrows them.
-    #[arg(long, value_name = "ID", value_parser = args::not_blank)]
+    #[arg(long, value_name = "ID", value_parser = args::not_blank, conflicts_with = "names_from")]
     problem: Option<String>,
     /// The destination's name. Default: all destinations for several interfaces and for operator holds, otherwise
     /// `default`.
     #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
     destination: Option<String>,
     /// Resume only if the destination is still at this turn.
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..), conflicts_with_all = ["prefix", "all", "problem"])]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..), conflicts_with_all = ["prefix", "names_from", "all", "problem"])]
     turn: Option<u32>,
-    /// End the operator holds of `ordo delivery hold`, and nothing else.
+    /// End operator holds, and nothing else. Without --reason or --problem, holds with any reason end.
     #[arg(long)]
     operator_holds: bool,
+    /// End only the operator holds with exactly this reason: the --reason of `ordo delivery hold`, or the --why of the
+    /// creation or switch-over. An empty text selects those without one. Implies --operator-holds.
+    #[arg(long, value_name = "TEXT")]
+    reason: Option<String>,
     /// With one interface: leave its operator hold, and end only another hold or a suspension.
-    #[arg(long, conflicts_with = "operator_holds")]
+    #[arg(long, conflicts_with_all = ["operator_holds", "reason"])]
     keep_operator_hold: bool,
-    /// With --prefix, --all or --problem: list what would be resumed, without changing anything.
+    /// With several interfaces: list what would be resumed, without changing anything.
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -59,7 +68,8 @@ pub struct Args {
     plan: ExpectedPlan,
 }
 
-pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
+pub async fn run(admin: &Admin, output: Output, mut args: Args) -> Result<()> {
+    args.operator_holds |= args.reason.is_some();
     if let Some(interface) = &args.interface {
         args.plan.forbid()?;
         return resume_one(
@@ -72,10 +82,13 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
     }
     if args.operator_holds {
         let request = Request {
-            control: Control::EndHold,
+            control: Control::EndHold {
+                reason: args.reason,
+            },
             selection: ControlSelection {
                 interface: None,
                 prefix: args.prefix.unwrap_or_default(),
+                names: args.names.names_from,
                 problem_id: args.problem.unwrap_or_default(),
                 destination: args.destination.unwrap_or_default(),
             },
@@ -88,6 +101,7 @@ pub async fn run(admin: &Admin, output: Output, args: Args) -> Result<()> {
     args.expected.forbid()?;
     let selection = ResumeSelection {
         prefix: args.prefix.unwrap_or_default(),
+        names: args.names.names_from,
         problem_id: args.problem.unwrap_or_default(),
         destination: args.destination.unwrap_or_default(),
     };
@@ -156,7 +170,7 @@ async fn resume_one(admin: &Admin, output: Output, interface: &str, args: &Args)
         )));
     }
     if args.operator_holds || (is_held(meant) && !args.keep_operator_hold) {
-        return end_holds(admin, output, interface, meant, args.turn).await;
+        return end_holds(admin, output, interface, meant, args, &states).await;
     }
     let turn = admin
         .resume_delivery(interface, destination, args.turn)
@@ -179,19 +193,69 @@ async fn end_holds(
     output: Output,
     name: &str,
     destination: &str,
-    turn: Option<u32>,
+    args: &Args,
+    before: &[DestinationState],
 ) -> Result<()> {
-    let answer = admin.end_delivery_hold(name, destination, turn).await?;
+    let answer = match &args.reason {
+        Some(reason) => {
+            admin
+                .end_delivery_hold_for(name, destination, args.turn, reason)
+                .await?
+        }
+        None => {
+            admin
+                .end_delivery_hold(name, destination, args.turn)
+                .await?
+        }
+    };
+    let mut holds = Vec::from_iter(
+        answer
+            .ended
+            .into_iter()
+            .map(|it| (it.destination, it.reason)),
+    );
+    if holds.is_empty() {
+        // Nodes before version 0.4 name only the destinations.
+        for there in before
+            .iter()
+            .filter(|it| answer.destinations.contains(&it.name))
+        {
+            holds.extend(
+                OperatorHold::all(there)
+                    .into_iter()
+                    .map(|it| (there.name.clone(), it.reason)),
+            );
+        }
+    }
     let (interface, ended) = (
         Interface::from(answer.interface.unwrap_or_default()),
         answer.destinations,
     );
-    let obstacles = interface.obstacles(&ended);
+    let is_meant = |it: &&Destination| destination.is_empty() || it.name == destination;
+    let meant = interface.destinations.iter().filter(is_meant);
+    let stopped = meant.filter(|it| ended.contains(&it.name) || it.operator_hold.is_some());
+    let obstacles = interface.obstacles(&Vec::from_iter(stopped.map(|it| it.name.clone())));
+    let which = args
+        .reason
+        .as_deref()
+        .map(|it| format!(" {}", with_reason(it)));
     let mut lines = vec![match ended.is_empty() {
-        true => format!("{name}: there is no operator hold to end"),
+        true => format!(
+            "{name}: there is no operator hold{} to end",
+            which.unwrap_or_default()
+        ),
         false => format!("{name}: ended the operator hold of {}", ended.join(", ")),
     }];
-    lines.extend(obstacles.iter().map(|it| format!("still stopped: {it}")));
+    lines.extend(
+        holds
+            .iter()
+            .map(|(at, reason)| format!("  {at}: the hold {}", with_reason(reason))),
+    );
+    lines.extend(
+        obstacles
+            .iter()
+            .map(|it| format!("still stopped: {}", one_line(it))),
+    );
     let first = ended.first().map_or(destination, String::as_str);
     let state = interface.destinations.iter().find(|it| it.name == first);
     let object = json!({
@@ -199,6 +263,7 @@ async fn end_holds(
         "destination": first,
         "turn": state.map_or(0, |it| it.turn),
         "operator_holds_ended": ended,
+        "ended": Vec::from_iter(holds.iter().map(|(at, reason)| json!({ "destination": at, "reason": reason }))),
         "still_stopped": obstacles,
     });
     output.done(&lines.join("\n"), &object)

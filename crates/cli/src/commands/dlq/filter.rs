@@ -11,6 +11,7 @@ use ordo_model::dead_letters;
 
 use crate::args;
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
+use crate::commands::names::NamesFrom;
 use crate::commands::{needs_reader, now};
 use crate::exit::UsageError;
 use crate::values;
@@ -53,13 +54,15 @@ pub struct Filter {
 #[derive(Debug, clap::Args)]
 pub struct Interfaces {
     /// The interface's name.
-    #[arg(value_parser = args::not_blank, conflicts_with_all = ["prefix", "all"])]
+    #[arg(value_parser = args::not_blank, conflicts_with_all = ["prefix", "names_from", "all"])]
     pub interface: Option<String>,
     /// Select the interfaces whose names start with this prefix.
     #[arg(long, value_parser = args::not_blank, conflicts_with = "all")]
     prefix: Option<String>,
+    #[command(flatten)]
+    pub names: NamesFrom,
     /// Select all interfaces.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "names_from")]
     all: bool,
 }
 
@@ -69,6 +72,7 @@ impl Interfaces {
         dead_letters::Selection {
             prefix: self.prefix.unwrap_or_default(),
             interface: self.interface.unwrap_or_default(),
+            names: self.names.names_from,
             filter,
         }
     }
@@ -151,7 +155,7 @@ impl Filter {
 }
 
 /// Options that select many dead letters.
-pub const OF_MANY: [&str; 10] = [
+pub const OF_MANY: [&str; 11] = [
     "stage",
     "cause",
     "older_than",
@@ -161,14 +165,15 @@ pub const OF_MANY: [&str; 10] = [
     "group",
     "as_counted",
     "prefix",
+    "names_from",
     "all",
 ];
 
 /// One dead letter, or all that fit.
 #[derive(Debug, clap::Args)]
 pub struct Selection {
-    /// The interface's name. Without it, --prefix or --all selects many interfaces.
-    #[arg(value_parser = args::not_blank, required_unless_present_any = ["prefix", "all"])]
+    /// The interface's name. Without it, --prefix, --names-from or --all selects many interfaces.
+    #[arg(value_parser = args::not_blank, required_unless_present_any = ["prefix", "names_from", "all"], conflicts_with = "names_from")]
     pub interface: Option<String>,
     /// The message's sequence. If omitted, the command applies to every dead letter that matches all given filters.
     /// With a sequence, --destination is needed only if several destinations rejected the message.
@@ -191,6 +196,8 @@ pub struct Selection {
     /// Select the interfaces whose names start with this prefix.
     #[arg(long, value_parser = args::not_blank, conflicts_with = "interface")]
     prefix: Option<String>,
+    #[command(flatten)]
+    pub names: NamesFrom,
     /// Select all dead letters of the interface, or, without an interface's name, all interfaces.
     #[arg(long)]
     all: bool,
@@ -217,8 +224,7 @@ impl Selection {
                 "{option} is empty; give it a value, or use --all alone for all dead letters of the interface"
             )));
         }
-        let none =
-            self.sequence.is_none() && self.prefix.is_none() && self.filter == Filter::default();
+        let none = self.sequence.is_none() && !self.is_scoped() && self.filter == Filter::default();
         match none && !self.all {
             true => Err(UsageError(
                 "specify a sequence, a filter, or --all for all dead letters of the interface"
@@ -232,12 +238,16 @@ impl Selection {
     /// exempt, because its id names dead letters that someone has looked at.
     pub fn check_confirmed(&self, is_confirmed: bool) -> Result<(), UsageError> {
         let is_confirmed = is_confirmed || self.plan.is_given();
-        if is_confirmed || self.interface.is_some() || self.prefix.is_some() || self.has_group() {
+        if is_confirmed || self.interface.is_some() || self.is_scoped() || self.has_group() {
             return Ok(());
         }
         let text = "--all without an interface's name selects the dead letters of all interfaces; name an interface, \
                     give --prefix or --group, or confirm with --yes";
         Err(UsageError(text.to_owned()))
+    }
+
+    fn is_scoped(&self) -> bool {
+        self.prefix.is_some() || self.names.is_given()
     }
 
     pub fn has_group(&self) -> bool {
@@ -249,6 +259,7 @@ impl Selection {
         dead_letters::Selection {
             prefix: self.prefix.clone().unwrap_or_default(),
             interface: String::new(),
+            names: self.names.names_from.clone(),
             filter: self.filter.to_proto(),
         }
     }

@@ -7,7 +7,6 @@ use ordo_client::proto::{Interface, InterfaceConfig};
 use ordo_client::{Admin, Reason};
 use ordo_model::changes::{Options, Plan, Report};
 use ordo_model::controls::{Control, ControlSelection};
-use ordo_model::query::no_such_prefix;
 use ordo_model::refused;
 use ordo_wire::status::Failure;
 use ordo_wire::units::counted;
@@ -15,29 +14,32 @@ use ordo_wire::units::counted;
 use crate::args;
 use crate::commands::controls::Request;
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
-use crate::exit::{Conflict, NotFound};
+use crate::commands::names::NamesFrom;
+use crate::exit::Conflict;
 use crate::output::{self, Output};
 use crate::views;
 
 // The interfaces that a command changes.
 #[derive(Debug, clap::Args)]
-#[command(group(ArgGroup::new("interfaces").required(true).args(["name", "prefix", "all"])))]
+#[command(group(ArgGroup::new("interfaces").required(true).args(["name", "prefix", "names_from", "all"])))]
 pub struct Selection {
     /// The interface's name.
     name: Option<String>,
     /// Change the interfaces whose names start with this prefix.
     #[arg(long, value_parser = args::not_blank)]
     prefix: Option<String>,
+    #[command(flatten)]
+    names: NamesFrom,
     /// Change all interfaces.
     #[arg(long)]
     all: bool,
     /// Show what would change and what the cluster would refuse, without changing anything.
     #[arg(long)]
-    dry_run: bool,
+    pub(super) dry_run: bool,
     #[command(flatten)]
     pub(super) expected: ExpectedInstance,
     #[command(flatten)]
-    plan: ExpectedPlan,
+    pub(super) plan: ExpectedPlan,
 }
 
 impl Selection {
@@ -49,7 +51,18 @@ impl Selection {
     }
 
     pub fn is_many(&self) -> bool {
-        self.all || self.prefix.is_some()
+        self.name.is_none()
+    }
+
+    /// Reads the selected interfaces.
+    pub async fn read(&self, admin: &Admin) -> Result<Vec<Interface>> {
+        let Some(name) = &self.name else {
+            self.expected.forbid()?;
+            return self.names.or_prefix(admin, self.prefix.as_deref()).await;
+        };
+        Ok(vec![
+            self.expected.on(admin, name).get_interface(name).await?,
+        ])
     }
 
     /// Marks each selected interface as switched back, or clears the mark; or previews that.
@@ -79,6 +92,7 @@ impl Selection {
             selection: ControlSelection {
                 interface: self.name.clone(),
                 prefix: self.prefix.clone().unwrap_or_default(),
+                names: self.names.names_from.clone(),
                 ..ControlSelection::default()
             },
             dry_run: self.dry_run,
@@ -96,27 +110,12 @@ impl Selection {
         options: &Options,
         edit: impl Fn(&mut InterfaceConfig) -> Result<(), String>,
     ) -> Result<()> {
-        let current = match &self.name {
-            Some(name) => vec![self.expected.on(admin, name).get_interface(name).await?],
-            None => {
-                self.expected.forbid()?;
-                with_prefix(admin, self.prefix.as_deref()).await?
-            }
-        };
+        let current = self.read(admin).await?;
         let options = options.clone().for_cluster(admin, &current).await?;
         let plan = Plan::edited(current, &options, edit);
         self.plan.check(&plan.id())?;
         show(output, &carry_out(admin, &plan, self.dry_run).await?)
     }
-}
-
-/// All interfaces, or those with a prefix, of which there must be one.
-pub async fn with_prefix(admin: &Admin, prefix: Option<&str>) -> Result<Vec<Interface>> {
-    let interfaces = admin.all_interfaces(prefix.unwrap_or_default()).await?;
-    if let Some(prefix) = prefix.filter(|_| interfaces.is_empty()) {
-        bail!(NotFound(no_such_prefix(prefix)));
-    }
-    Ok(interfaces)
 }
 
 /// Carries out a plan, and meanwhile draws its progress if standard error is a terminal.

@@ -4,7 +4,7 @@ use anyhow::Result;
 use ordo_client::Admin;
 use ordo_model::declarations::{self, Format};
 
-use super::bulk;
+use crate::commands::names::NamesFrom;
 use crate::{args, output};
 
 #[derive(Debug, clap::Args)]
@@ -17,6 +17,8 @@ pub struct Export {
     /// Export only the interfaces whose names start with this prefix.
     #[arg(long, value_parser = args::not_blank)]
     prefix: Option<String>,
+    #[command(flatten)]
+    names: NamesFrom,
     /// The file's format.
     #[arg(long, value_enum, default_value = "toml")]
     format: Format,
@@ -24,7 +26,7 @@ pub struct Export {
 
 impl Export {
     pub async fn run(self, admin: &Admin) -> Result<()> {
-        let interfaces = bulk::with_prefix(admin, self.prefix.as_deref()).await?;
+        let interfaces = self.names.or_prefix(admin, self.prefix.as_deref()).await?;
         output::line(declarations::export(&interfaces, self.format).trim_end())
     }
 }

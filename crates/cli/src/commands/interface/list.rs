@@ -8,13 +8,14 @@ use ordo_client::proto::{
 use ordo_model::query::{self, InterfaceStatus};
 
 use crate::args;
+use crate::commands::names::NamesFrom;
 use crate::exit::NotFound;
 use crate::output::{self, Output};
 use crate::views::InterfaceRow;
 
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "With any option other than the prefix, the leader filters and sorts, and the list also shows what \
+    after_help = "With any option other than the prefix or --names-from, the leader filters and sorts, and the list also shows what \
                   waits and each interface's worst problem. That needs nodes of version 0.2."
 )]
 pub struct List {
@@ -22,8 +23,10 @@ pub struct List {
     #[arg(default_value = "")]
     prefix: String,
     /// The same as the argument.
-    #[arg(long = "prefix", value_name = "PREFIX", value_parser = args::not_blank, conflicts_with = "prefix")]
+    #[arg(long = "prefix", value_name = "PREFIX", value_parser = args::not_blank, conflicts_with_all = ["prefix", "names_from"])]
     prefix_option: Option<String>,
+    #[command(flatten)]
+    names: NamesFrom,
     /// List only interfaces whose names contain this text, ignoring case.
     #[arg(long, value_name = "TEXT", value_parser = args::not_blank)]
     contains: Option<String>,
@@ -66,13 +69,31 @@ impl List {
             ..QueryInterfacesRequest::default()
         };
         if request == QueryInterfacesRequest::default() && self.limit.is_none() {
-            let interfaces = admin.all_interfaces(&prefix).await?.into_iter();
+            let interfaces = match &self.names.names_from {
+                Some(names) => names.interfaces(admin).await?.into_iter(),
+                None => admin.all_interfaces(&prefix).await?.into_iter(),
+            };
             let rows: Vec<_> = interfaces.map(|wire| InterfaceRow(wire.into())).collect();
             return output.rows(&rows, "no interfaces");
         }
         request.prefix = prefix;
         let limit = self.limit.map_or(usize::MAX, |limit| limit as usize);
-        let (found, total) = query::all(admin, request.clone(), limit).await?;
+        let (found, total) = match &self.names.names_from {
+            None => query::all(admin, request.clone(), limit).await?,
+            Some(names) => {
+                names.interfaces(admin).await?;
+                request.prefix = names.prefix();
+                let (mut found, _) = query::all(admin, request.clone(), usize::MAX).await?;
+                found.retain(|it| {
+                    it.interface
+                        .as_ref()
+                        .is_some_and(|it| names.0.contains(&it.name))
+                });
+                let total = found.len() as u64;
+                found.truncate(limit);
+                (found, total)
+            }
+        };
         if found.is_empty() && !request.problem_id.is_empty() {
             check_problem(admin, request).await?;
         }

@@ -2,22 +2,25 @@
 
 use anyhow::{Result, bail};
 use clap::ArgGroup;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::Admin;
-use ordo_client::proto::{ReleaseInterfacesRequest, ReleaseInterfacesResponse};
-use ordo_model::instance::release_plan_id;
+use ordo_client::proto::{Interface, ReleaseInterfacesRequest, ReleaseInterfacesResponse};
+use ordo_model::instance::release_plan_id_of;
 use ordo_model::query::no_such_prefix;
+use ordo_model::resume::CALLS_MAX;
 use ordo_wire::units::counted;
 use serde_json::json;
 
 use crate::args;
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
+use crate::commands::names::NamesFrom;
 use crate::exit::NotFound;
 use crate::output::Output;
 use crate::views::{Selection, release_command};
 
 #[derive(Debug, clap::Args)]
 #[command(
-    group(ArgGroup::new("interfaces").required(true).args(["name", "prefix", "all"])),
+    group(ArgGroup::new("interfaces").required(true).args(["name", "prefix", "names_from", "all"])),
     group(ArgGroup::new("holds").required(true).multiple(true).args(["ingest", "delivery"]))
 )]
 pub struct Release {
@@ -27,6 +30,8 @@ pub struct Release {
     /// Release the interfaces whose names start with this prefix.
     #[arg(long, value_parser = args::not_blank)]
     prefix: Option<String>,
+    #[command(flatten)]
+    names: NamesFrom,
     /// Release all interfaces.
     #[arg(long)]
     all: bool,
@@ -56,18 +61,22 @@ impl Release {
             dry_run: self.dry_run,
             after: String::new(),
         };
-        let mut plan_id = String::new();
+        let (mut plan_id, mut interfaces) = (String::new(), Vec::new());
         if self.name.is_some() {
             self.plan.forbid()?;
-        } else if self.dry_run || self.plan.is_given() {
-            plan_id = release_plan_id(admin, &request.prefix, self.ingest, self.delivery).await?;
+        } else if self.dry_run || self.plan.is_given() || self.names.is_given() {
+            interfaces = self.names.or_prefix(admin, self.prefix.as_deref()).await?;
+            plan_id = release_plan_id_of(&interfaces, self.ingest, self.delivery);
             self.plan.check(&plan_id)?;
         }
         let admin = match &self.name {
             Some(name) => self.expected.pin(admin, name, self.dry_run).await?,
             None => self.expected.forbid().map(|()| admin.clone())?,
         };
-        let done = admin.release_interfaces(request).await?;
+        let done = match self.names.is_given() {
+            true => release_each(&admin, &request, interfaces).await?,
+            false => admin.release_interfaces(request).await?,
+        };
         if let Some(prefix) = self.prefix.as_ref().filter(|_| done.interfaces == 0) {
             bail!(NotFound(no_such_prefix(prefix)));
         }
@@ -114,7 +123,10 @@ impl Release {
             release_command(selection, done.ingest_held > 0, done.delivery_held > 0)
         {
             let held = parts(done.ingest_held, done.delivery_held);
-            lines.push(format!("still held: {held}; to release:\n  {command}"));
+            lines.push(match self.names.is_given() {
+                true => format!("still held: {held}"),
+                false => format!("still held: {held}; to release:\n  {command}"),
+            });
         }
         if done.receivers_ahead > 0 {
             lines.push(format!(
@@ -124,6 +136,33 @@ impl Release {
         }
         lines.join("\n")
     }
+}
+
+/// Makes the request for each interface, and adds up the answers.
+async fn release_each(
+    admin: &Admin,
+    request: &ReleaseInterfacesRequest,
+    interfaces: Vec<Interface>,
+) -> Result<ReleaseInterfacesResponse> {
+    let release = |it: Interface| {
+        admin.release_interfaces(ReleaseInterfacesRequest {
+            name: it.name,
+            ..request.clone()
+        })
+    };
+    let mut answers = stream::iter(interfaces)
+        .map(release)
+        .buffer_unordered(CALLS_MAX);
+    let mut sum = ReleaseInterfacesResponse::default();
+    while let Some(one) = answers.try_next().await? {
+        sum.interfaces += one.interfaces;
+        sum.ingest_released += one.ingest_released;
+        sum.delivery_released += one.delivery_released;
+        sum.ingest_held += one.ingest_held;
+        sum.delivery_held += one.delivery_held;
+        sum.receivers_ahead += one.receivers_ahead;
+    }
+    Ok(sum)
 }
 
 #[cfg(test)]

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use ordo_client::proto::{self, FailureAction};
-use ordo_model::settings::{keep_records_for_payloads, set_keep_original, set_kept_headers};
+use ordo_model::settings::{
+    keep_records_for_payloads, set_keep_original, set_kept_headers, set_managed_by,
+};
 
 use super::parts::{self, Spec};
 use crate::exit::UsageError;
@@ -97,6 +99,10 @@ pub struct Settings {
     /// is off while the interface is paused, draining or held after a restore. Default: 0 (no alarm).
     #[arg(long, value_name = "TIME", value_parser = values::span)]
     expect_every: Option<Duration>,
+    /// Mark the interface as needed by this program, so that `ordo apply --prune` leaves it alone. `jms-bridge` marks the
+    /// lock of a JMS route. Needs feature level 5.
+    #[arg(long, value_name = "PROGRAM", value_parser = args::not_blank)]
+    managed_by: Option<String>,
 }
 
 impl Settings {
@@ -124,6 +130,9 @@ impl Settings {
         }
         if let Some(keep) = self.keep_original {
             set_keep_original(config, keep);
+        }
+        if let Some(program) = &self.managed_by {
+            set_managed_by(config, program);
         }
         set(&mut config.index_message_ids, self.index_ids);
         if let Some(time) = self.expect_every {

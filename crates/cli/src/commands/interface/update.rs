@@ -6,7 +6,7 @@ use ordo_client::proto::{
 };
 use ordo_client::{Admin, CallError, Reason};
 use ordo_model::changes::{Options, losses};
-use ordo_model::settings::{hours_text, kept_headers, set_kept_headers};
+use ordo_model::settings::{hours_text, kept_headers, set_kept_headers, set_managed_by};
 
 use super::bulk::Selection;
 use super::parts::{self, Spec};
@@ -21,7 +21,7 @@ use crate::views::Interface;
     after_help = "If every --stage option names an existing stage and has at least one KEY=VALUE, only those \
                   stages change. Otherwise the options replace the list of stages, in the given order, and removed \
                   stages are printed. The same applies to --destination. A stage or destination that remains keeps \
-                  the settings that are not given. With --prefix or --all, options that all have a KEY=VALUE never \
+                  the settings that are not given. With several interfaces, options that all have a KEY=VALUE never \
                   replace a list: an interface that lacks one of the names is reported as a failure.\n\n\
                   The defaults above apply on create. On update, an omitted option keeps its current value."
 )]
@@ -58,7 +58,7 @@ pub struct Update {
         long,
         value_name = "SEQUENCE",
         value_parser = super::first_sequence(),
-        conflicts_with_all = ["prefix", "all", "dry_run", "config_version"]
+        conflicts_with_all = ["prefix", "names_from", "all", "dry_run", "config_version"]
     )]
     first_sequence: Option<u64>,
     /// Remove all stages: a message is ready as soon as it is accepted.
@@ -70,11 +70,14 @@ pub struct Update {
     /// Stop indexing headers.
     #[arg(long, conflicts_with = "indexed_headers")]
     no_index_headers: bool,
+    /// Clear the mark of --managed-by.
+    #[arg(long, conflicts_with = "managed_by")]
+    no_managed_by: bool,
     /// Allow the change even if it releases messages that are held for an operator.
     #[arg(long)]
     release_held: bool,
     /// Apply the change only if the configuration is still at this version.
-    #[arg(long, value_name = "VERSION", conflicts_with_all = ["prefix", "all", "dry_run"])]
+    #[arg(long, value_name = "VERSION", conflicts_with_all = ["prefix", "names_from", "all", "dry_run"])]
     config_version: Option<u64>,
 }
 
@@ -101,7 +104,7 @@ impl Update {
         // After the checks above, so that a mistake in another option leaves nothing changed.
         let first_sequence = self
             .first_sequence
-            .filter(|it| *it != current.first_sequence.max(1));
+            .filter(|it| current.first_sequence_pending || *it != current.first_sequence.max(1));
         if let Some(first) = first_sequence {
             current = admin.set_first_sequence(name, first).await?;
             output.remark(&format!("the first message will be #{first}"))?;
@@ -201,6 +204,9 @@ impl Update {
         }
         if self.no_keep_headers {
             set_kept_headers(&mut config, &[]);
+        }
+        if self.no_managed_by {
+            set_managed_by(&mut config, "");
         }
         if self.no_index_headers {
             config.indexed_headers.clear();

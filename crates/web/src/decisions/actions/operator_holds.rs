@@ -2,8 +2,9 @@
 
 use axum::http::{StatusCode, Uri};
 use ordo_client::proto::{DestinationState, Interface, Role};
-use ordo_model::command::{about, option};
+use ordo_model::command::{about, hold_with, option};
 use ordo_model::controls::{self, Control, ControlOutcome, ControlPlan, ControlSelection};
+use ordo_model::destination::OperatorHold;
 use ordo_model::resume::PlanError;
 use ordo_model::{instance, time};
 
@@ -38,21 +39,21 @@ pub(super) async fn hold(visitor: &Visitor, target: &Target) -> Result<Action, F
     let interface = target.read_interface(visitor).await?;
     let there = named(&interface, target)?;
     let (name, destination) = (interface.name.clone(), there.name.clone());
-    let already = format!("The delivery from {name} to {destination} is on hold already.");
-    if there.operator_hold.is_some() {
-        return Err(nothing_to_do(already));
-    }
+    let already = format!(
+        "The delivery from {name} to {destination} is on hold already for this reason, or below feature level 5 for any."
+    );
     let effects = [
         "Nothing more is sent until an operator ends the hold. Deliveries in flight can still be answered.",
         "Messages are accepted and processed until the backlog is full. The order is kept.",
     ];
-    let preview = Preview {
+    let mut preview = Preview {
         title: format!("Hold the delivery from {name} to {destination}"),
         verb: "Hold delivery".to_owned(),
         is_reason_of_hold: true,
         effects: effects.map(str::to_owned).into(),
         ..preview_at(&interface, there, "delivery hold", "")
     };
+    preview.warnings.extend(others(&OperatorHold::all(there)));
     Ok(Action::with_reason(preview, |admin, reason| async move {
         match admin.hold_delivery(&name, &destination, &reason).await {
             Ok(held) if held.destinations.is_empty() => {
@@ -69,24 +70,32 @@ pub(super) async fn end(visitor: &Visitor, target: &Target) -> Result<Action, Fa
     let interface = target.read_interface(visitor).await?;
     let there = named(&interface, target)?;
     let (name, destination, turn) = (interface.name.clone(), there.name.clone(), there.turn);
-    let none = format!("The delivery from {name} to {destination} has no operator hold.");
-    let Some(hold) = &there.operator_hold else {
+    let none = format!("The delivery from {name} to {destination} has no such operator hold.");
+    let mut holds = OperatorHold::all(there);
+    // An address without a reason also stands for the only hold.
+    let is_only = target.hold.is_empty() && holds.len() == 1;
+    let Some(place) = holds
+        .iter()
+        .position(|it| is_only || it.reason == target.hold)
+    else {
         return Err(nothing_to_do(none));
     };
+    let hold = holds.remove(place);
     if let Some(shown) = target.turn.filter(|shown| *shown != turn) {
         return Err(out_of_date(format!(
             "The turn of {destination} is now {turn}, not {shown}, so this may be another hold. Open the page of \
              {name} again."
         )));
     }
-    let options = format!(" --turn {turn} --operator-holds");
-    let effect = "The waiting messages are sent. The order is kept.";
+    let options = format!(" --turn {turn}{}", hold_with(&hold.reason));
+    let effect = "The waiting messages are sent once no hold is left. The order is kept.";
     let mut preview = Preview {
         title: format!("End the hold on the delivery from {name} to {destination}"),
         verb: "End hold".to_owned(),
         effects: [effect, OTHERS_REMAIN].map(str::to_owned).into(),
         ..preview_at(&interface, there, "delivery resume", &options)
     };
+    preview.warnings.extend(others(&holds));
     preview.facts.extend([
         ("On hold since", time(hold.since_ms)),
         ("Reason", hold.reason.clone()),
@@ -95,7 +104,7 @@ pub(super) async fn end(visitor: &Visitor, target: &Target) -> Result<Action, Fa
     preview.facts.retain(|(_, value)| !value.is_empty());
     Ok(Action::new(preview, move |admin| async move {
         let result = admin
-            .end_delivery_hold(&name, &destination, Some(turn))
+            .end_delivery_hold_for(&name, &destination, Some(turn), &hold.reason)
             .await;
         match result {
             Ok(ended) if ended.destinations.is_empty() => Outcome::of_many(none, false, Vec::new()),
@@ -110,6 +119,13 @@ pub(super) async fn end(visitor: &Visitor, target: &Target) -> Result<Action, Fa
             })),
         }
     }))
+}
+
+/// The warnings about the holds that a destination keeps.
+fn others(holds: &[OperatorHold]) -> impl Iterator<Item = String> {
+    holds
+        .iter()
+        .map(|it| format!("The hold {} remains.", controls::with_reason(&it.reason)))
 }
 
 fn named<'a>(interface: &'a Interface, target: &Target) -> Result<&'a DestinationState, Failure> {
@@ -152,7 +168,13 @@ pub(super) async fn end_all(visitor: &Visitor, uri: &Uri) -> Result<Action, Fail
         problem_id: problem,
         ..ControlSelection::default()
     };
-    let mut plan = match controls::plan(&visitor.admin(), Control::EndHold, &selection).await {
+    let mut plan = match controls::plan(
+        &visitor.admin(),
+        Control::EndHold { reason: None },
+        &selection,
+    )
+    .await
+    {
         Ok(plan) if !plan.interfaces.is_empty() => plan,
         Ok(_) | Err(PlanError::NotFound(_)) => {
             return Err(nothing_to_do("These holds have ended."));
@@ -168,6 +190,12 @@ pub(super) async fn end_all(visitor: &Visitor, uri: &Uri) -> Result<Action, Fail
         return Err(Failure::new(StatusCode::FORBIDDEN, text));
     }
     let mut preview = preview_of(&plan);
+    if plan.held_otherwise > 0 {
+        let held = counted(plan.held_otherwise, "interface");
+        preview.warnings.push(format!(
+            "Held for another reason too, which remains: {held}."
+        ));
+    }
     match selected - plan.interfaces.len() {
         0 => {
             let plan_id = option("plan-id", &plan.plan_id);

@@ -30,6 +30,8 @@ pub(super) struct Target {
     pub(super) generation: Option<u64>,
     /// For the end of an operator hold: the destination's turn that the linking page has shown.
     pub(super) turn: Option<u32>,
+    /// For the end of an operator hold: its reason.
+    pub(super) hold: String,
 }
 
 /// A message as it was when an action was prepared.

@@ -35,12 +35,22 @@ public final class Bridge implements AutoCloseable {
     this.log = Redirect.appendTo(log.toFile());
   }
 
-  /** Creates the routes' locks and the laboratory's first position, and then starts the bridge. */
+  /** Initializes the bridge, and then starts it. */
   public void start() throws IOException, InterruptedException {
+    init();
+    run();
+  }
+
+  /** Creates the routes' locks and the laboratory's first position. */
+  public void init() throws IOException, InterruptedException {
     Process init = launch("init");
     if (!init.waitFor(2, MINUTES) || init.exitValue() != 0) {
       throw new IllegalStateException("the bridge's `init` failed");
     }
+  }
+
+  /** Starts the bridge after its {@link #init}. */
+  public void run() throws IOException {
     launch("run");
   }
 

@@ -35,7 +35,7 @@ public final class Runbook {
 
       [template.numbered]
       template = "lab"
-      paused = true
+      first_sequence = "pending"
 
       [template.shadow]
       stages = ["shadow-validate", "shadow-enrich"]
@@ -112,15 +112,17 @@ public final class Runbook {
               .replace("@HTTP@", bridgeAddress)
               .replace("@BROKER@", broker.url()));
     }
-    old.moveIntakeTo("orders.old");
     bridge = scope.open(() -> new Bridge(configuration, scope.log("bridge")));
-    bridge.start();
+    bridge.init();
+    old.moveIntakeTo("orders.old");
+    bridge.run();
     scope.await("the bridge is ready", () -> Http.isOk(bridgeAddress, "/readyz"));
   }
 
   private void tryInShadow(List<String> names) throws Exception {
     System.out.printf("Trying %d interfaces in shadow.%n", names.size());
-    apply("shadow.toml", "shadow", names.stream().map(name -> Shadow.PREFIX + name).toList());
+    List<String> shadows = names.stream().map(name -> Shadow.PREFIX + name).toList();
+    apply("shadow.toml", "shadow", shadows, "shadow");
     Worker worker = scope.open(() -> Stages.startShadowWorker(ordo.client()));
     Shadow shadow = scope.open(() -> new Shadow(ordo.client(), names));
     scope.await(
@@ -167,7 +169,12 @@ public final class Runbook {
   /** Creates a site's interfaces held, which sends their next orders to Ordo. */
   private void switchOver(int site, String template) throws Exception {
     System.out.printf("Switching %s over.%n", Size.prefix(site));
-    apply("site" + site + ".toml", template, size.interfaces(site));
+    apply("site" + site + ".toml", template, size.interfaces(site), reason(site));
+  }
+
+  /** The reason of a batch's holds. */
+  private static String reason(int site) {
+    return "switch-site" + site;
   }
 
   /** Without the holds, Ordo's orders would overtake those that wait in the old system. */
@@ -190,7 +197,7 @@ public final class Runbook {
     endHolds(site);
   }
 
-  /** The interfaces start paused, and the whole queue waits until their numbers are known. */
+  /** The whole queue waits until the first sequences of these interfaces are set. */
   private void switchOverWithNumbers(int site) throws Exception {
     laboratory.requireNumbers(size.interfaces(site));
     switchOver(site, "numbered");
@@ -198,10 +205,10 @@ public final class Runbook {
     Map<String, Long> checkpoints =
         old.finished(Size.prefix(site)).stream()
             .collect(toMap(Row::name, Row::sequence, Math::max));
-    for (String name : size.interfaces(site)) {
-      ordo.run("interface", "update", name, "--first-sequence=" + (checkpoints.get(name) + 1));
-    }
-    operate("interface", "resume", "--prefix", Size.prefix(site));
+    Files.write(
+        scope.directory().resolve("checkpoints.csv"),
+        checkpoints.entrySet().stream().map(it -> it.getKey() + "," + it.getValue()).toList());
+    operate("interface", "set-first-sequences", "checkpoints.csv", "--prefix", Size.prefix(site));
     System.out.println("  These interfaces continue the old system's numbers.");
     endHolds(site);
   }
@@ -221,7 +228,7 @@ public final class Runbook {
   }
 
   private void endHolds(int site) throws Exception {
-    operate("delivery", "resume", "--prefix", Size.prefix(site), "--operator-holds");
+    operate("delivery", "resume", "--prefix", Size.prefix(site), "--reason", reason(site));
   }
 
   private void switchBack(int site) throws Exception {
@@ -288,13 +295,14 @@ public final class Runbook {
     System.out.println("  Killed the bridge.");
   }
 
-  private void apply(String file, String template, List<String> names) throws Exception {
+  private void apply(String file, String template, List<String> names, String why)
+      throws Exception {
     StringBuilder text = new StringBuilder(TEMPLATES);
     for (String name : names) {
       text.append("\n[[interface]]\nname = '%s'\ntemplate = '%s'\n".formatted(name, template));
     }
     Files.writeString(scope.directory().resolve(file), text);
-    operate("apply", file);
+    operate("apply", file, "--why", why);
   }
 
   /** Prints and runs an {@code ordo} command. */

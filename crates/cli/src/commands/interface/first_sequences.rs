@@ -1,0 +1,63 @@
+//! `ordo interface set-first-sequences`.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use ordo_client::Admin;
+use ordo_format::Row;
+use ordo_model::controls::PlannedControl;
+use ordo_model::first_sequences::FirstSequences;
+use serde::Serialize;
+
+use crate::commands::controls::carry_out;
+use crate::commands::expected::ExpectedPlan;
+use crate::commands::held::plan_error;
+use crate::commands::names::NamesFrom;
+use crate::exit::UsageError;
+use crate::output::Output;
+use crate::{args, input};
+
+#[derive(Debug, clap::Args)]
+pub struct SetFirstSequences {
+    /// A CSV file with each interface's name and the last sequence that it has used (0 for none), or `-` for standard
+    /// input. A header is needed only if there are further columns.
+    file: PathBuf,
+    /// Change the interfaces whose names start with this prefix. With this option or --names-from, each selected
+    /// interface needs a row, and other rows are ignored. Default: the interfaces of all rows.
+    #[arg(long, value_parser = args::not_blank)]
+    prefix: Option<String>,
+    #[command(flatten)]
+    names: NamesFrom,
+    /// Show what would change and what the cluster would refuse, without changing anything.
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    plan: ExpectedPlan,
+}
+
+impl SetFirstSequences {
+    pub async fn run(self, admin: &Admin, output: Output) -> Result<()> {
+        let file = FirstSequences::read(&input::payload(&self.file)?)
+            .map_err(|errors| UsageError(format!("{}: {errors}", self.file.display())))?;
+        let interfaces = match self.prefix.is_some() || self.names.is_given() {
+            true => self.names.or_prefix(admin, self.prefix.as_deref()).await?,
+            false => file.names().interfaces(admin).await?,
+        };
+        let plan = file.plan(admin, &interfaces).await.map_err(plan_error)?;
+        // A dry run with refusals lists them, and fails.
+        let dry_run = self.dry_run || plan.refused() > 0;
+        carry_out(admin, output, plan, &self.plan, dry_run, Planned).await
+    }
+}
+
+#[derive(Serialize)]
+struct Planned(PlannedControl);
+
+impl Row for Planned {
+    const HEADINGS: &'static [&'static str] = &["interface", ">first sequence", "refused because"];
+
+    fn cells(&self) -> Vec<String> {
+        let first = self.0.first_sequence.unwrap_or(0).to_string();
+        vec![self.0.interface.clone(), first, self.0.refusal.clone()]
+    }
+}

@@ -1,0 +1,335 @@
+//! `ordo interface hand-back`.
+//!
+//! Nothing is removed until every copy is accepted. The copies have fixed ids and their interface is held, so that it
+//! remembers all of them, and an interrupted run can be repeated.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use anyhow::{Context, Result, bail};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use ordo_client::proto::{
+    self, CancelMessageRequest, DeliveryState, DiscardDeadLettersRequest, FindMessagesRequest,
+    Interface, MessagePart, MessageStatus, ReadMessageRequest,
+};
+use ordo_client::{Admin, CallError, Message, Producer, Receipt, Uuid};
+use ordo_model::changes::undelivered;
+use ordo_model::first_sequences::has_had_consumer;
+use ordo_model::instance;
+use ordo_wire::units::counted;
+use serde_json::json;
+
+use super::bulk::Selection;
+use crate::args::{self, Global};
+use crate::exit::{Conflict, UsageError};
+use crate::output::Output;
+
+/// Interfaces that are listed or emptied at once.
+const INTERFACES_AT_ONCE: usize = 16;
+/// Messages that are read, or cancelled on one interface, at once.
+const MESSAGES_AT_ONCE: usize = 64;
+/// Copies that wait for their acceptance.
+const UNANSWERED_MAX: usize = 1_000;
+
+#[derive(Debug, clap::Args)]
+pub struct HandBack {
+    #[command(flatten)]
+    selection: Selection,
+    /// The interface that takes the originals, and whose consumer sends them to the other system. It must have no stages
+    /// and an operator hold. End that hold only after this command has succeeded.
+    #[arg(long, value_name = "INTERFACE", value_parser = args::not_blank)]
+    to: String,
+}
+
+/// An interface with its undelivered messages.
+struct Source {
+    interface: Interface,
+    /// The sequences that stand for each message, by its first one. A redrive adds another.
+    messages: BTreeMap<u64, Vec<u64>>,
+}
+
+impl HandBack {
+    pub async fn run(self, global: &Global, admin: &Admin, output: Output) -> Result<()> {
+        if self.selection.plan.is_given() {
+            bail!(UsageError("hand-back takes no --plan-id".to_owned()));
+        }
+        let target = admin.get_interface(&self.to).await?;
+        let mut interfaces = self.selection.read(admin).await?;
+        for interface in &interfaces {
+            if let Some(text) = why_not(interface, &target) {
+                bail!(Conflict(format!(
+                    "nothing was changed: {}: {text}",
+                    interface.name
+                )));
+            }
+        }
+        interfaces.retain(|it| !is_empty(it));
+        let sources = stream::iter(interfaces).map(|it| Source::list(admin, it));
+        let sources: Vec<_> = sources.buffered(INTERFACES_AT_ONCE).try_collect().await?;
+        let dry_run = self.selection.dry_run;
+        if dry_run {
+            let all = sources
+                .iter()
+                .flat_map(|it| it.messages.keys().map(move |origin| (it, *origin)));
+            let reads = stream::iter(all).map(|(source, origin)| source.original(admin, origin, 1));
+            reads
+                .buffered(MESSAGES_AT_ONCE)
+                .try_for_each(async |_| Ok(()))
+                .await?;
+        } else {
+            let producer = global
+                .connect()?
+                .producer()
+                .give_up_after(global.call_timeout())
+                .start()?;
+            let copied = copy(admin, &producer, &sources, &self.to).await;
+            copied.context("no message was removed; keep the hold, and run the command again")?;
+            let emptied = stream::iter(&sources).map(|it| it.empty(admin));
+            let emptied = emptied
+                .buffer_unordered(INTERFACES_AT_ONCE)
+                .try_collect::<()>()
+                .await;
+            emptied.context("all messages are copied; keep the hold, and run the command again")?;
+        }
+        let messages: u64 = sources.iter().map(|it| it.messages.len() as u64).sum();
+        let sentence = format!(
+            "{} {} of {} to {}",
+            if dry_run { "would move" } else { "moved" },
+            counted(messages, "message"),
+            counted(sources.len() as u64, "interface"),
+            self.to
+        );
+        let object = json!({ "dry_run": dry_run, "to": self.to, "interfaces": sources.len(), "messages": messages });
+        output.done(&sentence, &object)
+    }
+}
+
+fn is_empty(interface: &Interface) -> bool {
+    undelivered(interface) + interface.dead_letters == 0
+}
+
+/// What could make a message arrive twice, or not at all.
+fn why_not(source: &Interface, target: &Interface) -> Option<String> {
+    let (config, to) = (source.config.as_ref()?, target.config.as_ref()?);
+    let (all, name) = (&source.destinations, &target.name);
+    let is_held = |it: &Interface| it.destinations.iter().all(|at| at.operator_hold.is_some());
+    let may_have_more = |at: &proto::DestinationState| {
+        at.holder.is_empty()
+            && has_had_consumer(source, at.epoch)
+            && at.checkpoint < source.watermark
+    };
+    Some(if source.name == *name {
+        "it is selected, and is also the interface of --to".to_owned()
+    } else if !config.draining {
+        "it is not draining; run `ordo interface drain` first".to_owned()
+    } else if is_empty(source) {
+        return None;
+    } else if !is_held(source) {
+        "each destination needs an operator hold; run `ordo delivery hold` first".to_owned()
+    } else if let Some(at) = all.iter().find(|at| at.in_flight > 0) {
+        format!(
+            "{} has deliveries in flight; wait for their answers",
+            at.name
+        )
+    } else if let Some(at) = all.iter().find(|at| may_have_more(at)) {
+        format!(
+            "the receiver of {} may have more than #{}; start its consumer",
+            at.name, at.checkpoint
+        )
+    } else if all.iter().any(|at| at.checkpoint != all[0].checkpoint) {
+        "its destinations have different checkpoints; let those that are behind catch up".to_owned()
+    } else if !to.stages.is_empty() || !is_held(target) {
+        format!("{name} must have no stages, and an operator hold on each destination")
+    } else if to.payload_bytes_max < config.payload_bytes_max {
+        format!(
+            "its payload_max is {}, and that of {name} only {}; raise that",
+            config.payload_bytes_max, to.payload_bytes_max
+        )
+    } else {
+        return None;
+    })
+}
+
+impl Source {
+    async fn list(admin: &Admin, interface: Interface) -> Result<Self> {
+        let name = &interface.name;
+        let admin = admin
+            .clone()
+            .without_contents()
+            .for_instance(name, &instance::of(&interface));
+        let mut messages = BTreeMap::<_, Vec<_>>::new();
+        let mut request = FindMessagesRequest {
+            interface: name.clone(),
+            after_sequence: interface.last_sequence - undelivered(&interface),
+            limit: 1_000,
+            ..FindMessagesRequest::default()
+        };
+        loop {
+            let page = admin.find_messages(request.clone()).await?;
+            for message in page.messages.iter().filter(|it| is_waiting(it)) {
+                messages
+                    .entry(message.origin)
+                    .or_default()
+                    .push(message.sequence);
+            }
+            if !page.more {
+                break;
+            }
+            request.after_sequence = page.through_sequence;
+        }
+        // After the messages, so that none is missed that fails meanwhile.
+        let mut after = 0;
+        loop {
+            let page = admin.list_dead_letters(name, after, 0).await?;
+            for it in &page.dead_letters {
+                if !it.destination.is_empty() {
+                    bail!(Conflict(format!(
+                        "nothing was changed: {name} #{} is a dead letter of destination {}; redrive or discard it first",
+                        it.sequence, it.destination
+                    )));
+                }
+                messages.entry(it.origin).or_default().push(it.sequence);
+                after = it.sequence;
+            }
+            if !page.more {
+                return Ok(Self {
+                    interface,
+                    messages,
+                });
+            }
+        }
+    }
+
+    /// Reads a message as it was ingested, with at most `payload_bytes_max` bytes unless that is 0.
+    async fn original(
+        &self,
+        admin: &Admin,
+        origin: u64,
+        payload_bytes_max: u32,
+    ) -> Result<Message> {
+        let (name, sequence) = (&self.interface.name, self.messages[&origin][0]);
+        let request = ReadMessageRequest {
+            interface: name.clone(),
+            sequence,
+            destination: String::new(),
+            payload_bytes_max,
+            part: MessagePart::Original.into(),
+        };
+        let read = admin.read_message(request).await;
+        let read =
+            read.with_context(|| format!("cannot read the original of {name} #{sequence}"))?;
+        let id = format!("{} {origin}", instance::of(&self.interface));
+        Ok(Message {
+            message_id: Some(Uuid::new_v5(&Uuid::nil(), id.as_bytes())),
+            payload: read.payload,
+            headers: read.headers,
+            key: read.key,
+            ..Message::default()
+        })
+    }
+
+    /// Cancels its messages, and moves the checkpoints past them.
+    async fn empty(&self, admin: &Admin) -> Result<()> {
+        let name = &self.interface.name;
+        let admin = &admin
+            .clone()
+            .without_contents()
+            .for_instance(name, &instance::of(&self.interface));
+        let cancels =
+            stream::iter(self.messages.values().flatten()).map(|it| self.cancel(admin, *it));
+        cancels
+            .buffered(MESSAGES_AT_ONCE)
+            .try_collect::<()>()
+            .await?;
+        for at in &self.interface.destinations {
+            admin
+                .mark_received(name, &at.name, self.interface.last_sequence)
+                .await?;
+        }
+        let request = DiscardDeadLettersRequest {
+            interface: name.clone(),
+            ..DiscardDeadLettersRequest::default()
+        };
+        while !admin
+            .discard_dead_letters(request.clone())
+            .await?
+            .dead_letters
+            .is_empty()
+        {}
+        if !is_empty(&admin.get_interface(name).await?) {
+            bail!("{name} still has messages or dead letters");
+        }
+        Ok(())
+    }
+
+    /// A refusal means that the message has moved on: once it is released, only each destination can cancel it.
+    async fn cancel(&self, admin: &Admin, sequence: u64) -> Result<(), CallError> {
+        let is_cancelled = async |destination: &str| {
+            let request = CancelMessageRequest {
+                interface: self.interface.name.clone(),
+                sequence,
+                destination: destination.to_owned(),
+                ..CancelMessageRequest::default()
+            };
+            match admin.cancel_message(request).await {
+                Err(CallError::Refused(_)) => Ok(false),
+                answer => answer.map(|_| true),
+            }
+        };
+        if !is_cancelled("").await? {
+            for at in &self.interface.destinations {
+                is_cancelled(&at.name).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// True if a message is in a stage or ready, and not cancelled. A failed one counts as long as it has a dead letter.
+fn is_waiting(message: &proto::Message) -> bool {
+    let results = &message.results;
+    let is_cancelled = !results.is_empty()
+        && results
+            .iter()
+            .all(|it| it.state() == DeliveryState::Cancelled);
+    matches!(
+        message.status(),
+        MessageStatus::Pending | MessageStatus::Ready
+    ) && !is_cancelled
+}
+
+/// Sends the originals to an interface, and checks that it has those of each source in order.
+async fn copy(admin: &Admin, producer: &Producer, sources: &[Source], to: &str) -> Result<()> {
+    let mut last = ("", 0);
+    let mut settle = async |(name, receipt): (_, Receipt)| {
+        let sequence = receipt.await?.sequence;
+        if name == last.0 && sequence <= last.1 {
+            bail!(
+                "{to} has copies of {name} from an earlier run in another order; delete it, and create it again"
+            );
+        }
+        last = (name, sequence);
+        Ok(())
+    };
+    let all = sources
+        .iter()
+        .flat_map(|it| it.messages.keys().map(move |origin| (it, *origin)));
+    let reads = stream::iter(all).map(async |(source, origin)| {
+        anyhow::Ok((
+            source.interface.name.as_str(),
+            source.original(admin, origin, 0).await?,
+        ))
+    });
+    let (mut reads, mut unanswered) = (reads.buffered(MESSAGES_AT_ONCE), VecDeque::new());
+    while let Some((name, message)) = reads.try_next().await? {
+        unanswered.push_back((name, producer.enqueue(to, message).await?));
+        if unanswered.len() > UNANSWERED_MAX
+            && let Some(oldest) = unanswered.pop_front()
+        {
+            settle(oldest).await?;
+        }
+    }
+    for receipt in unanswered {
+        settle(receipt).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,50 @@
+//! The option that selects interfaces by a list of their names.
+
+use std::path::Path;
+
+use anyhow::Result;
+use ordo_client::Admin;
+use ordo_client::proto::Interface;
+use ordo_model::names::Names;
+use ordo_model::resume::selected;
+
+use super::held::plan_error;
+use crate::input;
+
+// For a command that has `--prefix`.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct NamesFrom {
+    /// Select the interfaces that this file names, one in each line; `-` is standard input. A CSV file has them in its
+    /// first column, or in the one headed `interface` or `name`. An unknown name is an error, and nothing is changed.
+    #[arg(long, value_name = "FILE", value_parser = read, conflicts_with = "prefix")]
+    pub names_from: Option<Names>,
+}
+
+fn read(path: &str) -> Result<Names, String> {
+    let bytes = input::payload(Path::new(path)).map_err(|error| format!("{error:#}"))?;
+    Names::read(&bytes).map_err(|errors| errors.to_string())
+}
+
+impl NamesFrom {
+    pub const fn is_given(&self) -> bool {
+        self.names_from.is_some()
+    }
+
+    /// Reads the named interfaces, or else those with a prefix, or else all.
+    pub async fn or_prefix(&self, admin: &Admin, prefix: Option<&str>) -> Result<Vec<Interface>> {
+        let found = selected(admin, prefix.unwrap_or_default(), self.names_from.as_ref());
+        found.await.map_err(plan_error)
+    }
+
+    /// Checks the names, and keeps those of the interfaces that have dead letters.
+    pub async fn keep_with_dead_letters(&mut self, admin: &Admin) -> Result<()> {
+        if let Some(names) = &mut self.names_from {
+            let found = names.interfaces(admin).await?.into_iter();
+            names.0 = found
+                .filter(|it| it.dead_letters > 0)
+                .map(|it| it.name)
+                .collect();
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,198 @@
+//! First sequences of many interfaces, from the last ones of another system.
+
+use std::collections::BTreeMap;
+
+use ordo_client::Admin;
+use ordo_client::proto::Interface;
+use ordo_core::Incarnation;
+use ordo_core::limits::FIRST_SEQUENCE_MAX;
+
+use crate::controls::{Control, ControlPlan, PlannedControl};
+use crate::declarations::FileErrors;
+use crate::declarations::listed::{self, Listed, is_about_sequences};
+use crate::instance;
+use crate::names::{Names, some_of};
+use crate::resume::PlanError;
+
+/// The first sequence of each interface of a file, by name.
+#[derive(Debug)]
+pub struct FirstSequences(BTreeMap<String, u64>);
+
+impl FirstSequences {
+    /// Reads a CSV file with the name and the last used sequence of each interface.
+    ///
+    /// # Errors
+    /// All that is wrong with it, by line.
+    pub fn read(bytes: &[u8]) -> Result<Self, FileErrors> {
+        let mut errors = FileErrors::default();
+        let file = listed::read(bytes, &mut errors);
+        let column = match column_of_sequences(&file) {
+            Ok(column) => column,
+            Err(text) => {
+                errors.add(0, "", &text);
+                return Err(errors);
+            }
+        };
+        let (width, mut firsts) = (file.headings.len().max(2), BTreeMap::new());
+        for row in &file.rows {
+            let (name, text) = (row.cell(file.names), row.cell(column));
+            let error = match text.parse::<u64>() {
+                _ if row.width() > width => {
+                    format!(
+                        "the row has {} columns; allowed: {width}, or more with a header",
+                        row.width()
+                    )
+                }
+                Ok(last @ ..FIRST_SEQUENCE_MAX) => match firsts.insert(name.to_owned(), last + 1) {
+                    Some(_) => format!("{name:?} is in an earlier row too"),
+                    None => continue,
+                },
+                _ => format!(
+                    "the last sequence of {name:?} is {text:?}; allowed: 0 to {}, in digits only",
+                    FIRST_SEQUENCE_MAX - 1
+                ),
+            };
+            errors.add(row.line, "", &error);
+        }
+        errors.is_empty().then_some(Self(firsts)).ok_or(errors)
+    }
+
+    /// The names in the file.
+    pub fn names(&self) -> Names {
+        Names(self.0.keys().cloned().collect())
+    }
+
+    /// Plans the changes of `interfaces`, each of which must be in the file. It changes nothing.
+    pub async fn plan(
+        &self,
+        admin: &Admin,
+        interfaces: &[Interface],
+    ) -> Result<ControlPlan, PlanError> {
+        let names = interfaces.iter().map(|it| &it.name);
+        let missing: Vec<_> = names.filter(|it| !self.0.contains_key(*it)).collect();
+        if !missing.is_empty() {
+            return Err(PlanError::NotFound(format!(
+                "the file has no row for {}, so nothing was changed; the last sequence of an unused interface is 0",
+                some_of(&missing)
+            )));
+        }
+        let control = Control::SetFirstSequence;
+        control.check(admin).await?;
+        let plan = |interface: &Interface| {
+            let first = self.0[&interface.name];
+            let is_needed =
+                interface.first_sequence_pending || first != interface.first_sequence.max(1);
+            is_needed.then(|| PlannedControl {
+                interface: interface.name.clone(),
+                instance: instance::of(interface),
+                destinations: Vec::new(),
+                first_sequence: Some(first),
+                refusal: why_not(interface, first).unwrap_or_default(),
+            })
+        };
+        let planned: Vec<_> = interfaces.iter().filter_map(plan).collect();
+        let steps = planned.iter();
+        let steps = steps.map(|it| {
+            (
+                it.instance.as_str(),
+                format!("first {:?}", it.first_sequence),
+            )
+        });
+        Ok(ControlPlan {
+            plan_id: instance::plan_id(steps),
+            unchanged: (interfaces.len() - planned.len()) as u64,
+            held_otherwise: 0,
+            interfaces: planned,
+            control,
+            destination: String::new(),
+        })
+    }
+}
+
+fn column_of_sequences(file: &Listed) -> Result<usize, String> {
+    let mut others: Vec<_> = file.headings.iter().enumerate().collect();
+    others.retain(|(at, _)| *at != file.names);
+    if others.len() > 1 {
+        others.retain(|(_, heading)| is_about_sequences(heading));
+    }
+    match others[..] {
+        _ if file.headings.is_empty() => Ok(1),
+        [(_, heading)] if heading.contains("first") || heading.contains("next") => Err(format!(
+            "the column is headed {heading:?}; the file must have the last sequence that was used"
+        )),
+        [(at, _)] => Ok(at),
+        _ => Err(
+            "the header must have exactly one column of sequences, such as `last_sequence`"
+                .to_owned(),
+        ),
+    }
+}
+
+/// True if a consumer has held the grant of a destination since the interface was created or restored.
+pub fn has_had_consumer(interface: &Interface, epoch: u64) -> bool {
+    epoch > Incarnation(interface.incarnation).first_epoch().0
+}
+
+/// Why the cluster would refuse a first sequence.
+fn why_not(interface: &Interface, first: u64) -> Option<String> {
+    let current = interface.first_sequence.max(1);
+    let mut epochs = interface.destinations.iter().map(|it| it.epoch);
+    let is_known =
+        epochs.any(|it| has_had_consumer(interface, it)) || !interface.branches.is_empty();
+    if interface.last_sequence >= current {
+        Some(format!(
+            "it has had messages from #{current} on, so it cannot start at {first}"
+        ))
+    } else {
+        (first < current && is_known).then(|| {
+            format!("after a consumer or a restore, its first sequence cannot go down from {current} to {first}")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(file: &str) -> String {
+        match FirstSequences::read(file.as_bytes()) {
+            Ok(read) => format!("{:?}", read.0),
+            Err(errors) => errors.to_string(),
+        }
+    }
+
+    #[test]
+    fn a_checkpoint_table_is_read_however_it_was_exported() {
+        for file in [
+            "a,41\nb,0",
+            "\u{feff}\"INTERFACE\";\"SEQUENCE\"\r\n\r\n\"a\";\"41\"\r\n\"b\";\"0\"\r\n;\r\n",
+            "channel\tlast seq\na\t 41 \nb\t0\n",
+            "sep=|\nupdated|checkpoint|interface_id\n2026-01-05|41|a\n|0|b\n",
+        ] {
+            assert_eq!(read(file), r#"{"a": 42, "b": 1}"#, "{file}");
+        }
+    }
+
+    #[test]
+    fn no_doubtful_number_is_guessed() {
+        for (file, error) in [
+            (
+                "a,NULL\nb,1\n",
+                "line 1: the last sequence of \"a\" is \"NULL\"",
+            ),
+            ("a,1\nb\n", "line 2: the last sequence of \"b\" is \"\""),
+            ("a;1.000\n", "is \"1.000\""),
+            ("a;4.8E+11\n", "is \"4.8E+11\""),
+            ("a,1,000\n", "3 columns"),
+            ("a,100000000000000\n", "0 to 99999999999999"),
+            ("a,1\na,2\n", "line 2: \"a\" is in an earlier row"),
+            (
+                "name,first_sequence\na,1\n",
+                "the last sequence that was used",
+            ),
+            ("name,seq_in,seq_out\na,1,2\n", "exactly one column"),
+        ] {
+            assert!(read(file).contains(error), "{file}: {}", read(file));
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Interfaces that a file selects by their names.
+
+use std::collections::BTreeSet;
+
+use ordo_client::proto::Interface;
+use ordo_client::{Admin, CallError, Reason};
+use ordo_wire::status::Failure;
+use ordo_wire::units::counted;
+
+use crate::calls::refused;
+use crate::declarations::{FileErrors, listed};
+
+/// Most unknown names in an error.
+const SHOWN_MAX: usize = 10;
+
+/// Names of interfaces.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Names(pub BTreeSet<String>);
+
+impl Names {
+    /// Reads one name from each row of a file.
+    ///
+    /// # Errors
+    /// All that is wrong with it, by line.
+    pub fn read(bytes: &[u8]) -> Result<Self, FileErrors> {
+        let mut errors = FileErrors::default();
+        let file = listed::read(bytes, &mut errors);
+        let is_name = |cell: &str| cell.contains(char::is_alphabetic);
+        for row in file.rows.iter().filter(|_| file.headings.is_empty()) {
+            if (1..row.width()).any(|at| is_name(row.cell(at))) {
+                let text = "the row has several texts; write one name in each row, or head their column `interface`";
+                errors.add(row.line, "", text);
+            }
+        }
+        let names = file.rows.iter().map(|it| it.cell(file.names).to_owned());
+        errors
+            .is_empty()
+            .then(|| Self(names.collect()))
+            .ok_or(errors)
+    }
+
+    /// The longest prefix of all names.
+    pub fn prefix(&self) -> String {
+        let first = self.0.first().into_iter().flat_map(|it| it.chars());
+        let last = self.0.last().into_iter().flat_map(|it| it.chars());
+        let shared = first.zip(last).take_while(|(a, b)| a == b);
+        shared.map(|(letter, _)| letter).collect()
+    }
+
+    /// Reads the interfaces, ordered by name. Fails if one does not exist.
+    pub async fn interfaces(&self, admin: &Admin) -> Result<Vec<Interface>, CallError> {
+        let mut found = admin.all_interfaces(&self.prefix()).await?;
+        found.retain(|it| self.0.contains(&it.name));
+        let known: BTreeSet<&String> = found.iter().map(|it| &it.name).collect();
+        let unknown: Vec<_> = self.0.iter().filter(|it| !known.contains(it)).collect();
+        if unknown.is_empty() {
+            return Ok(found);
+        }
+        let text = format!(
+            "the file names {}, so nothing was changed: {}",
+            counted(unknown.len() as u64, "unknown interface"),
+            some_of(&unknown)
+        );
+        Err(refused(Failure::new(Reason::UnknownInterface, text)))
+    }
+}
+
+/// The first names, for an error.
+pub(crate) fn some_of(names: &[&String]) -> String {
+    let shown = Vec::from_iter(names.iter().take(SHOWN_MAX).map(|it| it.as_str())).join(", ");
+    match names.len().saturating_sub(SHOWN_MAX) {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_has_one_name_in_each_row() {
+        for (file, expected) in [
+            ("lab/b\r\n\r\n lab/a \r\nlab/b", "lab/a lab/b"),
+            ("\u{feff}Ward;Interface\nx;\"lab/a\"\n", "lab/a"),
+            ("interface-7,12\n4711,3\n", "4711 interface-7"),
+            ("lab/a,lab/b\n", "line 1: the row has several texts"),
+            ("lab/a\n\nSite 2\n", "line 3: "),
+            ("name\n", "the file names no interface"),
+            ("\n", "the file is empty"),
+        ] {
+            match Names::read(file.as_bytes()) {
+                Ok(names) => assert_eq!(Vec::from_iter(names.0).join(" "), expected),
+                Err(errors) => assert!(errors.to_string().starts_with(expected), "{errors}"),
+            }
+        }
+    }
+}
