@@ -103,7 +103,8 @@ pub async fn lose(images: u32, seed: u64, disk: Disk, progress: impl Fn(&Lost)) 
         sent: 0,
         lost: Lost::default(),
     };
-    while !power.lost.is_enough(images) && power.lost.images < images.saturating_mul(5) {
+    // On a busy machine few kills fall between a write and its sync.
+    while !power.lost.is_enough(images) && power.lost.images < images.saturating_mul(20) {
         power.once().await?;
         progress(&power.lost);
     }

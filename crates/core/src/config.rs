@@ -71,6 +71,9 @@ pub struct InterfaceConfig {
     /// While true, the payload of a new message is also kept as it was ingested. Since feature level 5.
     #[serde(skip)]
     pub keep_original: bool,
+    /// The program that needs the interface; empty for none. Since feature level 5.
+    #[serde(skip)]
+    pub managed_by: String,
 }
 
 /// What a failed message does to those behind it, once everything before it is released.
@@ -192,6 +195,7 @@ impl Default for InterfaceConfig {
             silence_ms: 0,
             kept_headers: Vec::new(),
             keep_original: false,
+            managed_by: String::new(),
         }
     }
 }
@@ -408,7 +412,7 @@ impl InterfaceConfig {
         }
         compare!(changes, "", old, new: window backlog dedup_messages payload_bytes_max dead_letters_max
             dead_letter_bytes_max on_failure halt_after_failures hold_key keep_payload_hours keep_record_hours
-            index_message_ids silence_ms keep_original);
+            index_message_ids silence_ms keep_original managed_by);
         for new in &new.stages {
             let of = format!("{}: ", new.name);
             if let Some(old) = old.stages.iter().find(|old| old.name == new.name) {
@@ -484,6 +488,9 @@ impl InterfaceConfig {
             &self.indexed_headers,
             INDEXED_HEADERS_MAX,
         )?;
+        if !self.managed_by.is_empty() {
+            validate_name("managed_by", &self.managed_by, NAME_BYTES_MAX)?;
+        }
         validate_headers("kept_headers", &self.kept_headers, KEPT_HEADERS_MAX)
     }
 
@@ -510,7 +517,10 @@ impl InterfaceConfig {
     /// Names a setting in use that needs feature level 5.
     #[must_use]
     pub fn setting_of_level_5(&self) -> Option<&'static str> {
-        self.keep_original.then_some("keep_original")
+        match self.managed_by.is_empty() {
+            true => self.keep_original.then_some("keep_original"),
+            false => Some("managed_by"),
+        }
     }
 
     /// The number of the destination called `name`.

@@ -140,6 +140,8 @@ pub struct Interface {
     pub activity: Activity,
     /// True while it is switched back: its new messages belong to another system.
     pub forwarding: bool,
+    /// True while it accepts nothing because its first sequence is not set yet.
+    pub first_sequence_pending: bool,
     /// What the finished messages of the current block of the search index lack.
     pub(crate) block: BlockAbsence,
     /// Producers' sessions, the most recently active last.
@@ -233,6 +235,7 @@ impl Interface {
             config_version: 1,
             activity: Activity::default(),
             forwarding: false,
+            first_sequence_pending: false,
             block: BlockAbsence::default(),
             first_sequence: Sequence::first(),
             originals_through: Sequence::ZERO,
@@ -467,8 +470,12 @@ impl Interface {
         let mut before = self.config.destinations.iter();
         let one_goes = before.any(|there| config.destination_number(&there.name).is_none());
         // Otherwise renaming the destination of a held interface would start its deliveries.
-        let holds = self.destinations.iter().map(Destination::operator_hold);
-        let shared_hold = holds.reduce(Option::and).flatten();
+        let are_all_held = self
+            .destinations
+            .iter()
+            .all(|there| there.operator_hold().is_some());
+        let held = self.destinations.last().filter(|_| are_all_held);
+        let shared_holds = held.map_or(&[][..], |there| &there.extension.operator_holds);
         let state_of = |name: &str| match self.config.destination_number(name) {
             Some(number) => {
                 let mut kept = self.destinations[usize::from(number.0)].clone();
@@ -493,7 +500,7 @@ impl Interface {
                 };
                 new.change_details(|details| {
                     details.since = self.watermark;
-                    details.extension.operator_hold = shared_hold.cloned();
+                    details.extension.operator_holds = shared_holds.to_vec();
                 });
                 new
             }

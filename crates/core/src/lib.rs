@@ -14,6 +14,7 @@ mod block_queue;
 mod command;
 mod config;
 mod dead_letter_store;
+mod digest;
 mod effect;
 mod hours;
 mod id_index;
@@ -57,6 +58,7 @@ pub use config::{
     validate_interface_name, validate_name,
 };
 pub use dead_letter_store::{DeadLetterStore, NoStore};
+pub use digest::{TRACE_HEADERS, digest, digest_in_any_order, supplied_in_any_order};
 pub use effect::Effect;
 pub use hours::FinishedHour;
 pub use ids::{

@@ -19,6 +19,8 @@ pub const PRODUCER_SEQUENCE_MAX: u64 = u64::MAX >> 1;
 pub const FIRST_SEQUENCE_MAX: u64 = 100_000_000_000_000;
 /// Bytes of the reason of an operator hold.
 pub const HOLD_REASON_BYTES_MAX: usize = 255;
+/// Operator holds of one destination, each with another reason.
+pub const OPERATOR_HOLDS_MAX: usize = 8;
 /// Ids that are tried for one message made from another: those that a client has used before are skipped.
 pub const DERIVED_IDS_TRIED: u32 = 1_000;
 /// Milliseconds by which wall clocks may differ, or one may step, before that counts as a wrong clock.

@@ -262,6 +262,7 @@ impl Loader {
         interface.config_version = row.config_version;
         interface.first_sequence = row.first_sequence;
         interface.forwarding = row.forwarding;
+        interface.first_sequence_pending = row.first_sequence_pending;
         if self
             .state
             .names

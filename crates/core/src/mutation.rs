@@ -282,6 +282,9 @@ pub struct ConfigRow {
     /// True while it is switched back.
     #[serde(skip)]
     pub forwarding: bool,
+    /// True until its first sequence is set. Since feature level 5.
+    #[serde(skip)]
+    pub first_sequence_pending: bool,
 }
 
 /// An interface's counters, and its producers' sessions.
@@ -408,6 +411,17 @@ impl Record {
             && self.undelivered(destination).is_none();
         let plain = || Settlement::at_once(destination, Decider::Receiver, self.finished_at);
         listed.or_else(|| is_plain.then(plain))
+    }
+
+    /// True if a destination was done with it below feature level 5, so that nothing says what its receiver replied.
+    #[must_use]
+    pub fn lacks_settlement(&self, destination: DestinationNumber) -> bool {
+        let was_offered = self.status == Status::Ready
+            && self.destinations.contains(destination)
+            && self
+                .undelivered(destination)
+                .is_none_or(|it| it == Undelivered::Failed);
+        was_offered && self.settlement(destination).is_none()
     }
 
     /// The time by which it is listed. A copy from below feature level 5 has none.

@@ -7,7 +7,7 @@ use crate::ids::{DeadLetterKey, Epoch, Incarnation, InterfaceId, MessageId, Sequ
 use crate::level::FeatureLevel;
 use crate::limits::{
     AUDIT_DAYS_MAX, DENIED_SERIALS_MAX, GRANTS_PER_IDENTITY_MAX, HEADER_BYTES_MAX, HEADERS_MAX,
-    IDENTITIES_MAX, ORDER_ITEMS_MAX, RESTORES_MAX, TOKENS_MAX,
+    IDENTITIES_MAX, OPERATOR_HOLDS_MAX, ORDER_ITEMS_MAX, RESTORES_MAX, TOKENS_MAX,
 };
 use serde::{Deserialize, Serialize};
 
@@ -128,6 +128,8 @@ pub enum Reply {
     OperatorHolds {
         /// Names of the destinations whose hold began or ended.
         destinations: Vec<String>,
+        /// The destination and the reason of each hold that ended.
+        ended: Vec<(String, String)>,
     },
     /// Answers `SetFirstSequence` and `SetForwarding`.
     Changed {
@@ -163,7 +165,7 @@ pub enum Refusal {
     #[error("stage number {0} does not exist")]
     UnknownStage(u8),
     #[error(
-        "the message_id was already accepted as sequence {0} with another payload; use a new message_id"
+        "the message_id was already accepted as sequence {0} with another payload or other headers; repeat it unchanged, since a new message_id makes a second message"
     )]
     ConflictingPayload(Sequence),
     #[error("producer_sequence {given} leaves a gap: {expected} is expected")]
@@ -382,6 +384,14 @@ pub enum Refusal {
     FirstSequenceLowered { given: Sequence, first: Sequence },
     #[error("switching back needs a draining interface; run `ordo interface drain` first")]
     NotDraining,
+    #[error(
+        "the interface accepts nothing until its first sequence is set with `ordo interface update --first-sequence`"
+    )]
+    FirstSequencePending,
+    #[error(
+        "destination {0:?} has {OPERATOR_HOLDS_MAX} operator holds, which is the limit; end one first"
+    )]
+    OperatorHoldsFull(String),
     #[error(
         "the interface is switched back: it accepts no new messages until an operator runs `ordo interface switch-over`"
     )]

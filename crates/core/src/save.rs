@@ -131,6 +131,7 @@ fn put_changes(interface: &Interface, dirty: &Dirty, mutations: &mut Vec<Mutatio
             config: (*interface.config).clone(),
             first_sequence: interface.first_sequence,
             forwarding: interface.forwarding,
+            first_sequence_pending: interface.first_sequence_pending,
         };
         mutations.push(Mutation::Put(Key::Config(interface.id), Row::Config(row)));
     }

@@ -334,9 +334,9 @@ impl Gateway {
                 self.stop.clone(),
                 self.abort.clone(),
             );
-            let consumer = Arc::clone(&consumer);
+            let (consumer, admin) = (Arc::clone(&consumer), cluster.admin());
             self.tasks
-                .spawn(async move { outbound.run(&consumer).await });
+                .spawn(async move { outbound.run(&consumer, &admin).await });
         }
         self.consumer = Some(consumer);
         Ok(())

@@ -24,6 +24,8 @@
 //!
 //! Every reply other than a plain acceptance goes to the cluster whole, and so does the fact that there was none.
 //!
+//! An idle connection is closed once its interface is switched back, since the other system may need the receiver's only one.
+//!
 //! A message that can't be sent over MLLP at all (no readable header, no MSH-10 to match a reply with, a framing byte
 //! within) is rejected without asking the receiver. A skip marker is acknowledged at once: the receiver never learns of
 //! it. A message is given up, and the connection closed, before the grant can be another's ([`Delivery::revoked`]).
@@ -44,8 +46,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ordo_client::{
-    Answer, CallError, ConsumeError, Consumer, Content, Delivery, Held, Position, ReceiverReply,
-    SubscribeTo, Subscription, Uuid,
+    Admin, Answer, CallError, ConsumeError, Consumer, Content, Delivery, Held, Position,
+    ReceiverReply, SubscribeTo, Subscription, Uuid,
 };
 use ordo_hl7::ack::{AckCode, Verdict};
 use tokio::sync::mpsc;
@@ -67,13 +69,19 @@ use crate::tls::TlsClient;
 pub(crate) const CREDITS: u32 = 16;
 /// Time after its pause for which an unsettled message is still counted as waiting here.
 pub(crate) const COMES_AGAIN_WITHIN: Duration = Duration::from_secs(10);
-/// Most late replies waiting to be stored, and the tries and pauses for each.
-const NOTES_MAX: usize = 256;
+/// Most late replies waiting to be stored, of which acceptances may be half, and the tries and pauses for each. A rejection
+/// is tried for as long as the cluster cannot be reached.
+const NOTES_MAX: usize = 1_024;
 const NOTE_ATTEMPTS_MAX: u32 = 7;
 const NOTE_PAUSE_MIN: Duration = Duration::from_millis(100);
 const NOTE_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Time for storing the remaining late replies when the gateway stops.
 const NOTES_END_MAX: Duration = Duration::from_secs(1);
+/// Time between two questions whether the interface of an idle connection is switched back, and the same where each
+/// interface of a prefix has a connection: there may be thousands.
+const IDLE_ASKED_EVERY: Duration = Duration::from_secs(5);
+const MANY_IDLE_ASKED_EVERY: Duration = Duration::from_secs(60);
+
 /// Reason given when the cluster has been silent for so long that another consumer may hold the grant.
 pub(crate) const REVOKED: &str = "given up: the grant may have been assigned to another consumer";
 /// Reason given when the gateway has stopped and its time for messages in flight is over.
@@ -129,6 +137,7 @@ pub(crate) struct Outbound {
     open: Option<[ConnectionGauge; 2]>,
     /// Result of the last try, until a shared connection takes it.
     contact: Option<Contact>,
+    idle_asked_every: Duration,
     /// The reply to the last try, until it goes with the answer.
     reply: Option<ReceiverReply>,
     stop: CancellationToken,
@@ -162,6 +171,7 @@ impl Outbound {
             client: ReceiverClient::to(&to, tls, limits).until(stop.clone()),
             to,
             contact: None,
+            idle_asked_every: IDLE_ASKED_EVERY,
             reply: None,
             stop,
             abort,
@@ -169,9 +179,15 @@ impl Outbound {
     }
 
     /// Delivers until it is stopped; then finishes the message in flight and returns the grant.
-    pub(crate) async fn run(mut self, consumer: &Consumer) {
+    pub(crate) async fn run(mut self, consumer: &Consumer, admin: &Admin) {
         let (kept, destination) = (self.keep(), self.to.destination.clone());
-        keeping_notes(consumer, &destination, kept, self.run_deliveries(consumer)).await;
+        keeping_notes(
+            consumer,
+            &destination,
+            kept,
+            self.run_deliveries(consumer, admin),
+        )
+        .await;
     }
 
     /// Opens the queue of late replies for [`keeping_notes`].
@@ -181,7 +197,7 @@ impl Outbound {
         kept
     }
 
-    async fn run_deliveries(mut self, consumer: &Consumer) {
+    async fn run_deliveries(mut self, consumer: &Consumer, admin: &Admin) {
         let mut resubscribe = Resubscribe::new(self.denials.clone());
         loop {
             let to = SubscribeTo::interface(&self.to.interface)
@@ -189,7 +205,10 @@ impl Outbound {
                 .credits(CREDITS);
             let mut subscription = consumer.subscribe(to);
             let mut delivered = false;
-            let Err(error) = self.deliver_all(&mut subscription, &mut delivered).await else {
+            let Err(error) = self
+                .deliver_all(&mut subscription, admin, &mut delivered)
+                .await
+            else {
                 return;
             };
             drop(subscription);
@@ -206,6 +225,7 @@ impl Outbound {
     async fn deliver_all(
         &mut self,
         subscription: &mut Subscription,
+        admin: &Admin,
         delivered: &mut bool,
     ) -> Result<(), ConsumeError> {
         loop {
@@ -213,6 +233,10 @@ impl Outbound {
                 biased;
                 () = self.stop.cancelled() => return Ok(()),
                 delivery = subscription.next() => delivery,
+                () = switched_back(admin, &self.to.interface, self.idle_asked_every), if self.client.is_open() => {
+                    self.close().await;
+                    continue;
+                }
                 // Notices when a receiver closes an idle connection, and reads its late replies.
                 () = self.client.watch() => {
                     self.tell_late();
@@ -229,6 +253,18 @@ impl Outbound {
             let answer = self.deliver(&delivery).await;
             self.answer(&delivery, answer);
         }
+    }
+
+    /// Closes the idle connection. The next message opens another one.
+    async fn close(&mut self) {
+        tracing::info!(
+            interface = self.to.interface,
+            address = self.to.address,
+            "the interface is switched back; closing the connection to its receiver"
+        );
+        self.client.close().await;
+        self.tell_late();
+        self.count_connection();
     }
 
     fn answer(&mut self, delivery: &Delivery, answer: Answer) {
@@ -602,6 +638,19 @@ impl Outbound {
     }
 
     fn keep_late(&self, late: Late) {
+        let is_acceptance =
+            matches!(&late, Late::Note(note) if note.code.verdict() == Verdict::Accept);
+        if is_acceptance
+            && self
+                .notes
+                .as_ref()
+                .is_some_and(|notes| notes.capacity() <= NOTES_MAX / 2)
+        {
+            tracing::warn!(
+                "too many late replies are waiting to be stored in the cluster; dropping an acceptance"
+            );
+            return;
+        }
         if let Some(notes) = &self.notes
             && let Err(error) = notes.try_send(late)
         {
@@ -617,6 +666,20 @@ impl Outbound {
         } else {
             // The message was already acknowledged to the cluster.
             tracing::error!(interface, destination, sequence, %code, "the receiver refused a message that it had accepted earlier; check the message at the receiver");
+        }
+    }
+}
+
+/// Returns once an interface is switched back. It asks nothing at first, so a busy connection causes no calls.
+async fn switched_back(admin: &Admin, interface: &str, every: Duration) {
+    loop {
+        sleep(every).await;
+        // Boxed, so that the tasks of busy interfaces stay small.
+        if Box::pin(admin.get_interface(interface))
+            .await
+            .is_ok_and(|there| there.forwarding)
+        {
+            return;
         }
     }
 }
@@ -668,7 +731,7 @@ async fn keep_notes(consumer: &Consumer, destination: &str, mut notes: mpsc::Rec
             ..ReceiverReply::default()
         };
         let mut pauses = Backoff::new(NOTE_PAUSE_MIN, NOTE_PAUSE_MAX);
-        for attempt in 1..=NOTE_ATTEMPTS_MAX {
+        for attempt in 1.. {
             let kept = consumer.note_with(
                 (interface, destination),
                 (sequence, *epoch),
@@ -677,7 +740,10 @@ async fn keep_notes(consumer: &Consumer, destination: &str, mut notes: mpsc::Rec
             );
             match kept.await {
                 Ok(()) => break,
-                Err(error) if attempt == NOTE_ATTEMPTS_MAX => {
+                Err(error)
+                    if attempt >= NOTE_ATTEMPTS_MAX
+                        && (is_final(&error) || note.code.verdict() == Verdict::Accept) =>
+                {
                     tracing::warn!(interface = %interface, destination, sequence, code, %error, "could not store the receiver's late reply in the message's history");
                 }
                 Err(_) => sleep(pauses.next()).await,
@@ -691,12 +757,17 @@ async fn keep_notes(consumer: &Consumer, destination: &str, mut notes: mpsc::Rec
 async fn resume(consumer: &Consumer, held: &Held) {
     let mut pauses = Backoff::new(NOTE_PAUSE_MIN, NOTE_PAUSE_MAX);
     while let Err(error) = consumer.resume(held).await {
-        if matches!(&error, CallError::Refused(refusal) if !refusal.is_about_credentials()) {
+        if is_final(&error) {
             tracing::info!(?held, %error, "could not resume a held message after its receiver responded");
             return;
         }
         sleep(pauses.next()).await;
     }
+}
+
+/// True if the cluster has refused a call for a reason that does not pass.
+fn is_final(error: &CallError) -> bool {
+    matches!(error, CallError::Refused(refusal) if !refusal.is_about_credentials())
 }
 
 fn reply_text(code: AckCode, text: &str) -> String {

@@ -8,7 +8,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ordo_client::{Cluster, ConsumeError, Consumer, Message, OnRefusal, Outcome, Producer};
+use ordo_client::{Cluster, Consumer, Message, OnRefusal, Outcome, Producer};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -200,9 +200,17 @@ async fn acknowledge(consumer: Consumer, interface: String, stop: CancellationTo
         let mut subscription = consumer.subscribe(interface.as_str());
         let run = async move {
             while let Some(delivery) = subscription.next().await {
-                delivery?.ack();
+                let delivery = delivery.map_err(|error| error.to_string())?;
+                // It may be an order: the name may be that of an interface in use.
+                if delivery.message().is_some() {
+                    let sequence = delivery.sequence();
+                    return Err(format!(
+                        "sequence {sequence} was not filtered; the interface needs the stage {STAGE:?}"
+                    ));
+                }
+                delivery.ack();
             }
-            Ok::<_, ConsumeError>(())
+            Ok(())
         };
         let result = stop.run_until_cancelled(run).await.unwrap_or(Ok(()));
         if !pauses_after(result, &interface, &mut logged, &stop).await {

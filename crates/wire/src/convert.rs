@@ -5,13 +5,11 @@ use crate::v1::{self, FailureAction, SkipReason};
 use bytes::Bytes;
 pub use ordo_core::AuditHash;
 use ordo_core::{
-    AuditRow, ConfigError, DestinationConfig, Digest, FailCause, Header, InterfaceConfig,
-    MessageKey, OnFailure, StageConfig, Status, WallTime, limits,
+    AuditRow, ConfigError, DestinationConfig, FailCause, Header, InterfaceConfig, MessageKey,
+    OnFailure, StageConfig, Status, WallTime, limits,
 };
-use xxhash_rust::xxh3::Xxh3;
 
-/// The headers of W3C Trace Context. Each try of a call has its own span, so they are no part of what a repeat repeats.
-pub const TRACE_HEADERS: [&str; 2] = ["traceparent", "tracestate"];
+pub use ordo_core::{TRACE_HEADERS, digest};
 
 /// Converts a header from the protocol.
 #[must_use]
@@ -72,23 +70,6 @@ pub fn headers_to_proto(headers: &[Header]) -> Vec<v1::Header> {
             value: header.value.clone(),
         })
         .collect()
-}
-
-/// The 128-bit hash of a producer's message: XXH3 over the payload's length, the payload, and each header's name and
-/// value with their lengths.
-#[must_use]
-pub fn digest(payload: &[u8], headers: &[Header]) -> Digest {
-    let mut hash = Xxh3::new();
-    let mut part = |bytes: &[u8]| {
-        hash.update(&(bytes.len() as u64).to_be_bytes());
-        hash.update(bytes);
-    };
-    part(payload);
-    for header in headers {
-        part(header.name.as_bytes());
-        part(header.value.as_bytes());
-    }
-    Digest(hash.digest128().to_be_bytes())
 }
 
 /// Meaning of 0 in a field.
@@ -190,6 +171,7 @@ fn config_from_proto(config: v1::InterfaceConfig, zero: Zero) -> InterfaceConfig
         silence_ms: config.silence_ms.unwrap_or(0),
         kept_headers: config.kept_headers.unwrap_or_default().names,
         keep_original: config.keep_original.unwrap_or(false),
+        managed_by: config.managed_by.unwrap_or_default(),
     }
 }
 
@@ -296,6 +278,7 @@ pub fn interface_config_to_proto(config: &InterfaceConfig) -> v1::InterfaceConfi
             names: config.kept_headers.clone(),
         }),
         keep_original: config.keep_original.then_some(true),
+        managed_by: Some(config.managed_by.clone()).filter(|it| !it.is_empty()),
     }
 }
 

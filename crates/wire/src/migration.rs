@@ -22,7 +22,15 @@ pub struct OwnershipQuery {
 /// # Errors
 /// If its first sequence is too high.
 pub fn start_of(request: &v1::CreateInterfaceRequest) -> Result<InterfaceStart, Failure> {
+    if request.first_sequence_pending && request.first_sequence != 0 {
+        let text = format!(
+            "first_sequence is {}, but first_sequence_pending is set; give only one",
+            request.first_sequence
+        );
+        return Err(Failure::field("first_sequence", text));
+    }
     Ok(InterfaceStart {
+        first_sequence_pending: request.first_sequence_pending,
         held: request.held,
         first_sequence: first_sequence_of(request.first_sequence.max(1))?,
     })

@@ -162,6 +162,7 @@ fn check_payload(config: &InterfaceConfig, payload: &[u8]) -> Result<(), Failure
 /// # Errors
 /// If the message has no valid id: then it can't use up a producer's number either.
 pub fn ingest_of(
+    level: ordo_core::FeatureLevel,
     interface: InterfaceId,
     config: &InterfaceConfig,
     producer: &str,
@@ -182,7 +183,12 @@ pub fn ingest_of(
     let ingest = Ingest {
         interface,
         message_id,
-        digest: supplied.unwrap_or_else(|| digest(&message.payload, &headers)),
+        digest: match (supplied, level >= ordo_core::FeatureLevel::V5) {
+            (Some(it), true) => ordo_core::supplied_in_any_order(it, &message.payload, &headers),
+            (Some(it), false) => it,
+            (None, true) => ordo_core::digest_in_any_order(&message.payload, &headers),
+            (None, false) => digest(&message.payload, &headers),
+        },
         payload: message.payload,
         headers,
         key: key.unwrap_or_default(),

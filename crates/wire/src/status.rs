@@ -80,7 +80,8 @@ pub const fn reason_of(refusal: &Refusal) -> Reason {
             Reason::InvalidField
         }
         Refusal::NotDraining => Reason::NotDrained,
-        Refusal::SwitchedBack => Reason::Paused,
+        Refusal::SwitchedBack | Refusal::FirstSequencePending => Reason::Paused,
+        Refusal::OperatorHoldsFull(_) => Reason::CapReached,
     }
 }
 

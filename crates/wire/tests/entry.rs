@@ -137,6 +137,7 @@ fn config() -> impl Strategy<Value = InterfaceConfig> {
             index_message_ids: index.1,
             silence_ms: hours.2,
             keep_original: false,
+            managed_by: Default::default(),
         },
     )
 }
@@ -713,6 +714,7 @@ fn migrations() -> impl Strategy<Value = Command> {
                 start: InterfaceStart {
                     held,
                     first_sequence,
+                    first_sequence_pending: Default::default(),
                 },
             })
         }),
@@ -729,6 +731,7 @@ fn migrations() -> impl Strategy<Value = Command> {
                     interface,
                     destination,
                     turn,
+                    reason: Default::default(),
                 })
             }
         ),

@@ -69,7 +69,14 @@ fn ingest(message: v1::IngestMessage) -> Result<CheckedIngest, Failure> {
         ..message
     };
     let (interface, config) = (InterfaceId(Uuid::from_u128(1)), InterfaceConfig::default());
-    ingest_of(interface, &config, "", (0, 0), message)
+    ingest_of(
+        ordo_core::FeatureLevel::LATEST,
+        interface,
+        &config,
+        "",
+        (0, 0),
+        message,
+    )
 }
 
 #[test]

@@ -142,6 +142,7 @@ impl Node {
             for message in batch.messages {
                 let given = message.clone();
                 let result = ingest_of(
+                    ordo_core::FeatureLevel::LATEST,
                     INTERFACE,
                     &self.config,
                     &batch.producer,

@@ -263,8 +263,7 @@ impl Delivery {
     /// [`Subscription::run`](super::Subscription::run) calls this and returns [`Answer::Ack`].
     ///
     /// Each reply is stored, so give one only where the receiver said more than yes. It is not kept if the code is empty,
-    /// if the delivery is already acknowledged, or by nodes before version 0.3. If the stream to the leader breaks at
-    /// that moment, the acknowledgement may be recorded without it.
+    /// if the delivery is already acknowledged, or by nodes before version 0.3.
     pub fn ack_with(&self, code: &str, text: impl Into<String>) {
         let reply = (!code.is_empty()).then(|| AnswerAck {
             code: code[..code.floor_char_boundary(CODE_BYTES_MAX)].to_owned(),

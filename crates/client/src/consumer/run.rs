@@ -410,6 +410,7 @@ impl ConsumerTask {
             return Ok(());
         };
         if reason == Reason::Unspecified {
+            subscription.confirmed(result.checkpoint);
             self.checkpoints.tell(&subscription.to, result.checkpoint);
             return Ok(());
         }

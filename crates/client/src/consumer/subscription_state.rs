@@ -60,7 +60,7 @@ pub(super) struct SubscriptionInner {
     /// Under this grant: the last sequence received, and the last one acknowledged. Both begin at the checkpoint.
     received: u64,
     acked: u64,
-    /// The receiver's replies to handled deliveries after `acked`, by ascending sequence. The credits bound them.
+    /// The receiver's replies to handled deliveries that the node has not confirmed, by ascending sequence. The credits bound them.
     replies: VecDeque<(u64, AnswerAck, Option<ReceiverReply>)>,
     /// An answer other than an acknowledgement, waiting to be sent.
     answer: Option<(u64, Kind, Option<ReceiverReply>)>,
@@ -135,8 +135,15 @@ impl SubscriptionState {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Builds the request for the grant, which names the last delivery already handled.
+    /// Builds the request for the grant, which names the last delivery already handled. It stops before one with a reply,
+    /// which a position cannot carry: that one comes again, and is acknowledged without being handled.
     pub(super) fn subscribe(&self, consumer_id: &Bytes, name: &str) -> Subscribe {
+        let state = self.state();
+        let before_reply = state.replies.front().map_or(u64::MAX, |it| it.0 - 1);
+        let position = state.handled.map(|handled| Position {
+            sequence: handled.sequence.min(before_reply),
+            ..handled
+        });
         Subscribe {
             subscription: self.number,
             interface: self.to.interface.clone(),
@@ -145,8 +152,14 @@ impl SubscriptionState {
             name: name.to_owned(),
             credits: self.to.credits,
             credit_bytes: self.to.credit_bytes,
-            position: self.state().handled.map(Position::to_wire),
+            position: position.map(Position::to_wire),
         }
+    }
+
+    /// Forgets the replies that the node has stored.
+    pub(super) fn confirmed(&self, checkpoint: u64) {
+        let replies = &mut self.state().replies;
+        while replies.pop_front_if(|it| it.0 <= checkpoint).is_some() {}
     }
 
     /// Records that another consumer holds the grant.
@@ -393,9 +406,14 @@ impl SubscriptionState {
         };
         let through = state.ackable();
         let mut replies = 0;
-        while let Some((sequence, note, reply)) =
-            state.replies.pop_front_if(|next| next.0 <= through)
+        let mut unsent = state.replies.partition_point(|it| it.0 <= state.acked);
+        while let Some((sequence, note, reply)) = state
+            .replies
+            .get(unsent)
+            .filter(|it| it.0 <= through)
+            .cloned()
         {
+            unsent += 1;
             state.acked = sequence;
             replies += 1 + reply.as_ref().map_or(0, |it| it.body.len() >> 10);
             push(sequence, Kind::Ack(note), reply);
@@ -582,6 +600,35 @@ mod tests {
         subscription.answers(&mut answers);
         assert_eq!((answers[0].epoch, answers[0].sequence), (2, 5));
         assert_eq!(answers[0].answer, Some(Kind::Ack(reply(5))));
+    }
+
+    #[test]
+    fn a_reply_that_was_sent_and_not_confirmed_is_sent_again_under_the_next_grant() {
+        let subscription = SubscriptionState::new(1, SubscribeTo::interface("orders"));
+        let position = || {
+            subscription
+                .subscribe(&Bytes::new(), "")
+                .position
+                .map(|it| it.sequence)
+        };
+        let replies = |epoch| {
+            let deliveries = (2..=3).map(|sequence| v1::Delivery {
+                sequence,
+                ..v1::Delivery::default()
+            });
+            grant(&subscription, epoch, 1);
+            subscription.received(epoch, deliveries.collect());
+            subscription.ack(FIRST, 3, None, Some(ReceiverReply::default()));
+            let mut answers = Vec::new();
+            subscription.answers(&mut answers);
+            subscription.stream_ended();
+            Vec::from_iter(answers.iter().map(|it| (it.sequence, it.reply.is_some())))
+        };
+        for epoch in [1, 2] {
+            assert_eq!((replies(epoch), position()), (vec![(3, true)], Some(2)));
+        }
+        subscription.confirmed(3);
+        assert_eq!(position(), Some(3));
     }
 
     #[test]

@@ -31,17 +31,20 @@ impl CommandContext<'_> {
         let was_quarantined = is_quarantined(self.state);
         let mut row = AuditRow {
             actor: operated.actor,
-            why: operated.why,
             ..self.action_of(&operated.command)
         };
+        self.why = operated.why;
         let reply = self.run(*operated.command);
+        row.why = std::mem::take(&mut self.why);
         let broke_it = !was_quarantined && is_quarantined(self.state);
         let changed = match reply {
             Reply::Refused(_) => broke_it,
             Reply::AccessChanged { changed }
             | Reply::Received { changed, .. }
             | Reply::Changed { changed } => changed,
-            Reply::OperatorHolds { ref destinations } => !destinations.is_empty(),
+            Reply::OperatorHolds {
+                ref destinations, ..
+            } => !destinations.is_empty(),
             Reply::Released { interfaces } => interfaces > 0,
             Reply::Dismissed { dismissed, .. } => dismissed > 0,
             Reply::AuditRetention { previous_days } => {
@@ -205,7 +208,10 @@ impl CommandContext<'_> {
             }
             Command::HoldDelivery(c) if c.reason.is_empty() => ("hold-delivery", String::new()),
             Command::HoldDelivery(c) => ("hold-delivery", format!("{}; ", c.reason)),
-            Command::EndDeliveryHold(_) => ("end-delivery-hold", String::new()),
+            Command::EndDeliveryHold(c) => (
+                "end-delivery-hold",
+                listed(Vec::from_iter(c.reason.clone())),
+            ),
             Command::SetFirstSequence(c) => {
                 let old = interface.map_or(Sequence::ZERO, |there| there.first_sequence);
                 (
@@ -259,7 +265,10 @@ fn listed(mut changes: Vec<String>) -> String {
 fn start(start: InterfaceStart) -> Vec<String> {
     let (held, first) = (start.held.then(|| "held".to_owned()), start.first_sequence);
     let first = (first != Sequence::first()).then(|| format!("first sequence {first}"));
-    held.into_iter().chain(first).collect()
+    let pending = start
+        .first_sequence_pending
+        .then(|| "first sequence pending".to_owned());
+    held.into_iter().chain(first).chain(pending).collect()
 }
 
 /// What an update does, in a word.
@@ -293,7 +302,7 @@ fn came_of(reply: &Reply) -> String {
         }
         Reply::Discarding { left } => format!("{left} dead letters left, configuration unchanged"),
         Reply::AuditRetention { previous_days } => format!(", previously {previous_days}"),
-        Reply::OperatorHolds { destinations } => {
+        Reply::OperatorHolds { destinations, .. } => {
             format!("deliveries to {}", destinations.join(", "))
         }
         Reply::Redriven { in_place: true, .. } => ", in place".to_owned(),

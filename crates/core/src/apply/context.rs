@@ -33,6 +33,8 @@ pub(super) struct CommandContext<'a> {
     pub(super) broken: Option<&'static str>,
     pub(super) store: &'a dyn DeadLetterStore,
     pub(super) steps: Steps,
+    /// Why an operator gave the current command; empty for other commands.
+    pub(super) why: String,
 }
 
 /// One interface, with everything else that a command needs.

@@ -191,14 +191,23 @@ impl InterfaceContext<'_> {
         else {
             return self.broken(UNFINISHED);
         };
-        let goes_back = self.level >= FeatureLevel::V5 && dead_letter.stage < slot.stage;
+        let is_level_5 = self.level >= FeatureLevel::V5;
+        let goes_back = is_level_5 && dead_letter.stage < slot.stage;
         let outages = self.interface.outages_over(dead_letter.stage);
         self.interface.change_made(key.sequence, |slot| {
             slot.set_contents(dead_letter.contents());
             slot.restart(key);
+            // A redrive from the original has none.
+            if let Some((own, kept)) = slot
+                .details
+                .as_mut()
+                .zip(dead_letter.details)
+                .filter(|_| is_level_5)
+            {
+                own.defer_state = kept.defer_state;
+            }
             if goes_back {
                 (slot.stage, slot.destinations) = (dead_letter.stage, dead_letter.destinations);
-                slot.details_mut().defer_state = Box::default();
                 slot.past.change(|past| {
                     past.stage_times.clear();
                     past.outages_before = outages;

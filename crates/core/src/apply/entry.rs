@@ -56,6 +56,7 @@ impl State {
             self.clock.wall_time = entry.wall_time;
         }
         let mut context = CommandContext {
+            why: String::new(),
             state: self,
             effects,
             index,

@@ -6,7 +6,7 @@
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Grant, GrantEnd};
-use crate::ids::{DestinationNumber, Incarnation, Sequence};
+use crate::ids::{DestinationNumber, Incarnation, Sequence, WallTime};
 use crate::interface::{Decider, Destination, FailCause, Holder, ReplyKind, TryKind};
 use crate::level::FeatureLevel;
 use crate::reply::{Refusal, Reply};
@@ -34,6 +34,9 @@ impl CommandContext<'_> {
             consumer: command.consumer,
             name: command.name,
         });
+        if destination.extension.vacant_since.0 > 0 {
+            destination.change_details(|details| details.extension.vacant_since = WallTime(0));
+        }
         let reply = Reply::Granted {
             epoch: destination.epoch,
             checkpoint: destination.checkpoint,
@@ -50,6 +53,12 @@ impl CommandContext<'_> {
             && let Some(holder) = context.destination(number).holder.take()
         {
             context.destination_changed(number);
+            if context.level >= FeatureLevel::V5 && context.interface.is_bridge_lock() {
+                let now = context.clock.wall_time;
+                context
+                    .destination(number)
+                    .change_details(|details| details.extension.vacant_since = now);
+            }
             if let Some(head) = command.lost.filter(|_| context.level >= FeatureLevel::V3) {
                 context.lose_consumer(number, head, &holder, command.excused);
             }

@@ -7,6 +7,7 @@
 
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Ingest, RefuseIngest};
+use crate::digest::{digest, digest_without_trace};
 use crate::ids::{BodyId, DestinationSet, MessageId, Sequence, StageNumber, Turn};
 use crate::interface::{Details, Producer, Saved, Sent, Slot, SlotHistory, Status, header_bytes};
 use crate::invariants::KNOWN;
@@ -32,7 +33,10 @@ impl CommandContext<'_> {
         let mut context = self.interface(command.interface)?;
         let sent_as = command.message_id;
         let mut corrects = None;
-        let sent = context.interface.sent(sent_as, command.digest);
+        let mut sent = context.interface.sent(sent_as, command.digest);
+        if sent != Sent::New && context.level >= FeatureLevel::V5 {
+            sent = context.sent_below_level_5(&mut command).unwrap_or(sent);
+        }
         match sent {
             Sent::Known {
                 sequence,
@@ -56,7 +60,7 @@ impl CommandContext<'_> {
         {
             return Ok(reply);
         }
-        context.interface.check_not_forwarding()?;
+        context.interface.check_takes_messages()?;
         if is_order {
             if let Some((producer, number)) = command.numbered {
                 context.consume(producer, number, command.message_id, None);
@@ -84,6 +88,22 @@ impl CommandContext<'_> {
 }
 
 impl InterfaceContext<'_> {
+    /// Recognizes the repeat of a message whose digest depends on the order of its headers, and gives it that digest.
+    fn sent_below_level_5(&self, command: &mut Ingest) -> Option<Sent> {
+        if command.headers.is_sorted_by_key(|header| &header.name) {
+            return None;
+        }
+        [digest, digest_without_trace].into_iter().find_map(|of| {
+            let as_sent = of(&command.payload, &command.headers);
+            let sent = self.interface.sent(command.message_id, as_sent);
+            let is_same = |sequence| self.interface.digest_of(sequence) == Some(as_sent);
+            matches!(sent, Sent::Known { sequence, .. } if is_same(sequence)).then(|| {
+                command.digest = as_sent;
+                sent
+            })
+        })
+    }
+
     /// Gives a known id its first answer. A number that came with it is used up all the same, and must not have been
     /// used for another message.
     fn known(&mut self, command: &Ingest, sequence: Sequence) -> Result<Reply, Refusal> {

@@ -22,7 +22,8 @@ impl CommandContext<'_> {
         if let Some(setting) = setting.or_else(|| command.config.setting_of_level_4()) {
             self.check_level(FeatureLevel::V4, setting)?;
         }
-        if let Some(setting) = command.config.setting_of_level_5() {
+        let setting = command.start.setting_of_level_5();
+        if let Some(setting) = setting.or_else(|| command.config.setting_of_level_5()) {
             self.check_level(FeatureLevel::V5, setting)?;
         }
         if self.state.names.contains_key(command.name.as_str()) {
@@ -45,8 +46,9 @@ impl CommandContext<'_> {
         self.state.totals.dedup_messages += u64::from(interface.config.dedup_messages);
         self.state.names.insert(Arc::clone(&interface.name), id);
         self.state.interfaces.insert(interface);
+        let hold_reason = self.hold_reason("created held");
         let mut context = self.interface(id)?;
-        context.start(command.start);
+        context.start(command.start, &hold_reason)?;
         context.start_silence_alarm(false);
         context.effect(Effect::Interface { interface: id });
         Ok(Reply::Configured {

@@ -19,11 +19,22 @@ impl CommandContext<'_> {
     ) -> Result<Reply, Refusal> {
         self.check_level(FeatureLevel::V4, "first_sequence")?;
         let mut context = self.interface(command.interface)?;
-        let changed = command.first_sequence != context.interface.first_sequence;
-        if changed {
-            let (interface, first) = (command.interface, command.first_sequence);
+        let (interface, first) = (command.interface, command.first_sequence);
+        let (moves, was_pending) = (
+            first != context.interface.first_sequence,
+            context.interface.first_sequence_pending,
+        );
+        if moves {
             context.interface.check_first_sequence(first)?;
             context.start_at(first);
+        }
+        if was_pending {
+            context.interface.first_sequence_pending = false;
+            context.interface.touch_config();
+            context.start_silence_alarm(false);
+        }
+        let changed = moves || was_pending;
+        if changed {
             context.effect(Effect::Interface { interface });
         }
         Ok(Reply::Changed { changed })
@@ -31,7 +42,7 @@ impl CommandContext<'_> {
 
     pub(super) fn set_forwarding(&mut self, command: SetForwarding) -> Result<Reply, Refusal> {
         self.check_level(FeatureLevel::V4, "switching an interface back or over")?;
-        let interface = command.interface;
+        let (interface, reason) = (command.interface, self.hold_reason("switched over"));
         let mut context = self.interface(interface)?;
         if context.interface.forwarding == command.forwarding {
             return Ok(Reply::Changed { changed: false });
@@ -39,8 +50,8 @@ impl CommandContext<'_> {
         if command.forwarding {
             context.interface.check_switch_back()?;
         } else {
+            context.add_operator_holds(None, &reason)?;
             Arc::make_mut(&mut context.interface.config).draining = false;
-            context.set_operator_holds(None, Some("switched over"));
         }
         context.interface.forwarding = command.forwarding;
         // An update that was prepared before the switch is refused.
@@ -55,13 +66,19 @@ impl CommandContext<'_> {
 
 impl InterfaceContext<'_> {
     /// Gives a new interface its first sequence and its holds.
-    pub(super) fn start(&mut self, start: InterfaceStart) {
+    pub(super) fn start(
+        &mut self,
+        start: InterfaceStart,
+        hold_reason: &str,
+    ) -> Result<(), Refusal> {
         if start.first_sequence != self.interface.first_sequence {
             self.start_at(start.first_sequence);
         }
+        self.interface.first_sequence_pending = start.first_sequence_pending;
         if start.held {
-            self.set_operator_holds(None, Some("created held"));
+            self.add_operator_holds(None, hold_reason)?;
         }
+        Ok(())
     }
 
     /// Moves all counters of an interface that has never had a message to just before `first`.

@@ -1,6 +1,7 @@
 //! `HoldDelivery` and `EndDeliveryHold`: an operator stops a destination's deliveries, and lets them go on.
 //!
-//! The hold is separate from the destination's pause, so no answer or other decision ends it. It leaves the epoch
+//! A destination has one hold for each reason, so that the end of a receiver's downtime does not end a migration's hold.
+//! Holds are separate from the destination's pause, so no answer or other decision ends them. They leave the epoch
 //! alone: deliveries in flight can still be answered, and none is repeated.
 
 use super::{CommandContext, InterfaceContext};
@@ -8,6 +9,7 @@ use crate::command::{EndDeliveryHold, HoldDelivery};
 use crate::ids::DestinationNumber;
 use crate::interface::{OperatorHold, destination_number};
 use crate::level::FeatureLevel;
+use crate::limits::{HOLD_REASON_BYTES_MAX, OPERATOR_HOLDS_MAX};
 use crate::reply::{Refusal, Reply};
 
 impl CommandContext<'_> {
@@ -17,45 +19,101 @@ impl CommandContext<'_> {
         if let Some(number) = command.destination {
             context.known_destination(number)?;
         }
-        let destinations = context.set_operator_holds(command.destination, Some(&command.reason));
-        Ok(Reply::OperatorHolds { destinations })
+        Ok(Reply::OperatorHolds {
+            destinations: context.add_operator_holds(command.destination, &command.reason)?,
+            ended: Vec::new(),
+        })
     }
 
     pub(super) fn end_delivery_hold(&mut self, command: EndDeliveryHold) -> Result<Reply, Refusal> {
         self.check_level(FeatureLevel::V4, "an operator hold")?;
+        if command.reason.is_some() {
+            self.check_level(FeatureLevel::V5, "ending a hold by its reason")?;
+        }
         let mut context = self.interface(command.interface)?;
         if let Some(number) = command.destination {
             context.check_turn(number, command.turn)?;
         }
-        let destinations = context.set_operator_holds(command.destination, None);
-        Ok(Reply::OperatorHolds { destinations })
+        let is_meant =
+            |hold: &OperatorHold| command.reason.as_ref().is_none_or(|it| *it == hold.reason);
+        let (mut destinations, mut ended) = (Vec::new(), Vec::new());
+        for number in context.one_or_all(command.destination) {
+            let holds = &context.destination(number).extension.operator_holds;
+            let (over, left): (Vec<_>, Vec<_>) = holds.iter().cloned().partition(is_meant);
+            if !over.is_empty() {
+                let name = context.set_operator_holds(number, left);
+                ended.extend(over.into_iter().map(|hold| (name.clone(), hold.reason)));
+                destinations.push(name);
+            }
+        }
+        Ok(Reply::OperatorHolds {
+            destinations,
+            ended,
+        })
+    }
+
+    /// The reason of a hold that a command sets on its own: the operator's, or else `default`.
+    pub(super) fn hold_reason(&self, default: &str) -> String {
+        match self.why.is_empty() || self.level < FeatureLevel::V5 {
+            true => default.to_owned(),
+            false => self.why[..self.why.floor_char_boundary(HOLD_REASON_BYTES_MAX)].to_owned(),
+        }
     }
 }
 
 impl InterfaceContext<'_> {
-    /// Holds one destination or all for a reason, or ends their holds if there is none. Returns the names of those that
-    /// changed.
-    pub(super) fn set_operator_holds(
+    /// Holds one destination or all for a reason. Returns the names of those that got a hold.
+    ///
+    /// # Errors
+    /// If one has too many. Nothing has changed then.
+    pub(super) fn add_operator_holds(
         &mut self,
         only: Option<DestinationNumber>,
-        reason: Option<&str>,
-    ) -> Vec<String> {
-        let hold = reason.map(|reason| OperatorHold {
-            since: self.clock.wall_time,
-            reason: reason.to_owned(),
-        });
-        let mut changed = Vec::new();
-        let numbers = (0..self.interface.destinations.len()).map(destination_number);
-        for number in numbers.filter(|number| only.is_none_or(|only| only == *number)) {
-            let destination = self.destination(number);
-            if destination.operator_hold().is_some() == hold.is_some() {
+        reason: &str,
+    ) -> Result<Vec<String>, Refusal> {
+        let mut changes = Vec::new();
+        for number in self.one_or_all(only) {
+            let mut holds = self.destination(number).extension.operator_holds.clone();
+            if holds
+                .iter()
+                .any(|hold| hold.reason == reason || self.level < FeatureLevel::V5)
+            {
                 continue;
             }
-            destination.change_details(|details| details.extension.operator_hold.clone_from(&hold));
-            destination.turn = destination.turn.next();
-            self.destination_changed(number);
-            changed.push(self.interface.destination_name(number).to_owned());
+            if holds.len() >= OPERATOR_HOLDS_MAX {
+                let name = self.interface.destination_name(number);
+                return Err(Refusal::OperatorHoldsFull(name.to_owned()));
+            }
+            holds.push(OperatorHold {
+                since: self.clock.wall_time,
+                reason: reason.to_owned(),
+            });
+            changes.push((number, holds));
         }
-        changed
+        let changes = changes.into_iter();
+        Ok(changes
+            .map(|(number, holds)| self.set_operator_holds(number, holds))
+            .collect())
+    }
+
+    fn one_or_all(
+        &self,
+        only: Option<DestinationNumber>,
+    ) -> impl Iterator<Item = DestinationNumber> + use<> {
+        let numbers = (0..self.interface.destinations.len()).map(destination_number);
+        numbers.filter(move |number| only.is_none_or(|only| only == *number))
+    }
+
+    /// Returns the destination's name.
+    fn set_operator_holds(
+        &mut self,
+        number: DestinationNumber,
+        holds: Vec<OperatorHold>,
+    ) -> String {
+        let destination = self.destination(number);
+        destination.change_details(|details| details.extension.operator_holds = holds);
+        destination.turn = destination.turn.next();
+        self.destination_changed(number);
+        self.interface.destination_name(number).to_owned()
     }
 }

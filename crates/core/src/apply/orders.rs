@@ -28,7 +28,7 @@ impl CommandContext<'_> {
         if context.interface.orders.contains_key(&order) {
             return context.open_order(order, false).map(Order::reply);
         }
-        context.interface.check_not_forwarding()?;
+        context.interface.check_takes_messages()?;
         let count = context.interface.orders.len();
         if count >= ORDERS_MAX {
             return Err(Refusal::OrdersFull(count));

@@ -144,7 +144,7 @@ impl InterfaceContext<'_> {
     ) -> Result<(), Refusal> {
         let (checkpoint, interface) =
             (self.known_destination(number)?.checkpoint, &*self.interface);
-        interface.check_not_forwarding()?;
+        interface.check_takes_messages()?;
         for message in messages {
             if message.sequence > checkpoint {
                 return Err(Refusal::NotFinished(message.sequence));

@@ -149,7 +149,7 @@ impl InterfaceContext<'_> {
         by: Option<Decider>,
     ) {
         let is_alone = self.interface.destinations.len() == 1;
-        let by = by.filter(|by| !is_alone || *by != Decider::Receiver);
+        let by = by.filter(|by| !is_alone || *by != Decider::Receiver || through < checkpoint);
         let newest = by.map(|by| (checkpoint, by, self.clock.wall_time));
         let earlier = self.destination(number).extension.replies.unsettled.clone();
         if self.level < FeatureLevel::V5 || newest.is_none() && earlier.is_empty() {

@@ -7,7 +7,7 @@ use super::InterfaceContext;
 use crate::command::{Edit, Header, Ingest};
 use crate::config::InterfaceConfig;
 use crate::ids::{DestinationSet, MessageId, MessageKey, Sequence};
-use crate::interface::destination_number;
+use crate::interface::{Unlisted, destination_number};
 use crate::level::FeatureLevel;
 use crate::limits::DESTINATIONS_MAX;
 use crate::mutation::{Key, Mutation, Record, Row};
@@ -72,6 +72,16 @@ impl InterfaceContext<'_> {
             if !terms.contains(&term) {
                 terms.push(term);
             }
+        }
+        let numbers = (0..)
+            .map(destination_number)
+            .zip(&self.interface.destinations);
+        let mut numbers = numbers.filter(|(_, there)| there.since < sequence);
+        if record.unlisted == Unlisted::Unknown
+            && numbers.any(|(number, _)| record.lacks_settlement(number))
+        {
+            // So a list by replies meets it, and reports the gap.
+            terms.extend([IndexKey::UNACKNOWLEDGED, IndexKey::REJECTED]);
         }
         self.note_in_block(sequence, record, &mut terms);
         self.index(sequence, terms);

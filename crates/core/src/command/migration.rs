@@ -11,6 +11,8 @@ pub struct InterfaceStart {
     pub held: bool,
     /// The sequence of its first message, from 1 to [`FIRST_SEQUENCE_MAX`](crate::limits::FIRST_SEQUENCE_MAX).
     pub first_sequence: Sequence,
+    /// It accepts nothing until [`SetFirstSequence`]. Since feature level 5.
+    pub first_sequence_pending: bool,
 }
 
 impl Default for InterfaceStart {
@@ -18,6 +20,7 @@ impl Default for InterfaceStart {
         Self {
             held: false,
             first_sequence: Sequence::first(),
+            first_sequence_pending: false,
         }
     }
 }
@@ -31,9 +34,17 @@ impl InterfaceStart {
             false => (self.first_sequence != Sequence::first()).then_some("first_sequence"),
         }
     }
+
+    /// Describes a setting in use that needs feature level 5.
+    #[must_use]
+    pub fn setting_of_level_5(&self) -> Option<&'static str> {
+        self.first_sequence_pending
+            .then_some("a pending first sequence")
+    }
 }
 
-/// Puts an operator hold on destinations. One that has such a hold keeps it unchanged.
+/// Puts an operator hold on destinations. One that has a hold for this reason, or any below feature level 5, stays as
+/// it is.
 #[derive(Clone, Debug)]
 pub struct HoldDelivery {
     /// The interface.
@@ -45,7 +56,7 @@ pub struct HoldDelivery {
 }
 
 /// Ends operator holds, and no other hold or pause.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct EndDeliveryHold {
     /// The interface.
     pub interface: InterfaceId,
@@ -53,6 +64,8 @@ pub struct EndDeliveryHold {
     pub destination: Option<DestinationNumber>,
     /// With a destination: the turn that the operator saw. `None` ends the hold in any case.
     pub turn: Option<Turn>,
+    /// The reason of the only hold to end; `None` for all. Since feature level 5.
+    pub reason: Option<String>,
 }
 
 /// Sets the sequence of the first message of an interface that has never had one.

@@ -85,7 +85,8 @@ impl Interface {
     /// True if it has a silence alarm, and is neither paused, draining, switched back nor held since a restore.
     pub(crate) fn expects_messages(&self) -> bool {
         let config = &self.config;
-        let is_closed = config.paused || config.draining || self.forwarding;
+        let is_closed =
+            config.paused || config.draining || self.forwarding || self.first_sequence_pending;
         config.silence_ms > 0 && !is_closed && !self.is_held()
     }
 }

@@ -73,9 +73,12 @@ pub struct DestinationExtension {
     /// What the receiver has beyond the checkpoint. A row has it only where it is not the default.
     #[serde(skip)]
     pub receiver: Receiver,
-    /// Since feature level 4. A row has it only where it is set.
+    /// One for each reason, oldest first. Since feature level 4, at which there is at most one.
     #[serde(skip)]
-    pub operator_hold: Option<OperatorHold>,
+    pub operator_holds: Vec<OperatorHold>,
+    /// When its last grant ended, if it is a bridge's lock and has no holder; else 0. Since feature level 5.
+    #[serde(skip)]
+    pub vacant_since: WallTime,
     /// Since feature level 5. A row has it only where it is not the default.
     #[serde(skip)]
     pub replies: DestinationReplies,
@@ -117,7 +120,8 @@ static NONE: DestinationDetails = DestinationDetails {
             received_through: Sequence::ZERO,
             ahead: None,
         },
-        operator_hold: None,
+        operator_holds: Vec::new(),
+        vacant_since: WallTime(0),
         replies: DestinationReplies::NONE,
     },
 };
@@ -202,10 +206,10 @@ impl Destination {
         self.holder.is_some() && self.suspended_until <= now && self.operator_hold().is_none()
     }
 
-    /// The hold that an operator has put on it. It is independent of [`Self::is_held`].
+    /// The oldest hold that an operator has put on it. It is independent of [`Self::is_held`].
     #[must_use]
     pub fn operator_hold(&self) -> Option<&OperatorHold> {
-        self.extension.operator_hold.as_ref()
+        self.extension.operator_holds.first()
     }
 
     /// True while nothing is sent until an operator decides, or its head is acknowledged after all.

@@ -33,11 +33,18 @@ impl Interface {
         destinations.any(|destination| destination.operator_hold().is_some())
     }
 
-    /// Refuses whatever would add a message or an order while it is switched back.
-    pub(crate) const fn check_not_forwarding(&self) -> Result<(), Refusal> {
-        match self.forwarding {
-            true => Err(Refusal::SwitchedBack),
-            false => Ok(()),
+    /// True for the interface whose grant makes a route of the JMS bridge the active one.
+    #[must_use]
+    pub fn is_bridge_lock(&self) -> bool {
+        self.config.managed_by == "jms-bridge" || self.name.starts_with("jms-bridge/")
+    }
+
+    /// Refuses whatever would add a message or an order while it is switched back, or waits for its first sequence.
+    pub(crate) const fn check_takes_messages(&self) -> Result<(), Refusal> {
+        match (self.forwarding, self.first_sequence_pending) {
+            (true, _) => Err(Refusal::SwitchedBack),
+            (_, true) => Err(Refusal::FirstSequencePending),
+            _ => Ok(()),
         }
     }
 

@@ -78,6 +78,10 @@ impl Interface {
     pub(crate) fn change_made(&mut self, sequence: Sequence, change: impl FnOnce(&mut Slot)) {
         let made = |of: &Self| of.made_as(sequence, of.slot(sequence)?);
         let redelivered = |of: &Self| of.redelivered_as(sequence, of.slot(sequence)?);
+        let destination = self
+            .slot(sequence)
+            .and_then(|slot| slot.redrive_of()?.destination);
+        let unscreened = destination.filter(|number| !self.screens(*number));
         if let Some(before) = made(self) {
             self.rare.made.remove(&before);
         }
@@ -92,6 +96,9 @@ impl Interface {
         }
         if let Some(after) = redelivered(self) {
             self.rare.redelivered.insert(after);
+            if let Some(number) = unscreened {
+                self.screen_from_watermark(number);
+            }
         }
     }
 

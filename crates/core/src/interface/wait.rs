@@ -118,7 +118,9 @@ impl Interface {
         let for_destination = slot.redrive_of().and_then(|at| at.destination);
         let keeps_its_place =
             slot.is_resend() || for_destination.is_some_and(|number| self.holds_keys_for(number));
-        !keeps_its_place || self.follows_held(None, key, slot.origin())
+        // One that has failed in a stage must not take over the hold.
+        let has_failed = matches!(slot.status, Status::Failed(_)) && slot.only_for().is_some();
+        !keeps_its_place || has_failed || self.follows_held(None, key, slot.origin())
     }
 
     /// True if a key is held, and an origin is not before all the messages that wait for the decision.

@@ -8,7 +8,7 @@ fn what_was_discarded_comes_again_corrected_under_its_id() {
         interface lab granted           -> version 1
         ingest a payload=wrong          -> 1
         refused default 1               -> checkpoint 1
-        ingest a payload=right          -> refused: the message_id was already accepted as sequence 1 with another payload; use a new message_id
+        ingest a payload=right          -> refused: the message_id was already accepted as sequence 1 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
         discard 1                       -> refused: sequence 1 has no dead letter of a stage
         discard 1/default               -> done
         ingest a payload=wrong          -> 1 again
@@ -18,10 +18,10 @@ fn what_was_discarded_comes_again_corrected_under_its_id() {
         see default                     -> 2
         ingest a payload=right          -> 2 again
         ingest a payload=wrong          -> 1 again
-        ingest a payload=third          -> refused: the message_id was already accepted as sequence 2 with another payload; use a new message_id
+        ingest a payload=third          -> refused: the message_id was already accepted as sequence 2 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
         ack default 2                   -> checkpoint 2
         ingest a payload=right          -> 2 again
-        ingest a payload=third          -> refused: the message_id was already accepted as sequence 2 with another payload; use a new message_id
+        ingest a payload=third          -> refused: the message_id was already accepted as sequence 2 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
     ");
 }
 
@@ -34,13 +34,13 @@ fn a_correction_that_fails_is_corrected_in_its_turn() {
         discard 1                       -> done
         ingest a payload=2              -> 2
         reject 2 check                  -> done
-        ingest a payload=3              -> refused: the message_id was already accepted as sequence 2 with another payload; use a new message_id
+        ingest a payload=3              -> refused: the message_id was already accepted as sequence 2 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
         discard 2                       -> done
         ingest a payload=3              -> 3
         corrects 3                      -> 2
         ingest a payload=2              -> 2 again
         ingest a payload=1              -> 1 again
-        ingest a payload=4              -> refused: the message_id was already accepted as sequence 3 with another payload; use a new message_id
+        ingest a payload=4              -> refused: the message_id was already accepted as sequence 3 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
     ");
 }
 
@@ -58,7 +58,7 @@ fn a_correction_is_known_under_the_id_it_was_sent_with_for_as_long_as_any_messag
         ack default 3                   -> checkpoint 3
         known a                         -> no
         ingest a payload=right          -> 2 again
-        ingest a payload=third          -> refused: the message_id was already accepted as sequence 2 with another payload; use a new message_id
+        ingest a payload=third          -> refused: the message_id was already accepted as sequence 2 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
         ingest c                        -> 4
         ack default 4                   -> checkpoint 4
         ingest a payload=third          -> 5
@@ -75,7 +75,7 @@ fn a_redrive_that_failed_and_was_discarded_is_corrected_under_the_first_id() {
         refused default 1               -> checkpoint 1
         redrive 1/default               -> as 2
         refused default 2               -> checkpoint 2
-        ingest a payload=right          -> refused: the message_id was already accepted as sequence 1 with another payload; use a new message_id
+        ingest a payload=right          -> refused: the message_id was already accepted as sequence 1 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
         discard 2/default               -> done
         ingest a payload=right          -> 3
         corrects 3                      -> 1
@@ -99,7 +99,7 @@ fn a_correction_is_for_every_destination() {
         see ris                         -> 1, 2
         refused ris 1                   -> checkpoint 1
         discard 1/ris                   -> done
-        ingest a payload=third          -> refused: the message_id was already accepted as sequence 2 with another payload; use a new message_id
+        ingest a payload=third          -> refused: the message_id was already accepted as sequence 2 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
     ");
 }
 
@@ -114,7 +114,7 @@ fn a_correction_has_a_number_of_its_own() {
         ingest a payload=right by=p:2   -> 2
         ingest a payload=right by=p:2   -> 2 again
         ingest a payload=wrong by=p:2   -> refused: producer_sequence 2 was already used for another message; 3 is expected
-        ingest a payload=third by=p:3   -> refused: the message_id was already accepted as sequence 2 with another payload; use a new message_id
+        ingest a payload=third by=p:3   -> refused: the message_id was already accepted as sequence 2 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
         ingest b by=p:4                 -> 3
     ");
 }

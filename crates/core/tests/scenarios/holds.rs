@@ -168,7 +168,7 @@ fn an_edit_takes_the_place_of_what_failed_and_the_original_stays() {
         stored 1                        -> payload payload/1 headers0 headers1 headers0/1 Rejected Edited Redriven
         # Deduplication knows what was ingested.
         ingest a                        -> 1 again
-        ingest a payload=fixed          -> refused: the message_id was already accepted as sequence 1 with another payload; use a new message_id
+        ingest a payload=fixed          -> refused: the message_id was already accepted as sequence 1 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
         # A report of the first try comes too late.
         complete 1 send turn=2          -> refused: the report for turn 2, stage 1 came too late and changed nothing
         reject 1 send                   -> done

@@ -71,13 +71,13 @@ fn a_known_id_gets_its_first_answer() {
         interface lab stages=check      -> version 1
         ingest a,b                      -> 1, 2
         ingest a                        -> 1 again
-        ingest a payload=other          -> refused: the message_id was already accepted as sequence 1 with another payload; use a new message_id
+        ingest a payload=other          -> refused: the message_id was already accepted as sequence 1 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
         complete 1 check                -> done
         ingest a                        -> 1 again
         grant default                   -> epoch 1 after 0
         ack default 1                   -> checkpoint 1
         ingest a                        -> 1 again
-        ingest a payload=other          -> refused: the message_id was already accepted as sequence 1 with another payload; use a new message_id
+        ingest a payload=other          -> refused: the message_id was already accepted as sequence 1 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
         ingest c                        -> 3
     ");
 }
@@ -132,7 +132,7 @@ fn a_producer_may_replay_what_it_has_no_answer_to_whatever_others_send() {
         known x                         -> no
         known 1                         -> no
         ingest a session=1:1            -> 2 again
-        ingest a payload=other session=1:1  -> refused: the message_id was already accepted as sequence 2 with another payload; use a new message_id
+        ingest a payload=other session=1:1  -> refused: the message_id was already accepted as sequence 2 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
         ingest b session=1:1            -> 3 again
         # With the next new message it says that it has received them.
         ingest c session=1:3            -> 9
@@ -220,7 +220,7 @@ fn undelivered_ids_and_those_of_dead_letters_stay_known() {
         ack default 4                   -> checkpoint 4
         time +172800000
         ingest dead                     -> 1 again
-        ingest dead payload=other       -> refused: the message_id was already accepted as sequence 1 with another payload; use a new message_id
+        ingest dead payload=other       -> refused: the message_id was already accepted as sequence 1 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
         ingest waiting                  -> 5 again
         discard 1                       -> done
         known dead                      -> no
@@ -286,7 +286,7 @@ fn a_producers_numbers_are_dense_and_used_once() {
         ingest a by=p:3                 -> 1 again
         ingest d by=p:4                 -> 4
         # A conflict as well.
-        ingest a by=p:5 payload=other   -> refused: the message_id was already accepted as sequence 1 with another payload; use a new message_id
+        ingest a by=p:5 payload=other   -> refused: the message_id was already accepted as sequence 1 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
         ingest e by=p:6                 -> 5
         ack default 5                   -> checkpoint 5
         # The last number remembers its message for good.

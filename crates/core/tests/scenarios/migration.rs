@@ -41,7 +41,7 @@ fn everything_is_refused_below_level_4() {
 #[test]
 fn a_hold_stops_sending_and_lets_deliveries_in_flight_be_answered() {
     let mut scenario = play(
-        "raise                                  -> done
+        "raise to=4                             -> done
          interface lab to=his,ris granted       -> version 1
          ingest a,b                             -> 1, 2
          by ann: hold for=his reason=downtime   -> his
@@ -70,6 +70,65 @@ fn a_hold_stops_sending_and_lets_deliveries_in_flight_be_answered() {
         "end-delivery-hold [lab] deliveries to ris",
     ];
     assert_eq!(audit(&scenario), rows);
+}
+
+#[test]
+fn a_destination_sends_only_when_the_holds_for_all_reasons_have_ended() {
+    for [first, second] in [["site0", "downtime"], ["downtime", "site0"]] {
+        let mut scenario = play(&format!(
+            "raise                                     -> done
+             by ann: interface lab to=his held why=site0 -> version 1
+             grant his                                 -> epoch 1 after 0
+             hold reason=downtime                      -> his
+             hold reason=downtime                      -> unchanged
+             end_hold reason=site1                     -> unchanged
+             end_hold reason={first}                   -> his"
+        ));
+        assert_eq!(
+            (holds(&scenario), sends(&scenario)),
+            (vec![Some(second)], vec![false])
+        );
+        play_on(&mut scenario, &format!("end_hold reason={second} -> his"));
+        assert_eq!(sends(&scenario), [true]);
+        for reason in 0..8 {
+            play_on(&mut scenario, &format!("hold reason={reason} -> his"));
+        }
+        play_on(
+            &mut scenario,
+            r#"hold reason=8 -> refused: destination "his" has 8 operator holds, which is the limit; end one first
+               end_hold      -> his"#,
+        );
+        assert_eq!(sends(&scenario), [true]);
+    }
+}
+
+#[test]
+fn a_pending_first_sequence_keeps_every_message_out_until_it_is_set() {
+    for first in [1, 500] {
+        run(&format!(
+            "raise                       -> done
+             interface lab pending       -> version 1
+             update version=1            -> version 2
+             ingest a                    -> refused: the interface accepts nothing until its first sequence is set with \
+                                            `ordo interface update --first-sequence`
+             first {first}               -> changed true
+             first {first}               -> changed false
+             ingest a                    -> {first}"
+        ));
+    }
+}
+
+#[test]
+fn the_order_of_headers_does_not_count_and_what_level_4_accepted_is_still_known() {
+    run("raise to=4                                   -> done
+         interface lab                                -> version 1
+         ingest a headers=w:3,d:7 digest=as_sent      -> 1
+         raise                                        -> done
+         ingest a headers=w:3,d:7 digest=any_order    -> 1 again
+         ingest a headers=w:3,d:7,traceparent:1       -> 1 again
+         ingest b headers=w:3,d:7 digest=any_order    -> 2
+         ingest b headers=d:7,w:3 digest=any_order    -> 2 again
+         ingest b headers=w:3,d:7 digest=any_order    -> 2 again");
 }
 
 #[test]

@@ -139,7 +139,7 @@ fn an_id_is_known_while_anything_made_of_its_message_can_be_delivered() {
         ingest a                        -> 1 again
         ingest b                        -> 2 again
         ingest c                        -> 3 again
-        ingest c payload=other          -> refused: the message_id was already accepted as sequence 3 with another payload; use a new message_id
+        ingest c payload=other          -> refused: the message_id was already accepted as sequence 3 with another payload or other headers; repeat it unchanged, since a new message_id makes a second message
         discard 6                       -> done
         ingest a                        -> 10
     ");

@@ -44,7 +44,43 @@ impl GatewayConfig {
         self.check_stages(&mut problems);
         self.check_limits(&mut problems);
         self.check_refused_interface(&mut problems);
+        self.check_loops(&mut problems);
         problems
+    }
+
+    /// Refuses a `[[send]]` whose messages come back to it through this gateway's own listeners.
+    fn check_loops(&self, problems: &mut Vec<Problem>) {
+        // The sends that get what each send sends.
+        let next = Vec::from_iter(self.send.iter().map(|send| {
+            let listen = self
+                .listen
+                .iter()
+                .find(|listen| send.webhook.is_none() && reaches(&send.address, listen.address));
+            let all = (0..).zip(&self.send);
+            Vec::from_iter(
+                all.filter(|(_, to)| listen.is_some_and(|it| takes_all_of(to, it)))
+                    .map(|(at, _)| at),
+            )
+        }));
+        for (i, send) in self.send.iter().enumerate() {
+            let (mut seen, mut open) = (std::collections::BTreeSet::new(), next[i].clone());
+            while let Some(at) = open.pop() {
+                if seen.insert(at) {
+                    open.extend(&next[at]);
+                }
+            }
+            if seen.contains(&i) {
+                let found = format!(
+                    "{:?}, a [[listen]] of this gateway that leads back to this [[send]]",
+                    send.address
+                );
+                problems.push(Problem::new(
+                    format!("send[{i}].address"),
+                    found,
+                    "an address that makes no loop",
+                ));
+            }
+        }
     }
 
     /// Everything in that interface is filtered, so no order may get there.
@@ -248,6 +284,25 @@ fn collide(one: SocketAddr, other: SocketAddr) -> bool {
 }
 
 /// Returns true if two receivers would be the same destination of the same interface.
+/// Returns true if an address is surely that of a listener on this machine.
+fn reaches(address: &str, listener: SocketAddr) -> bool {
+    let ip = listener.ip();
+    host_and_port(address).is_some_and(|(host, port)| {
+        let is_local =
+            ip.is_unspecified() && is_loopback(address) || host == "localhost" && ip.is_loopback();
+        port == listener.port() && (is_local || host.parse() == Ok(ip))
+    })
+}
+
+/// Returns true if a send gets every message that a listener accepts.
+fn takes_all_of(send: &SendConfig, listen: &ListenConfig) -> bool {
+    match (send.prefix(), Template::parse(&listen.interface)) {
+        (Some(prefix), Ok(template)) => template.prefix().starts_with(prefix),
+        (Some(prefix), Err(_)) => listen.interface.starts_with(prefix),
+        (None, _) => send.interface == listen.interface,
+    }
+}
+
 fn overlap(one: &SendConfig, other: &SendConfig) -> bool {
     let interfaces = match (one.prefix(), other.prefix()) {
         (Some(one), Some(other)) => one.starts_with(other) || other.starts_with(one),

@@ -326,6 +326,41 @@ fn every_wrong_value_is_named_with_what_is_allowed() {
 }
 
 #[test]
+fn a_send_must_not_lead_back_to_itself() {
+    let loops = |listens: &[&str], sends: &[(&str, &str)]| {
+        let mut text = "allow_plaintext = true\n".to_owned();
+        for (port, interface) in (2575..).zip(listens) {
+            text +=
+                &format!("[[listen]]\naddress = \"0.0.0.0:{port}\"\ninterface = \"{interface}\"\n");
+        }
+        for (interface, address) in sends {
+            text += &format!("[[send]]\ninterface = \"{interface}\"\naddress = \"{address}\"\n");
+        }
+        text += "[[send]]\ninterface = \"Z\"\naddress = \"not an address\"\n";
+        problems(&text)
+            .iter()
+            .filter(|it| it.contains("leads back"))
+            .count()
+    };
+    assert_eq!(loops(&["A"], &[("A", "localhost:2575")]), 1);
+    assert_eq!(
+        loops(
+            &["A", "B"],
+            &[("A", "127.0.0.1:2576"), ("B", "127.0.0.1:2575")]
+        ),
+        2
+    );
+    assert_eq!(loops(&["in/{MSH-4}"], &[("in/*", "127.0.0.1:2575")]), 1);
+    assert_eq!(
+        loops(
+            &["A", "B"],
+            &[("A", "127.0.0.1:2576"), ("B", "lab.example:2575")]
+        ),
+        0
+    );
+}
+
+#[test]
 fn addresses_and_destinations_are_not_shared() {
     let found = problems(
         r#"

@@ -155,9 +155,11 @@ impl PrefixSender {
                     let sender = webhook.sender(&name, stop.clone());
                     self.tasks.spawn(sender.run(consumer));
                 } else {
-                    let outbound = self.outbound(&name, stop.clone());
+                    let (mut outbound, admin) =
+                        (self.outbound(&name, stop.clone()), self.admin.clone());
+                    outbound.idle_asked_every = super::MANY_IDLE_ASKED_EVERY;
                     self.tasks
-                        .spawn(async move { outbound.run(&consumer).await });
+                        .spawn(async move { outbound.run(&consumer, &admin).await });
                 }
                 running.insert(name, stop);
             }
@@ -211,6 +213,11 @@ impl PrefixSender {
                         subscribed.remove(&name);
                     }
                     found.mark_changed();
+                    continue;
+                }
+                // Its interface is the one that used the connection last.
+                () = super::switched_back(&self.admin, &outbound.to.interface, outbound.idle_asked_every), if outbound.client.is_open() => {
+                    outbound.close().await;
                     continue;
                 }
                 () = outbound.client.watch() => {

@@ -229,6 +229,13 @@ impl<D: Dial> ReceiverClient<D> {
         (reply != ReceiverReply::default()).then_some(reply)
     }
 
+    /// Closes the connection, if there is one.
+    pub(super) async fn close(&mut self) {
+        if let Some(session) = self.session.take() {
+            self.part_with(session).await;
+        }
+    }
+
     /// Takes the replies that arrived for messages already settled.
     pub(super) fn take_notes(&mut self) -> Vec<Note> {
         std::mem::take(&mut self.inbox.notes)

@@ -41,6 +41,8 @@ pub struct Assignee {
     pub worked_on_ms: u64,
     /// Number of times that it has extended its lease.
     pub lease_extensions: u32,
+    /// The stage of a chain that it has last named as running.
+    pub running: Option<ordo_core::StageNumber>,
 }
 
 #[cfg(test)]
@@ -97,6 +99,7 @@ impl LeaderView<'_> {
             worker: worker.name.to_string(),
             worked_on_ms: u64::try_from(worked_on.as_millis()).unwrap_or(u64::MAX),
             lease_extensions: held.extensions,
+            running: held.running,
         })
     }
 

@@ -85,7 +85,9 @@ impl fmt::Display for ProblemId {
 pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
     match kind {
         ProblemKind::Unspecified => Severity::Unspecified,
-        ProblemKind::Paused | ProblemKind::OperatorHold => Severity::Notice,
+        ProblemKind::Paused | ProblemKind::OperatorHold | ProblemKind::ShadowUnread => {
+            Severity::Notice
+        }
         ProblemKind::DestinationRetrying
         | ProblemKind::DeliveryStuck
         | ProblemKind::HeadStuck
@@ -106,6 +108,7 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
         | ProblemKind::BacklogFull
         | ProblemKind::SenderRefused
         | ProblemKind::RejectedLate
+        | ProblemKind::BridgeDown
         | ProblemKind::RestoreHold => Severity::Critical,
     }
 }

@@ -13,6 +13,8 @@ use std::collections::BTreeMap;
 
 /// Time for which a condition that usually ends by itself is not a problem.
 const GRACE_MS: u64 = 5_000;
+/// Time in which a standby bridge has taken a lock.
+const LOCK_VACANT_MS: u64 = 15_000;
 /// Time after which a message in a stage, or an unanswered delivery, counts as stuck.
 const STUCK_AFTER_MS: u64 = 300_000;
 /// Held keys or orders that are examined for the time of the oldest one.
@@ -86,12 +88,13 @@ impl Examination<'_> {
         }
         let mut found = Vec::new();
         found.extend(self.restore_hold());
+        found.extend(self.vacant_lock());
         found.extend(self.head());
         found.extend(self.suspended_stages());
         let destinations = (0..=u8::MAX).map(DestinationNumber);
         let destinations = destinations.zip(&interface.destinations);
         for (number, destination) in destinations {
-            found.extend(self.operator_hold(number, destination));
+            found.extend(self.operator_holds(number, destination));
             found.extend(self.destination(number, destination));
             found.extend(self.late_rejections(number, destination));
         }
@@ -208,21 +211,42 @@ impl Examination<'_> {
         outages.filter(move |finding| self.has_lasted(finding))
     }
 
-    /// It is reported even if nothing waits, so that it is not forgotten.
-    fn operator_hold(
+    /// They are reported even if nothing waits, so that none is forgotten.
+    fn operator_holds(
         &self,
         number: DestinationNumber,
         destination: &Destination,
-    ) -> Option<Finding> {
-        let hold = destination.operator_hold()?;
+    ) -> impl Iterator<Item = Finding> {
         let (watermark, checkpoint) = (self.interface.watermark, destination.checkpoint);
         let waiting = watermark.0.saturating_sub(checkpoint.0);
-        let since_ms = self.view.time_ms(hold.since);
-        Some(Finding {
-            place: Some(DeadLetterPlace::Destination(number)),
-            head: (checkpoint.next(), destination.turn.0),
-            ..Finding::new(ProblemKind::OperatorHold, since_ms, waiting).because(&hold.reason)
-        })
+        destination
+            .extension
+            .operator_holds
+            .iter()
+            .map(move |hold| {
+                let since_ms = self.view.time_ms(hold.since);
+                Finding {
+                    place: Some(DeadLetterPlace::Destination(number)),
+                    head: (checkpoint.next(), destination.turn.0),
+                    ..Finding::new(ProblemKind::OperatorHold, since_ms, waiting)
+                        .because(&hold.reason)
+                }
+            })
+    }
+
+    /// Below feature level 5, and after a restore, nothing says since when a lock is vacant.
+    fn vacant_lock(&self) -> Option<Finding> {
+        let interface = self.interface;
+        let lock = interface
+            .destinations
+            .first()
+            .filter(|it| it.holder.is_none() && interface.is_bridge_lock())?;
+        let has_had_holder =
+            lock.epoch > interface.incarnation.first_epoch() || !interface.branches().is_empty();
+        let since = Some(lock.extension.vacant_since).filter(|at| at.0 > 0);
+        let since_ms = since.map_or(0, |at| self.view.time_ms(at));
+        (has_had_holder && self.ms_since(since_ms) >= LOCK_VACANT_MS)
+            .then(|| Finding::new(ProblemKind::BridgeDown, since_ms, 0))
     }
 
     fn destination(&self, number: DestinationNumber, destination: &Destination) -> Option<Finding> {
@@ -284,7 +308,11 @@ impl Examination<'_> {
             due_ms = due_ms.max(view.time_ms(interface.activity.delivered_at));
         }
         if destination.holder.is_none() && destination.suspended_until <= view.cluster_time() {
-            return Some(Finding::new(ProblemKind::NoConsumer, due_ms, waiting));
+            let kind = match interface.destination_name(number).starts_with("shadow-") {
+                true => ProblemKind::ShadowUnread,
+                false => ProblemKind::NoConsumer,
+            };
+            return Some(Finding::new(kind, due_ms, waiting));
         }
         if let Some((kind, since_ms)) = failing_since(&destination.tries, due_ms, view) {
             return Some(Finding::new(kind, since_ms, waiting).because(&destination.reason));
@@ -335,6 +363,9 @@ impl Examination<'_> {
         let is_halted = interface.dead_letters.len() as u64 > self.dead_letters_allowed;
         let state = match reason {
             v1::Reason::Paused if interface.forwarding => "switched back",
+            v1::Reason::Paused if interface.first_sequence_pending => {
+                "waiting for its first sequence"
+            }
             v1::Reason::Paused if config.paused => "paused",
             v1::Reason::Paused if config.draining => "draining",
             v1::Reason::NodeFull if !is_halted => "short of capacity",

@@ -100,7 +100,10 @@ fn is_in(row: &Row, state: InterfaceState) -> bool {
         InterfaceState::Quarantined => has(&[ProblemKind::Quarantined]),
         InterfaceState::Forwarding => row.is_forwarding,
         InterfaceState::Healthy => {
-            let is_closed = row.config.paused || row.config.draining || row.is_forwarding;
+            let is_closed = row.config.paused
+                || row.config.draining
+                || row.is_forwarding
+                || row.is_first_sequence_pending;
             row.findings.is_empty() && !is_closed
         }
     }

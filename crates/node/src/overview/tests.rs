@@ -129,6 +129,47 @@ fn unreachable_receivers_are_grouped_by_address_once_they_have_lasted() {
 }
 
 #[test]
+fn a_lock_that_has_lost_its_holder_is_critical_and_a_shadow_without_a_consumer_is_not() {
+    let mut cluster = cluster();
+    let marked = InterfaceConfig {
+        managed_by: "jms-bridge".to_owned(),
+        ..InterfaceConfig::default()
+    };
+    cluster.create("marked", marked);
+    let mut shadow = InterfaceConfig::default();
+    shadow.destinations[0].name = "shadow-lab".to_owned();
+    cluster.create("shadow", shadow);
+    cluster.ingest("shadow", "");
+    for name in ["jms-bridge/wards", "jms-bridge/unused", "other"] {
+        cluster.create(name, InterfaceConfig::default());
+    }
+    for name in ["marked", "jms-bridge/wards", "other"] {
+        cluster.done(ordo_test_support::commands::grant(id(name)));
+        cluster.done(Command::GrantEnd(ordo_core::GrantEnd {
+            interface: id(name),
+            destination: DESTINATION,
+            epoch: ordo_core::Epoch(1),
+            lost: None,
+            excused: false,
+        }));
+    }
+    let found = |cluster: &TestState| {
+        let all = problems(cluster).into_iter();
+        Vec::from_iter(all.map(|it| (it.kind(), it.severity(), it.interfaces)))
+    };
+    let shadow = (ProblemKind::ShadowUnread, v1::Severity::Notice, 1);
+    cluster.now_ms += 14_999;
+    assert_eq!(found(&cluster), [shadow]);
+    cluster.now_ms += 1;
+    assert_eq!(
+        found(&cluster),
+        [(ProblemKind::BridgeDown, v1::Severity::Critical, 2), shadow]
+    );
+    cluster.done(ordo_test_support::commands::grant(id("marked")));
+    assert_eq!(found(&cluster)[0].2, 1);
+}
+
+#[test]
 fn each_condition_has_its_kind() {
     let mut cluster = cluster();
     let plain = InterfaceConfig::default;
@@ -202,7 +243,7 @@ fn each_condition_has_its_kind() {
     let severities = Vec::from_iter(problems(&cluster).iter().map(|it| it.severity));
     assert!(severities.is_sorted_by(|a, b| a >= b), "{severities:?}");
     let counts = survey(&cluster).counts();
-    assert_eq!(counts.len(), 23);
+    assert_eq!(counts.len(), 25);
     let count = |kind| {
         let count = counts.iter().find(|it| it.kind == kind);
         count.map(|it| (it.problems, it.interfaces))

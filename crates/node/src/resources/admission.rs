@@ -63,6 +63,8 @@ pub struct InterfaceView {
     is_ingest_held: AtomicBool,
     /// True while it is switched back to another system.
     is_forwarding: AtomicBool,
+    /// True until its first sequence is set.
+    is_pending: AtomicBool,
     last: AtomicU64,
     watermark: AtomicU64,
     finished: AtomicU64,
@@ -171,6 +173,7 @@ impl Admission {
             quarantined: RwLock::new(interface.quarantine_text().map(Arc::from)),
             is_ingest_held: AtomicBool::new(interface.is_ingest_held()),
             is_forwarding: AtomicBool::new(interface.forwarding),
+            is_pending: AtomicBool::new(interface.first_sequence_pending),
             last: AtomicU64::new(interface.last_sequence.0),
             watermark: AtomicU64::new(interface.watermark.0),
             finished: AtomicU64::new(interface.finished_through().0),
@@ -306,6 +309,11 @@ impl Admission {
                 "switched back: its new messages belong to another system until an operator runs `ordo interface \
                  switch-over`",
             ))
+        } else if view.is_pending.load(Ordering::Relaxed) {
+            Some(view.paused(
+                "waiting for its first sequence: it accepts nothing until an operator runs `ordo interface update` with \
+                 --first-sequence",
+            ))
         } else if config.paused {
             Some(view.paused("paused"))
         } else if config.draining {
@@ -360,7 +368,10 @@ impl InterfaceView {
     fn configure(&self, interface: &Interface) {
         let is_forwarding = interface.forwarding;
         let was_forwarding = self.is_forwarding.swap(is_forwarding, Ordering::Relaxed);
-        let is_closed = interface.config.paused || interface.config.draining || is_forwarding;
+        let is_pending = interface.first_sequence_pending;
+        self.is_pending.store(is_pending, Ordering::Relaxed);
+        let is_closed =
+            interface.config.paused || interface.config.draining || is_forwarding || is_pending;
         // A sender that waited for the draining goes to the other system once the interface is switched back.
         if !is_closed || is_forwarding != was_forwarding {
             *self.refusals() = None;

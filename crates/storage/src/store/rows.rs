@@ -13,9 +13,8 @@
 
 use ordo_core::{
     BlockAbsence, ConfigRow, CountersRow, DeadLetter, Destination, DestinationDetails,
-    DestinationExtension, DestinationReplies, DestinationSet, Details, Key, OperatorHold,
-    PayloadRow, Receiver, Record, Row, Sequence, Settlement, Slot, TimeOrder, Unlisted, Variant,
-    WallTime,
+    DestinationExtension, DestinationReplies, DestinationSet, Details, Key, PayloadRow, Receiver,
+    Record, Row, Sequence, Settlement, Slot, TimeOrder, Unlisted, Variant, WallTime,
 };
 use ordo_wire::convert::{interface_config_from_entry, interface_config_to_proto};
 use ordo_wire::v1;
@@ -57,8 +56,10 @@ const COUNTERS_WITH_BLOCK: u8 = 5;
 const SLOT_UNCHAINED: u8 = 5;
 /// Version of a slot or a record whose extension is followed by the fields of level 5, and of such counters.
 const WITH_LEVEL_5: u8 = 6;
-/// Version of a destination that has those behind an optional operator hold.
-const DESTINATION_WITH_REPLIES: u8 = 7;
+/// Version of a destination that has those behind a list of operator holds.
+const DESTINATION_WITH_LEVEL_5: u8 = 7;
+/// Version of a configuration whose first sequence is pending. It has the fields of version 4.
+const CONFIG_PENDING: u8 = 5;
 /// The highest version of any kind.
 const HIGHEST: u8 = 7;
 /// Marks the end of a payload that is followed by a row number. Random bytes, drawn once.
@@ -218,7 +219,10 @@ fn encode_config(row: &ConfigRow, out: &mut Vec<u8>) {
     let config = interface_config_to_proto(&row.config).encode_to_vec();
     let fields = (&row.name, row.incarnation, row.config_version, config);
     let migration = (row.first_sequence, row.forwarding);
-    if migration == NO_MIGRATION {
+    if row.first_sequence_pending {
+        encode_fields(&(fields, migration), out);
+        out[0] = CONFIG_PENDING;
+    } else if migration == NO_MIGRATION {
         encode_fields(&fields, out);
         out[0] = CONFIG_AS_PROTO;
     } else {
@@ -230,7 +234,7 @@ fn encode_config(row: &ConfigRow, out: &mut Vec<u8>) {
 fn decode_config(bytes: &[u8]) -> Result<ConfigRow, RowError> {
     let unreadable = RowError::Unreadable(bytes.len());
     match bytes.split_first() {
-        Some((&version @ (CONFIG_AS_PROTO | CONFIG_WITH_MIGRATION), fields)) => {
+        Some((&version @ (CONFIG_AS_PROTO | CONFIG_WITH_MIGRATION | CONFIG_PENDING), fields)) => {
             let (fields, migration): (_, (Sequence, bool)) = match version {
                 CONFIG_AS_PROTO => (read(fields, bytes.len())?, NO_MIGRATION),
                 _ => read(fields, bytes.len())?,
@@ -248,6 +252,7 @@ fn decode_config(bytes: &[u8]) -> Result<ConfigRow, RowError> {
                 config: config.ok_or(unreadable)?,
                 first_sequence: migration.0,
                 forwarding: migration.1,
+                first_sequence_pending: version == CONFIG_PENDING,
             })
         }
         Some((&CONFIG_WITH_WORK, fields)) => {
@@ -410,15 +415,28 @@ fn decode_slot(bytes: &[u8]) -> Result<Slot, RowError> {
     Ok(row)
 }
 
+fn has_level_5(extension: &DestinationExtension) -> bool {
+    extension.operator_holds.len() > 1
+        || extension.replies != DestinationReplies::default()
+        || extension.vacant_since.0 > 0
+}
+
 fn encode_destination(row: &Destination, out: &mut Vec<u8>) {
     let receiver = &row.extension.receiver;
-    let replies = &row.extension.replies;
-    if *replies != DestinationReplies::default() {
+    if has_level_5(&row.extension) {
+        let it = &row.extension;
         encode_fields(
-            &(row, &row.extension, receiver, row.operator_hold(), replies),
+            &(
+                row,
+                it,
+                receiver,
+                &it.operator_holds,
+                &it.replies,
+                it.vacant_since,
+            ),
             out,
         );
-        out[0] = DESTINATION_WITH_REPLIES;
+        out[0] = DESTINATION_WITH_LEVEL_5;
         return;
     }
     if let Some(hold) = row.operator_hold() {
@@ -442,29 +460,26 @@ fn decode_destination(bytes: &[u8]) -> Result<Destination, RowError> {
         }
         .boxed();
     };
-    if let Some(fields) = bytes.strip_prefix(&[DESTINATION_WITH_REPLIES]) {
-        let (mut row, mut extension, receiver, hold, replies): (
-            _,
-            DestinationExtension,
-            _,
-            Option<OperatorHold>,
-            _,
-        ) = read(fields, bytes.len())?;
-        if replies == DestinationReplies::default() {
+    if let Some(fields) = bytes.strip_prefix(&[DESTINATION_WITH_LEVEL_5]) {
+        let (mut row, extension, receiver, operator_holds, replies, vacant_since) =
+            read(fields, bytes.len())?;
+        let extension = DestinationExtension {
+            receiver,
+            operator_holds,
+            replies,
+            vacant_since,
+            ..extension
+        };
+        if !has_level_5(&extension) {
             return Err(RowError::Unreadable(bytes.len()));
         }
-        (
-            extension.receiver,
-            extension.operator_hold,
-            extension.replies,
-        ) = (receiver, hold, replies);
         extend(&mut row, extension);
         return Ok(row);
     }
     if let Some(fields) = bytes.strip_prefix(&[DESTINATION_WITH_HOLD]) {
         let (mut row, mut extension, receiver, hold): (_, DestinationExtension, _, _) =
             read(fields, bytes.len())?;
-        (extension.receiver, extension.operator_hold) = (receiver, Some(hold));
+        (extension.receiver, extension.operator_holds) = (receiver, vec![hold]);
         extend(&mut row, extension);
         return Ok(row);
     }

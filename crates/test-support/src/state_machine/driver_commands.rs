@@ -384,6 +384,7 @@ impl Driver {
                         interface,
                         destination,
                         turn: None,
+                        reason: Default::default(),
                     }),
                     false => Command::HoldDelivery(HoldDelivery {
                         interface,

@@ -472,7 +472,7 @@ fn migration_is_kept(before: &Interface, after: &Interface, command: &Command) {
                 Command::HoldDelivery(_) | Command::SetForwarding(_)
             ),
             (Some(_), None) => matches!(command, Command::EndDeliveryHold(_)),
-            (was, now) => was == now,
+            (was, now) => was == now || matches!(command, Command::EndDeliveryHold(_)),
         };
         assert!(
             is_allowed,

@@ -30,6 +30,7 @@
 //! hold [for=his] [reason=..] | end_hold [for=his] [turn=..] | first SEQUENCE | switch back|over      at level 4, like
 //!                                               interface .. held first= keep=header,.. chained=stage,..
 //! complete SEQUENCE STAGE .. then complete|retry|.. SEQUENCE STAGE [took=..] ..    lose|timeout .. chain      at level 4
+//! raise to=LEVEL | end_hold .. reason=.. | interface .. pending | ingest .. digest=as_sent|any_order      for level 5
 //! headers SEQUENCE | kept SEQUENCE
 //! watch [all] (since the last time) | find id=a|id_of=SEQUENCE|key=..|header=k:v|origin=SEQUENCE|outcome=failed
 //! ```
@@ -321,10 +322,10 @@ impl Scenario {
             Reply::Released { interfaces } => format!("released {interfaces}"),
             Reply::Received { changed: false, .. } => "unchanged".to_owned(),
             Reply::Received { checkpoint, .. } => format!("checkpoint {checkpoint}"),
-            Reply::OperatorHolds { destinations } if destinations.is_empty() => {
+            Reply::OperatorHolds { destinations, .. } if destinations.is_empty() => {
                 "unchanged".to_owned()
             }
-            Reply::OperatorHolds { destinations } => destinations.join(", "),
+            Reply::OperatorHolds { destinations, .. } => destinations.join(", "),
             Reply::Changed { changed } => format!("changed {changed}"),
             Reply::Dismissed { dismissed, left } => format!("{dismissed} dismissed, {left} left"),
             Reply::Chained { recorded } => format!("done and {recorded} more"),
@@ -344,6 +345,7 @@ impl Scenario {
                     config: config(words),
                     start: ordo_core::InterfaceStart {
                         held: words.has("held"),
+                        first_sequence_pending: words.has("pending"),
                         first_sequence: Sequence(words.value_number("first").unwrap_or(1)),
                     },
                 })
@@ -355,7 +357,11 @@ impl Scenario {
                 Command::Ingest(Ingest {
                     interface: self.id(words),
                     message_id,
-                    digest: digest_of(payload),
+                    digest: match words.value("digest") {
+                        Some("as_sent") => ordo_core::digest(payload, &words.headers()),
+                        Some(_) => ordo_core::digest_in_any_order(payload, &words.headers()),
+                        None => digest_of(payload),
+                    },
                     payload: payload.to_vec().into(),
                     headers: words.headers(),
                     numbered: words.numbered(),
@@ -394,7 +400,9 @@ impl Scenario {
                 excused: words.has("excused"),
             }),
             "raise" => Command::RaiseLevel(ordo_core::RaiseLevel {
-                level: ordo_core::FeatureLevel::LATEST,
+                level: words
+                    .value_number("to")
+                    .map_or(ordo_core::FeatureLevel::LATEST, ordo_core::FeatureLevel),
             }),
             "continue" => Command::Continue(ordo_core::Continue {
                 interface: self.id(words),
@@ -427,6 +435,7 @@ impl Scenario {
                 interface: self.id(words),
                 destination: words.value("for").map(|name| self.destination(name)),
                 turn: words.value_number("turn").map(Turn),
+                reason: words.value("reason").map(str::to_owned),
             }),
             "first" => Command::SetFirstSequence(ordo_core::SetFirstSequence {
                 interface: self.id(words),

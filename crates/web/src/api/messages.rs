@@ -402,7 +402,7 @@ struct MessagesReprocessed {
     last_sequence: u64,
     /// For each destination of the request, in its order: how many of the messages it has already.
     already_delivered: Vec<u64>,
-    /// Left out, because an operator has canceled them.
+    /// Left out, because they were canceled or corrected.
     cancelled: u64,
     /// Left out, because they have a dead letter, which has to be redriven instead.
     dead_letters: u64,

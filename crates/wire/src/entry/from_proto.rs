@@ -69,6 +69,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 config: interface_config_from_entry(c.config.ok_or(DecodeError::Field("config"))?)?,
                 start: InterfaceStart {
                     held: c.held,
+                    first_sequence_pending: c.first_sequence_pending,
                     first_sequence: first_sequence(c.first_sequence.max(1))?,
                 },
             }),
@@ -152,6 +153,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 reason: c.reason,
             }),
             From::EndDeliveryHold(c) => Command::EndDeliveryHold(EndDeliveryHold {
+                reason: c.reason,
                 interface: interface(&c.interface_id)?,
                 destination: c.destination.checked_sub(1).map(destination).transpose()?,
                 turn: (c.turn != 0).then_some(Turn(c.turn)),

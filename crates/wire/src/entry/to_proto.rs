@@ -54,6 +54,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             name: c.name.clone(),
             config: Some(interface_config_to_proto(&c.config)),
             held: c.start.held,
+            first_sequence_pending: c.start.first_sequence_pending,
             // Absent by default, so that the entry is that of earlier feature levels.
             first_sequence: match c.start.first_sequence.0 {
                 1 => 0,
@@ -138,6 +139,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             reason: c.reason.clone(),
         }),
         Command::EndDeliveryHold(c) => To::EndDeliveryHold(proto::EndDeliveryHold {
+            reason: c.reason.clone(),
             interface_id: id(c.interface.0),
             destination: destination_number(c.destination),
             turn: c.turn.map_or(0, |turn| turn.0),

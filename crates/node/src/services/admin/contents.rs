@@ -124,7 +124,7 @@ classify! {
     SkipDeliveryResponse { turn }
     ResumeDeliveryResponse { turn }
     HoldDeliveryResponse { interface destinations }
-    EndDeliveryHoldResponse { interface destinations }
+    EndDeliveryHoldResponse { interface destinations ended }
     MarkReceivedResponse { destination }
     NoteDeliveryResponse {}
     InitClusterResponse { cluster_id }
@@ -173,7 +173,7 @@ classify! {
     Interface {
         interface_id name incarnation config_version config last_sequence watermark destinations dead_letters failed
         filtered quarantine suspensions held_keys failures_in_a_row ingest_held delivery_held branches
-        last_accepted_ms last_delivered_ms silent_for_ms first_sequence forwarding
+        last_accepted_ms last_delivered_ms silent_for_ms first_sequence forwarding first_sequence_pending
     }
     Branch { incarnation branch_point last_sequence }
     ReceiverAhead { incarnation sequence kept lost through_sequence unrelated }
@@ -186,7 +186,7 @@ classify! {
     OrderState { sequence items bytes }
     DestinationState {
         name checkpoint epoch holder suspended_ms attempts reason delivered skipped in_flight repeats turn tries held
-        losses held_keys failures_in_a_row ahead received_through operator_hold late_rejections
+        losses held_keys failures_in_a_row ahead received_through operator_hold operator_holds late_rejections
     }
     OperatorHold { since_ms reason }
     Quarantine { invariant sentence log_index at_ms }

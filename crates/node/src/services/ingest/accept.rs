@@ -108,9 +108,11 @@ fn result_of(reply: Reply) -> Result<ingest_result::Result, Failure> {
         Reply::Refused(Refusal::Superseded) => Err(run_ended()),
         // This ends the stream. With an ordinary refusal, later messages could be accepted after a repair or a switch
         // and so overtake this one; on the next stream they are refused before they are proposed.
-        Reply::Refused(refusal @ (Refusal::Quarantined { .. } | Refusal::SwitchedBack)) => {
-            Err(Failure::new(Reason::Superseded, refusal.to_string()))
-        }
+        Reply::Refused(
+            refusal @ (Refusal::Quarantined { .. }
+            | Refusal::SwitchedBack
+            | Refusal::FirstSequencePending),
+        ) => Err(Failure::new(Reason::Superseded, refusal.to_string())),
         Reply::Refused(refusal) => {
             let mut refused = permanent(reason_of(&refusal), refusal.to_string());
             if let Refusal::ProducerGap { expected, .. }
@@ -230,7 +232,13 @@ impl Acceptor {
             return Ok(());
         }
         let config = view.config();
-        let candidates = check_all(&view, &config, batch, accepted);
+        let candidates = check_all(
+            self.context.peers.levels.cluster.get(),
+            &view,
+            &config,
+            batch,
+            accepted,
+        );
         if !candidates.is_empty() {
             self.admit(&view, &config, candidates, accepted).await?;
         }
@@ -372,6 +380,7 @@ fn size_of(ingest: &Ingest) -> usize {
 
 /// Refuses messages that can never be accepted, and returns the others.
 fn check_all(
+    level: ordo_core::FeatureLevel,
     view: &InterfaceView,
     config: &InterfaceConfig,
     batch: v1::IngestBatch,
@@ -381,7 +390,7 @@ fn check_all(
     let wrong = |failure: Failure| permanent(failure.reason, failure.text);
     let session = (batch.session, batch.heard_sequence);
     for message in batch.messages {
-        let checked = match ingest_of(view.id, config, &batch.producer, session, message) {
+        let checked = match ingest_of(level, view.id, config, &batch.producer, session, message) {
             Ok(checked) => checked,
             Err(failure) => {
                 accepted.plan.push(Plan::Refused(wrong(failure)));

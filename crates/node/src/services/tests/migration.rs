@@ -23,6 +23,7 @@ fn creation(name: &str, held: bool, first_sequence: u64) -> v1::CreateInterfaceR
         config: None,
         held,
         first_sequence,
+        first_sequence_pending: Default::default(),
     }
 }
 
@@ -39,6 +40,7 @@ fn end_hold(destination: &str, turn: u32) -> v1::EndDeliveryHoldRequest {
         interface: "a".to_owned(),
         destination: destination.to_owned(),
         turn,
+        reason: Default::default(),
     }
 }
 

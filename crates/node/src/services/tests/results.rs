@@ -480,6 +480,28 @@ async fn originals_go_through_the_stages_again_for_the_named_destinations_only()
     assert_eq!(map(&mut worker, Some("mapped"), &[]).await, "sent 3");
     assert_eq!(map(&mut worker, Some("checked"), &[]).await, "mapped");
     lab.answers(6, ack(), None).await;
+
+    // A message that was cancelled is not revived.
+    drop(worker);
+    send(&node, "a", 7).await;
+    let cancel = v1::CancelMessageRequest {
+        interface: "a".into(),
+        sequence: 7,
+        ..Default::default()
+    };
+    node.admin.cancel_message(cancel).await.unwrap();
+    lab.answers(7, ack(), None).await;
+    let cancelled = v1::ReprocessMessagesRequest {
+        sequences: vec![7],
+        ..request("default", false)
+    };
+    let done = node
+        .admin
+        .reprocess_messages(cancelled)
+        .await
+        .unwrap()
+        .into_inner();
+    assert_eq!((done.messages, done.cancelled), (0, 1));
     node.stop().await;
 }
 

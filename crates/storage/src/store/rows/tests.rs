@@ -173,6 +173,7 @@ fn config() -> impl Strategy<Value = (Key, Row)> {
                 config,
                 first_sequence: Sequence::first(),
                 forwarding: false,
+                first_sequence_pending: Default::default(),
             };
             (Key::Config(ID), Row::Config(row))
         },
@@ -696,6 +697,12 @@ proptest! {
                 fill(&mut row.details);
             }
             Row::DeadLetter(row) => (row.details.get_or_insert_default().only_for, version) = (one, 3),
+            Row::Config(row) => (row.first_sequence_pending, version) = (true, 5),
+            Row::Destination(row) if row.attempts % 2 == 0 => {
+                let hold = ordo_core::OperatorHold { since: WallTime(7), reason: "site 0".to_owned() };
+                row.details.get_or_insert_default().extension.operator_holds = vec![hold; 2];
+                version = 7;
+            }
             Row::Destination(row) => {
                 row.details.get_or_insert_default().extension.replies.late.push((Sequence(7), WallTime(9)));
                 version = 7;
@@ -847,7 +854,7 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
 fn the_layout_of_the_rows_about_migrations_is_permanent() {
     let mut destination = Destination::default();
     let extension = &mut destination.details.get_or_insert_default().extension;
-    extension.operator_hold = Some(ordo_core::OperatorHold {
+    extension.operator_holds.push(ordo_core::OperatorHold {
         since: WallTime(7),
         reason: "r".to_owned(),
     });
@@ -868,6 +875,7 @@ fn the_layout_of_the_rows_about_migrations_is_permanent() {
             config: InterfaceConfig::default(),
             first_sequence,
             forwarding,
+            first_sequence_pending: Default::default(),
         }))
     };
     let plain = config(Sequence(1), false);

@@ -92,12 +92,23 @@ impl Operator {
         };
         let held = key.clone();
         let failed = move |there: &Interface, _: &LeaderView<'_>| {
-            there.holds(destination).get(&held).map(|it| it.failed)
+            (
+                there.holds(destination).get(&held).map(|it| it.failed),
+                there.config.hold_key,
+            )
         };
-        let failed = self
+        let (failed, holds_keys) = self
             .reader
             .read_interface(&request.interface, true, failed)
             .await?;
+        if destination.is_some()
+            && !holds_keys
+            && request.edit.as_ref().is_some_and(|it| it.from_original)
+        {
+            let text = "edit.from_original needs hold_key on the interface: if the original failed in a stage, the later \
+                        messages of its key would overtake it";
+            return Err(Failure::field("edit.from_original", text));
+        }
         let sequence = failed.unwrap_or_default();
         let at = DeadLetterKey {
             sequence,

@@ -5,7 +5,7 @@
 //! every item's key and payload.
 
 use bytes::Bytes;
-use ordo_core::{Digest, Header, MessageKey};
+use ordo_core::{Digest, Header, MessageKey, digest_in_any_order};
 use ordo_wire::convert::{TRACE_HEADERS, digest};
 
 const SHA_BYTES: usize = 32;
@@ -67,8 +67,13 @@ impl Call {
                 Some("its payloads have another digest".to_owned())
             }
             Self::Finish { headers, .. } => {
-                // An order that was finished below feature level 4 has its trace headers in the fingerprint.
-                let hashes = [of_headers(&without_trace(headers)), of_headers(headers)];
+                // Below feature level 5 the order of the headers counted, and below level 4 the trace headers did.
+                let compared = without_trace(headers);
+                let hashes = [
+                    digest_in_any_order(&[], &compared).0,
+                    of_headers(&compared),
+                    of_headers(headers),
+                ];
                 (!hashes.contains(finished_headers)).then(|| "it has other headers".to_owned())
             }
         }

@@ -41,7 +41,7 @@ impl Operator {
         if let Some(setting) = start.setting_of_level_4().or(config.setting_of_level_4()) {
             check_level(level, FeatureLevel::V4, setting)?;
         }
-        if let Some(setting) = config.setting_of_level_5() {
+        if let Some(setting) = start.setting_of_level_5().or(config.setting_of_level_5()) {
             check_level(level, FeatureLevel::V5, setting)?;
         }
         Ok(CreateInterface {

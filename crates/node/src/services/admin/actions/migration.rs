@@ -22,7 +22,7 @@ impl Operator {
             destination,
             reason,
         };
-        let destinations = self.change_holds(Command::HoldDelivery(hold)).await?;
+        let (destinations, _) = self.change_holds(Command::HoldDelivery(hold)).await?;
         Ok(v1::HoldDeliveryResponse {
             interface: Some(self.reader.get(name, true).await?),
             destinations,
@@ -35,13 +35,25 @@ impl Operator {
     ) -> Result<v1::EndDeliveryHoldResponse, Failure> {
         let (name, turn) = (&request.interface, hold_turn_of(&request)?);
         let (interface, destination) = self.reader.find(name, &request.destination).await?;
+        let reason = request.reason.clone().map(hold_reason_of).transpose()?;
+        if reason.is_some() {
+            self.require_level_5("ending a hold by its reason").await?;
+        }
         let end = EndDeliveryHold {
+            reason,
             interface,
             destination,
             turn,
         };
-        let destinations = self.change_holds(Command::EndDeliveryHold(end)).await?;
+        let (destinations, ended) = self.change_holds(Command::EndDeliveryHold(end)).await?;
+        let ended = ended
+            .into_iter()
+            .map(|(destination, reason)| v1::EndedHold {
+                destination,
+                reason,
+            });
         Ok(v1::EndDeliveryHoldResponse {
+            ended: ended.collect(),
             interface: Some(self.reader.get(name, true).await?),
             destinations,
         })
@@ -81,10 +93,16 @@ impl Operator {
         }
     }
 
-    /// Begins or ends holds, and returns the destinations that changed.
-    async fn change_holds(&self, command: Command) -> Result<Vec<String>, Failure> {
+    /// Begins or ends holds, and returns the destinations that changed and the holds that ended.
+    async fn change_holds(
+        &self,
+        command: Command,
+    ) -> Result<(Vec<String>, Vec<(String, String)>), Failure> {
         match self.change_at_level_4("an operator hold", command).await? {
-            Reply::OperatorHolds { destinations } => Ok(destinations),
+            Reply::OperatorHolds {
+                destinations,
+                ended,
+            } => Ok((destinations, ended)),
             other => Err(unexpected(&other)),
         }
     }

@@ -264,10 +264,11 @@ impl Producer {
         let payload = Bytes::from(message.encode_to_vec());
         let headers: Vec<_> = request.headers.into_iter().map(header_from_proto).collect();
         let mut compared = fingerprint::without_trace(&headers);
-        if compared.len() < headers.len()
-            && self.reader.read(false, |view| view.state.level()).await? < FeatureLevel::V4
-        {
+        let level = self.reader.read(true, |view| view.state.level()).await?;
+        if level < FeatureLevel::V4 {
             compared.clone_from(&headers);
+        } else if level >= FeatureLevel::V5 {
+            compared.sort_by(|a, b| a.name.cmp(&b.name));
         }
         let bytes = payload.len() as u64;
         let digests = in_order.iter().map(|(key, item)| (*key, item.digest));

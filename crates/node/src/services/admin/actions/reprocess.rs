@@ -13,7 +13,7 @@ use ordo_core::{
 use ordo_storage::{Body, StateStore, StoreError};
 use ordo_wire::request::destination_or_default;
 use ordo_wire::status::Failure;
-use ordo_wire::v1::{self, DeliveryState, MessageStatus, Reason};
+use ordo_wire::v1::{self, MessageEventKind, MessageStatus, Reason};
 use std::collections::BTreeMap;
 
 /// Most bytes of the originals of one call.
@@ -25,8 +25,10 @@ const BYTES_AT_ONCE: usize = 1 << 20;
 /// The named sequences of one origin.
 #[derive(Default)]
 struct Origin {
-    /// The last one that is not cancelled.
-    last: Option<Sequence>,
+    last: Sequence,
+    /// An operator has cancelled it, or its sender has corrected it.
+    is_withdrawn: bool,
+    /// It, or a copy that is meant for one of the destinations, has one.
     has_dead_letter: bool,
     /// The destinations that have it or one of its copies.
     delivered_to: Vec<String>,
@@ -68,14 +70,14 @@ impl Operator {
         };
         let mut chosen = Vec::new();
         for origin in origins.into_values() {
-            match origin.last {
-                _ if origin.has_dead_letter => response.dead_letters += 1,
-                None => response.cancelled += 1,
-                Some(sequence) => {
-                    chosen.push(sequence);
-                    for (count, name) in response.already_delivered.iter_mut().zip(&names) {
-                        *count += u64::from(origin.delivered_to.iter().any(|it| it == name));
-                    }
+            if origin.has_dead_letter {
+                response.dead_letters += 1;
+            } else if origin.is_withdrawn {
+                response.cancelled += 1;
+            } else {
+                chosen.push(origin.last);
+                for (count, name) in response.already_delivered.iter_mut().zip(&names) {
+                    *count += u64::from(origin.delivered_to.iter().any(|it| it == name));
                 }
             }
         }
@@ -112,7 +114,18 @@ impl Operator {
         sequences: &[Sequence],
         origins: &mut BTreeMap<u64, Origin>,
     ) -> Result<(), Failure> {
-        let all = sequences.to_vec();
+        let messages = self.reader.listed_messages(id, sequences.to_vec()).await?;
+        // Each sequence, with the copies that say what has become of it.
+        let mut families = BTreeMap::from_iter(sequences.iter().map(|it| (*it, Vec::new())));
+        let is_named = |it: &&v1::MessageOutcome| names.contains(&&*it.destination);
+        for message in &messages {
+            let copies = message
+                .outcomes
+                .iter()
+                .filter(is_named)
+                .map(|it| Sequence(it.sequence));
+            families.insert(Sequence(message.sequence), copies.collect());
+        }
         let look = move |there: &Interface, _: &LeaderView<'_>| {
             let checkpoints = destinations
                 .numbers()
@@ -121,47 +134,44 @@ impl Operator {
                 .map(|it| it.checkpoint)
                 .min()
                 .unwrap_or_default();
-            let has_dead_letter = |sequence: Sequence| {
+            let has_dead_letter = |(sequence, copies): (Sequence, Vec<Sequence>)| {
                 there.check_sequence(sequence)?;
-                let mut places = there
-                    .dead_letters_of(sequence)
-                    .map(|it| it.at().destination);
-                let has_any = places.any(|it| it.is_none_or(|it| destinations.contains(it)));
+                let mut all = copies
+                    .into_iter()
+                    .chain([sequence])
+                    .flat_map(|it| there.dead_letters_of(it));
+                let has_any = all.any(|it| {
+                    it.at()
+                        .destination
+                        .is_none_or(|it| destinations.contains(it))
+                });
                 match has_any || sequence <= slowest {
                     true => Ok(has_any),
                     false => Err(Refusal::NotFinished(sequence)),
                 }
             };
-            all.into_iter()
+            families
+                .into_iter()
                 .map(has_dead_letter)
                 .collect::<Result<Vec<_>, _>>()
         };
         let dead_letters = self.reader.read_interface(name, true, look).await?;
         let dead_letters = dead_letters.map_err(|refusal| Failure::from(&refusal))?;
-        let mut messages = self
-            .reader
-            .listed_messages(id, sequences.to_vec())
-            .await?
-            .into_iter();
+        let mut messages = messages.iter();
         for (sequence, has_dead_letter) in sequences.iter().zip(dead_letters) {
             let message = messages.next().filter(|it| it.sequence == sequence.0);
             let message = message.ok_or_else(|| Failure::from(&Refusal::Trimmed(*sequence)))?;
             let origin = origins.entry(message.origin).or_default();
-            let mut named = message
-                .results
-                .iter()
-                .filter(|it| names.contains(&&*it.destination));
-            if !named.any(|it| it.state() == DeliveryState::Cancelled) {
-                origin.last = Some(*sequence);
-            }
+            origin.last = *sequence;
             origin.has_dead_letter |= has_dead_letter;
+            origin.is_withdrawn |= is_withdrawn(message, names);
             let delivered = message
                 .outcomes
-                .into_iter()
+                .iter()
                 .filter(|it| it.status() == MessageStatus::Delivered);
             origin
                 .delivered_to
-                .extend(delivered.map(|it| it.destination));
+                .extend(delivered.map(|it| it.destination.clone()));
         }
         Ok(())
     }
@@ -283,6 +293,23 @@ impl Operator {
             self.reader.original(name, id, at.sequence, body).await?,
         ))
     }
+}
+
+/// True if a message is corrected, or cancelled for one of these destinations. A cancelled resend withdraws nothing.
+fn is_withdrawn(message: &v1::Message, destinations: &[&str]) -> bool {
+    let mut outcomes = message
+        .outcomes
+        .iter()
+        .filter(|it| destinations.contains(&&*it.destination));
+    // The status of a message that was cancelled while it waited for its key does not say so.
+    let withdraws = |it: &v1::MessageEvent| match it.kind() {
+        MessageEventKind::Cancelled => {
+            message.resend_of == 0 && (it.place.is_empty() || destinations.contains(&&*it.place))
+        }
+        kind => kind == MessageEventKind::Corrected,
+    };
+    outcomes.any(|it| it.corrected || it.status() == MessageStatus::Cancelled)
+        || message.events.iter().any(withdraws)
 }
 
 fn edit_of(original: Body) -> Edit {

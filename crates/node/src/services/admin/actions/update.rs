@@ -120,6 +120,10 @@ impl Operator {
 fn keep_unknown_settings(given: &mut v1::InterfaceConfig, current: v1::InterfaceConfig) {
     let is_of_format_1 = is_of_format_1(given);
     given.keep_original = given.keep_original.or(current.keep_original);
+    given.managed_by = given
+        .managed_by
+        .take()
+        .or_else(|| current.managed_by.clone());
     given.silence_ms = given.silence_ms.or(current.silence_ms);
     given.kept_headers = given
         .kept_headers
@@ -187,6 +191,7 @@ fn is_of_format_1(given: &v1::InterfaceConfig) -> bool {
         && given.silence_ms.is_none()
         && given.kept_headers.is_none()
         && given.keep_original.is_none()
+        && given.managed_by.is_none()
         && given.stages.iter().all(|stage| stage.chained.is_none())
         && given.indexed_headers.is_empty()
         && stages

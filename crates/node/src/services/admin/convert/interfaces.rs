@@ -46,6 +46,7 @@ pub(crate) fn interface_to_proto(interface: &Interface, view: &LeaderView<'_>) -
         silent_for_ms: silent_for_ms(interface, view).unwrap_or(0),
         first_sequence: interface.first_sequence.0,
         forwarding: interface.forwarding,
+        first_sequence_pending: interface.first_sequence_pending,
     }
 }
 
@@ -126,6 +127,12 @@ pub(crate) fn destination_to_proto(
         ahead: ahead_to_proto(destination),
         received_through: destination.received_through().unwrap_or_default().0,
         operator_hold: destination.operator_hold().map(operator_hold_to_proto),
+        operator_holds: destination
+            .extension
+            .operator_holds
+            .iter()
+            .map(operator_hold_to_proto)
+            .collect(),
         late_rejections: destination.extension.replies.late_rejections(),
     }
 }

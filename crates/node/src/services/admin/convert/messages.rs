@@ -26,6 +26,7 @@ pub(crate) fn unfinished(
         worker,
         worked_on_ms,
         lease_extensions,
+        running,
     } = assignee.unwrap_or_default();
     let now = view.cluster_time();
     let is_pending = slot.status == Status::Pending;
@@ -37,7 +38,10 @@ pub(crate) fn unfinished(
         interface: interface.name.to_string(),
         sequence: sequence.0,
         message_id: bytes_of(slot.message_id.0),
-        stage: stage_of(&interface.config, usize::from(slot.stage.0)),
+        stage: stage_of(
+            &interface.config,
+            usize::from(running.unwrap_or(slot.stage).0),
+        ),
         turn: slot.turn.0,
         attempts: slot.attempts.into(),
         losses: slot.losses.into(),

@@ -209,6 +209,11 @@ fn closed(interface: &Interface) -> Option<String> {
                     until `ordo interface switch-over`";
         return Some(text.to_owned());
     }
+    if interface.first_sequence_pending {
+        let text = "the interface waits for its first sequence: ingest is refused until `ordo interface update` sets \
+                    --first-sequence";
+        return Some(text.to_owned());
+    }
     if interface.config.paused {
         let paused = "the interface is paused: ingest is refused and nothing is assigned";
         return Some(paused.to_owned());
@@ -413,7 +418,12 @@ fn tries(interface: &Interface, slot: &Slot, message: &v1::Message) -> String {
 
 /// Says what chained stages mean for the head. Its stage advances only with the report of the whole chain.
 fn chain_text(interface: &Interface, slot: &Slot, message: &v1::Message) -> &'static str {
-    let next = StageNumber(slot.stage.0.saturating_add(1));
+    // A worker names the stage that it runs only when it extends its lease.
+    let stage = interface
+        .config
+        .stage_number(&message.stage)
+        .unwrap_or(slot.stage);
+    let next = StageNumber(stage.0.saturating_add(1));
     if slot.is_unchained() {
         ", one stage at a time since a chain of its stages was lost"
     } else if !message.worker.is_empty() && interface.chains_to(next) {
@@ -474,12 +484,17 @@ fn operator_hold(
     view: &LeaderView<'_>,
 ) -> Option<String> {
     let hold = destination.operator_hold()?;
+    let reasons = destination
+        .extension
+        .operator_holds
+        .iter()
+        .map(|it| it.reason.as_str());
     let (watermark, checkpoint) = (interface.watermark.0, destination.checkpoint.0);
     Some(format!(
         "destination {} has been on an operator's hold for {}{}, until `ordo delivery resume`; {}",
         interface.destination_name(number),
         span(view.age_ms(hold.since)),
-        in_brackets(&hold.reason),
+        in_brackets(&Vec::from_iter(reasons.filter(|it| !it.is_empty())).join("; ")),
         subject(
             watermark.saturating_sub(checkpoint),
             "message",

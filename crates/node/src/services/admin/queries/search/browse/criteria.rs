@@ -127,6 +127,17 @@ impl Criteria {
             })
     }
 
+    /// Returns true if a record does not say what one of the receivers in question replied.
+    pub(super) fn lacks_replies(
+        &self,
+        (config, destinations): (&InterfaceConfig, &[Destination]),
+        sequence: Sequence,
+        record: &Record,
+    ) -> bool {
+        let mut all = self.destinations(config, destinations, sequence);
+        all.any(|(number, ..)| record.lacks_settlement(number))
+    }
+
     fn admits_attempts(&self, attempts: Attempts) -> bool {
         match self.outcome {
             Some(Outcome::Unacknowledged) => attempts.is_unacknowledged(),

@@ -322,7 +322,8 @@ impl Scan {
                         SearchGapKind::RepliesNotRecorded,
                         sequence.0..sequence.0 + 1,
                     );
-                    self.gaps.extend((!has_replies(&record)).then_some(gap));
+                    let is_unknown = criteria.lacks_replies(there, sequence, &record);
+                    self.gaps.extend(is_unknown.then_some(gap));
                     continue;
                 }
             }
