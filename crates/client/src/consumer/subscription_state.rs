@@ -698,7 +698,9 @@ mod tests {
         grant(&subscription, 1, 5);
         subscription.ack(FIRST, 6, Some(reply(6)), None);
         subscription.stream_ended();
-        assert_eq!((presented().incarnation, presented().sequence), (1, 6));
+        // The position stops before 6, whose reply the node has not confirmed.
+        assert_eq!((presented().incarnation, presented().sequence), (1, 5));
+        assert_eq!(subscription.state().handled.unwrap().sequence, 6);
         let epoch = 77 << 24;
         subscription.granted(&SubscriptionGranted {
             epoch,
