@@ -28,11 +28,16 @@ const sequences = async () => (await rows().locator("a").allInnerTexts()).join("
 const field = (label) => analyst.main.getByLabel(label, { exact: true });
 const tick = (name) => analyst.main.getByLabel(`Select ${name}`, { exact: true }).check();
 const auditRows = async () => (await cluster.audit()).filter((row) => row.actor.includes("token:analyst")).length;
-const untilDelivered = () =>
-  until("all deliveries", async () => {
-    const { totals } = await cluster.json("status");
-    return totals.unreleased + totals.backlog === 0;
-  });
+
+/** Reads each interface, since the totals of `ordo status` can be older than the last message. */
+async function untilDelivered() {
+  for (const name of ["lab/icu", "lab/er", "lab/map"]) {
+    await until(`all deliveries of ${name}`, async () => {
+      const { last_sequence: last, destinations } = await cluster.json("interface", "show", name);
+      return destinations.every(({ checkpoint }) => checkpoint === last);
+    });
+  }
+}
 
 /** Searches payloads, and waits until the search has ended. */
 async function searchPayloads(text) {
