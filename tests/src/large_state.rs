@@ -142,7 +142,7 @@ async fn longest_wait(handle: MachineHandle<Infallible>) -> Duration {
 
 fn entries(size: Size) -> impl Iterator<Item = std::io::Result<(Entry, Option<Responder>)>> {
     let create = (0..size.interfaces).map(|n| {
-        Command::CreateInterface(CreateInterface {
+        Command::CreateInterface(Box::new(CreateInterface {
             interface: interface(n),
             name: format!("lab/{n}"),
             config: InterfaceConfig {
@@ -150,7 +150,7 @@ fn entries(size: Size) -> impl Iterator<Item = std::io::Result<(Entry, Option<Re
                 ..InterfaceConfig::default()
             },
             start: Default::default(),
-        })
+        }))
     });
     let mut rng = StdRng::seed_from_u64(7);
     let ingest = (0..size.messages * size.interfaces).map(move |n| {

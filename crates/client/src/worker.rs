@@ -148,7 +148,7 @@ impl Assignment {
                 stage: self.stage(),
                 edits: self.edits(),
             };
-            parts.key(&mut String::new())
+            parts.key()
         })
     }
 

@@ -99,8 +99,8 @@ pub enum Command {
     Grant(Grant),
     GrantEnd(GrantEnd),
     Answer(Answer),
-    CreateInterface(CreateInterface),
-    UpdateInterface(UpdateInterface),
+    CreateInterface(Box<CreateInterface>),
+    UpdateInterface(Box<UpdateInterface>),
     DiscardDeadLetter(DiscardDeadLetter),
     RedriveDeadLetter(RedriveDeadLetter),
     ForgetFinished(ForgetFinished),
@@ -140,6 +140,11 @@ pub enum Command {
     Continue(Continue),
     ChangeAccess(ChangeAccess),
 }
+
+const _: () = assert!(
+    size_of::<Command>() <= 168,
+    "every message takes several commands: box a variant that is larger than `Ingest`"
+);
 
 impl Command {
     /// The interface that the command is about; nil for one about the cluster.

@@ -51,6 +51,8 @@ pub enum Effect {
     },
 }
 
+const _: () = assert!(size_of::<Effect>() <= 40, "nearly every command has one");
+
 impl Effect {
     /// The interface in which something changed.
     #[must_use]

@@ -200,7 +200,14 @@ impl Interface {
         let checkpoint = destination.map_or(0, |destination| destination.checkpoint.0);
         let lengths = self.config.stages.len() ^ self.dead_letters.len();
         let is_quarantined = self.quarantine.is_some();
-        slot ^ checkpoint ^ lengths as u64 ^ u64::from(is_quarantined)
+        // Queues and assignments share the name.
+        let name = if is_named { self.read_name() } else { 0 };
+        slot ^ checkpoint ^ name ^ lengths as u64 ^ u64::from(is_quarantined)
+    }
+
+    /// Reads the cache line that a clone of the name changes.
+    fn read_name(&self) -> u64 {
+        Arc::strong_count(&self.name) as u64
     }
 
     /// The same for what a command needs beside that.
@@ -217,7 +224,7 @@ impl Interface {
                 let is_full = self.remembered.len() >= self.config.dedup_messages as usize;
                 let oldest = self.remembered.iter().next().filter(|_| is_full);
                 let oldest = oldest.map_or(0, |(_, there)| ids(there.message_id));
-                slot(command.sequence) ^ oldest ^ session()
+                slot(command.sequence) ^ oldest ^ session() ^ self.read_name()
             }
             _ => 0,
         };

@@ -90,9 +90,11 @@ impl Loader {
         match (key, row) {
             (Key::Clock, Row::Clock(clock)) => self.state.clock = clock,
             (Key::Level, Row::Level(level)) => self.state.level = supported(level)?,
-            (Key::Config(id), Row::Config(row)) => self.interface(id, row)?,
+            (Key::Config(id), Row::Config(row)) => self.interface(id, *row)?,
             (Key::Restores, Row::Restores(row)) => self.state.restores = row,
-            (Key::Restored(id), Row::Restored(row)) => self.get(id)?.restored = Some(Box::new(row)),
+            (Key::Restored(id), Row::Restored(row)) => {
+                self.get(id)?.restored = Some(Box::new(*row))
+            }
             (Key::LaterEdits(id, origin), Row::LaterEdits(row)) => {
                 self.get(id)?.rare.later_edits.insert(origin, row);
             }
@@ -127,7 +129,7 @@ impl Loader {
             (Key::Hours(id), Row::Hours(row)) => self.get(id)?.hours = Hours::new(row),
             (Key::TermHours(id), Row::Hours(row)) => self.get(id)?.term_hours = Hours::new(row),
             (Key::WatchHours, Row::Hours(row)) => self.state.watch_hours = Hours::new(row),
-            (Key::AuditChain, Row::AuditChain(row)) => self.state.audit = row,
+            (Key::AuditChain, Row::AuditChain(row)) => self.state.audit = *row,
             (Key::AuditHead, Row::AuditHead(row)) => self.state.audit.set_head(row),
             (Key::Token(identity), Row::Token(row)) => self.token(&identity, row)?,
             (Key::Grants(identity), Row::Grants(row)) => self.grants(&identity, &row)?,
@@ -140,7 +142,7 @@ impl Loader {
             }
             (Key::Variant(id, sequence), Row::Variant(row)) => {
                 self.state.totals.discarded += u64::from(row.retained_since.is_some());
-                self.get(id)?.rare.variants.insert(sequence, row);
+                self.get(id)?.rare.variants.insert(sequence, *row);
             }
             (Key::Quarantine(id), Row::Quarantine(row)) => {
                 self.get(id)?.rare.quarantine = Some(Box::new(row));
@@ -150,10 +152,10 @@ impl Loader {
                 let there = interface.destinations.get_mut(usize::from(number.0));
                 *there.ok_or_else(|| {
                     LoadError(format!("interface {id} has no destination {number}"))
-                })? = row;
+                })? = *row;
             }
             (Key::Stage(id, stage), Row::Stage(row)) => {
-                self.get(id)?.rare.stages.insert(stage, row);
+                self.get(id)?.rare.stages.insert(stage, *row);
             }
             (Key::Order(id, order), Row::Order(row)) => {
                 let interface = self.get(id)?;
@@ -196,7 +198,7 @@ impl Loader {
                 interface.index_parked(key, &row);
                 interface.rare.dead_letters.insert(key, &row);
                 if self.keeps_dead_letters {
-                    self.state.dead_letter_cache.0.insert((id, key), row);
+                    self.state.dead_letter_cache.0.insert((id, key), *row);
                 }
             }
             (Key::Slot(id, sequence), Row::Slot(slot)) => {
@@ -213,7 +215,7 @@ impl Loader {
                     interface.retain_body(slot.origin());
                 }
                 interface.index_reentered(sequence, &slot);
-                interface.slots.push_back(slot);
+                interface.slots.push_back(*slot);
             }
             (Key::Record(id, sequence), Row::Record(row)) => self.record(id, sequence, &row)?,
             // Payloads, headers, events and what people look for stay in the store.

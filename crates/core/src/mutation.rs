@@ -151,22 +151,22 @@ pub enum Row {
     /// Time of the raise to feature level 4. Messages that finished later have the terms of their outcomes.
     OutcomesIndexedAfter(ClusterTime),
     /// An interface's name and configuration.
-    Config(ConfigRow),
+    Config(Box<ConfigRow>),
     /// The restores from which the cluster descends, oldest first. Since feature level 3, like the next two.
     Restores(Vec<RestorePoint>),
     /// The branch points and holds of a restored interface.
-    Restored(Restored),
+    Restored(Box<Restored>),
     /// The first edit of an origin in each later incarnation than its own, oldest first.
     LaterEdits(Vec<(u16, Incarnation)>),
     /// Quarantine of an interface.
     Quarantine(Quarantine),
     /// An interface's counters.
-    Counters(CountersRow),
+    Counters(Box<CountersRow>),
     /// What happened in each hour first: the finishing of an interface's messages, the writing of its terms, or the log
     /// entries that were of interest to a watch.
     Hours(Vec<FinishedHour>),
     /// Where the chain of audit rows stands.
-    AuditChain(AuditChain),
+    AuditChain(Box<AuditChain>),
     /// The last audit row and the retention. Since feature level 3, like the next three.
     AuditHead(AuditHead),
     /// A bearer token.
@@ -176,9 +176,9 @@ pub enum Row {
     /// Certificates with a serial number are denied.
     DeniedSerial,
     /// What outages left behind in a stage.
-    Stage(StageState),
+    Stage(Box<StageState>),
     /// A destination's grant and checkpoint.
-    Destination(Destination),
+    Destination(Box<Destination>),
     /// A numbered producer's last number.
     Producer(Producer),
     /// A key whose messages are parked.
@@ -188,13 +188,13 @@ pub enum Row {
     /// The producer's key for an item of an order, and the item.
     OrderItem(String, OrderItem),
     /// A failed message kept for an operator.
-    DeadLetter(DeadLetter),
+    DeadLetter(Box<DeadLetter>),
     /// A message that some destination is not done with.
-    Slot(Slot),
+    Slot(Box<Slot>),
     /// A finished message whose producer may not have received the answer.
     UnreceivedAnswer(UnreceivedAnswer),
     /// One of the messages that came under one id with different payloads.
-    Variant(Variant),
+    Variant(Box<Variant>),
     /// Number of edits of a message and of everything made from it.
     Edits(u16),
     /// A body that is kept because a message made from it was delivered.
@@ -206,7 +206,7 @@ pub enum Row {
     /// Headers of a message, as ingested or as set by one stage (see [`merge_headers`]).
     Headers(Vec<Header>),
     /// A message that every destination is done with.
-    Record(Record),
+    Record(Box<Record>),
     /// An unusual event in a message's life.
     Event(EventRow),
     /// What an order that came in parts was finished with.
@@ -220,7 +220,7 @@ pub enum Row {
     /// What became of messages by one log entry.
     Watch(WatchRow),
     /// An operator's action.
-    Audit(AuditRow),
+    Audit(Box<AuditRow>),
 }
 
 /// A change of the store.
@@ -253,6 +253,11 @@ pub enum Mutation {
     /// Removes every row of an interface.
     Drop(InterfaceId),
 }
+
+const _: () = assert!(
+    size_of::<Mutation>() <= 120,
+    "every message takes several mutations: box a large row"
+);
 
 /// Time and run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

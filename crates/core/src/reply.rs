@@ -333,9 +333,9 @@ pub enum Refusal {
     TokenRevoked(String),
     #[error("{identity:?} does not have the grant {grant}; it has {actual}")]
     UnknownGrant {
-        identity: String,
-        grant: String,
-        actual: String,
+        identity: Box<str>,
+        grant: Box<str>,
+        actual: Box<str>,
     },
     #[error("{0:?} already exists and is valid; choose another name, or revoke it first")]
     TokenExists(String),
@@ -397,3 +397,5 @@ pub enum Refusal {
     )]
     SwitchedBack,
 }
+
+const _: () = assert!(size_of::<Reply>() <= 56, "every command has one");

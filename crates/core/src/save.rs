@@ -133,11 +133,14 @@ fn put_changes(interface: &Interface, dirty: &Dirty, mutations: &mut Vec<Mutatio
             forwarding: interface.forwarding,
             first_sequence_pending: interface.first_sequence_pending,
         };
-        mutations.push(Mutation::Put(Key::Config(interface.id), Row::Config(row)));
+        mutations.push(Mutation::Put(
+            Key::Config(interface.id),
+            Row::Config(Box::new(row)),
+        ));
     }
     mutations.push(Mutation::Put(
         Key::Counters(interface.id),
-        Row::Counters(CountersRow::of(interface)),
+        Row::Counters(Box::new(CountersRow::of(interface))),
     ));
     if dirty.hours {
         let row = Row::Hours(interface.hours.to_vec());
@@ -146,13 +149,16 @@ fn put_changes(interface: &Interface, dirty: &Dirty, mutations: &mut Vec<Mutatio
     for (stage, state) in &interface.stages {
         if dirty.stages & (1 << stage.0) != 0 {
             let key = Key::Stage(interface.id, *stage);
-            mutations.push(Mutation::Put(key, Row::Stage(state.clone())));
+            mutations.push(Mutation::Put(key, Row::Stage(Box::new(state.clone()))));
         }
     }
     for (number, destination) in interface.destinations.iter().enumerate() {
         if dirty.destinations & (1 << number) != 0 {
             let key = Key::Destination(interface.id, destination_number(number));
-            mutations.push(Mutation::Put(key, Row::Destination(destination.clone())));
+            mutations.push(Mutation::Put(
+                key,
+                Row::Destination(Box::new(destination.clone())),
+            ));
         }
     }
     mutations.reserve(dirty.slots.len());
@@ -165,7 +171,7 @@ fn put_changes(interface: &Interface, dirty: &Dirty, mutations: &mut Vec<Mutatio
                 ..slot.clone()
             };
             let key = Key::Slot(interface.id, *sequence);
-            mutations.push(Mutation::Put(key, Row::Slot(slot)));
+            mutations.push(Mutation::Put(key, Row::Slot(Box::new(slot))));
         }
     }
 }

@@ -6,7 +6,9 @@
 use crate::ids::{MessageId, Sequence, WallTime};
 use crate::interface::{FailCause, Status};
 use crate::limits::WATCH_EVENTS_MAX;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use smallvec::SmallVec;
+use std::sync::Arc;
 
 /// What one log entry decided, or [`WATCH_EVENTS_MAX`] events of it.
 ///
@@ -24,11 +26,17 @@ pub struct WatchRow {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WatchGroup {
     /// Name of the interface.
-    pub interface: String,
+    #[serde(serialize_with = "str::serialize", deserialize_with = "shared")]
+    pub interface: Arc<str>,
     /// Name of the destination; empty for all of them.
-    pub destination: String,
+    #[serde(serialize_with = "str::serialize", deserialize_with = "shared")]
+    pub destination: Arc<str>,
     /// The events, in order.
-    pub events: Vec<WatchEvent>,
+    pub events: SmallVec<[WatchEvent; 1]>,
+}
+
+fn shared<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<str>, D::Error> {
+    String::deserialize(deserializer).map(Arc::from)
 }
 
 /// What became of a message.
@@ -79,7 +87,7 @@ pub(crate) fn rows(at: WallTime, groups: Vec<WatchGroup>) -> Vec<(u32, WatchRow)
             row.push(WatchGroup {
                 interface: group.interface.clone(),
                 destination: group.destination.clone(),
-                events: events.to_vec(),
+                events: events.into(),
             });
             if in_row == WATCH_EVENTS_MAX {
                 let groups = std::mem::take(&mut row);

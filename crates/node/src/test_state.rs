@@ -64,12 +64,12 @@ impl TestState {
     }
 
     pub(crate) fn create(&mut self, name: &str, config: InterfaceConfig) {
-        self.done(Command::CreateInterface(CreateInterface {
+        self.done(Command::CreateInterface(Box::new(CreateInterface {
             interface: id(name),
             name: name.to_owned(),
             config,
             start: Default::default(),
-        }));
+        })));
     }
 
     /// Ingests a message; an empty key is none.

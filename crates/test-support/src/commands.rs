@@ -20,12 +20,12 @@ pub fn entry(n: u64, time_ms: u64, commands: Vec<Command>) -> Entry {
 }
 
 pub fn create(interface: InterfaceId, name: &str, config: InterfaceConfig) -> Command {
-    Command::CreateInterface(CreateInterface {
+    Command::CreateInterface(Box::new(CreateInterface {
         interface,
         name: name.to_owned(),
         config,
         start: Default::default(),
-    })
+    }))
 }
 
 pub fn grant(interface: InterfaceId) -> Command {

@@ -115,8 +115,7 @@ pub fn decode(mut bytes: Bytes) -> Result<Entry, DecodeError> {
         if commands.capacity() == 0 {
             commands.reserve_exact(frequent::count(&bytes));
         }
-        if let Some(command) = frequent::read(&mut bytes) {
-            commands.push(command);
+        if frequent::read(&mut bytes, &mut commands).is_some() {
             continue;
         }
         // Any other field goes through prost, one at a time, so that the commands stay in order.

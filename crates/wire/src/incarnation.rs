@@ -3,7 +3,7 @@
 
 use crate::status::Failure;
 use crate::v1::Reason;
-use std::fmt::Write as _;
+use sha1::{Digest, Sha1};
 use tonic::codegen::http::HeaderMap;
 use uuid::Uuid;
 
@@ -60,9 +60,9 @@ pub struct KeyParts<'a> {
 }
 
 impl KeyParts<'_> {
-    /// Derives the key. `buffer` is overwritten; reusing it saves an allocation for each key.
+    /// Derives the key: a UUID of version 5 in the namespace of the interface.
     #[must_use]
-    pub fn key(&self, buffer: &mut String) -> Uuid {
+    pub fn key(&self) -> Uuid {
         let Self {
             interface_id,
             incarnation,
@@ -70,10 +70,18 @@ impl KeyParts<'_> {
             stage,
             edits,
         } = self;
-        buffer.clear();
+        let mut sha1 = Sha1::new_with_prefix(interface_id);
+        let mut digits = itoa::Buffer::new();
         // Numbers on both sides of the stage's name keep it apart from them, whatever it contains.
-        write!(buffer, "{incarnation}/{origin}/{stage}/{edits}").expect("a string takes any text");
-        Uuid::new_v5(interface_id, buffer.as_bytes())
+        for number in [u64::from(*incarnation), *origin] {
+            sha1.update(digits.format(number));
+            sha1.update("/");
+        }
+        sha1.update(stage);
+        sha1.update("/");
+        sha1.update(digits.format(*edits));
+        let [first @ .., _, _, _, _]: [u8; 20] = sha1.finalize().into();
+        uuid::Builder::from_sha1_bytes(first).into_uuid()
     }
 }
 
@@ -105,7 +113,7 @@ mod tests {
             stage: "book",
             edits: 2,
         };
-        let key = parts.key(&mut "left over".to_owned());
+        let key = parts.key();
         assert_eq!(key.to_string(), "1bc12359-b9c6-553d-b036-0d37a16d0fa5");
     }
 }

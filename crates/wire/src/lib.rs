@@ -25,6 +25,8 @@ pub mod tolerance;
 pub mod unary;
 pub mod units;
 
+pub use fields::push_with;
+
 /// The public protocol, `ordo.v1`.
 #[allow(missing_docs, clippy::all, reason = "generated; documented in proto/")]
 pub mod v1 {

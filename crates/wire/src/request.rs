@@ -14,6 +14,7 @@ use ordo_core::{
     InterfaceConfig, InterfaceId, MessageId, MessageKey, Outcome, ProducerSession, Report,
     Sequence, StageNumber, Turn,
 };
+use std::mem::take;
 use std::num::NonZeroU64;
 use uuid::Uuid;
 
@@ -25,7 +26,7 @@ pub struct CheckedIngest {
     /// The command to propose.
     pub ingest: Ingest,
     /// Set if the message is too large: it is accepted only if its id is known already.
-    pub too_large: Option<Failure>,
+    pub too_large: Option<Box<Failure>>,
     /// True if it exceeds a limit of the state machine itself: then it is not accepted even if its id is known.
     pub impossible: bool,
 }
@@ -157,7 +158,7 @@ fn check_payload(config: &InterfaceConfig, payload: &[u8]) -> Result<(), Failure
 }
 
 /// Checks a message for the interface with this id and configuration. The producer's name is empty if it does not
-/// number its messages; its session is 0 if it names none.
+/// number its messages; its session is 0 if it names none. The payload and the headers are taken out of `message`.
 ///
 /// # Errors
 /// If the message has no valid id: then it can't use up a producer's number either.
@@ -167,10 +168,10 @@ pub fn ingest_of(
     config: &InterfaceConfig,
     producer: &str,
     (session, received): (u64, u64),
-    message: v1::IngestMessage,
+    message: &mut v1::IngestMessage,
 ) -> Result<CheckedIngest, Failure> {
-    let message_id = MessageId(identity_of(producer, &message)?);
-    let supplied = digest_of(&message)?;
+    let message_id = MessageId(identity_of(producer, message)?);
+    let supplied = digest_of(message)?;
     let headers = check_headers(&message.headers);
     let key = message_key_of(&message.key);
     let impossible =
@@ -178,8 +179,12 @@ pub fn ingest_of(
     let too_large = headers
         .and_then(|()| check_payload(config, &message.payload))
         .and(key.as_ref().map(|_| ()).map_err(Clone::clone))
-        .err();
-    let headers: Vec<_> = message.headers.into_iter().map(header_from_proto).collect();
+        .err()
+        .map(Box::new);
+    let headers: Vec<_> = take(&mut message.headers)
+        .into_iter()
+        .map(header_from_proto)
+        .collect();
     let ingest = Ingest {
         interface,
         message_id,
@@ -189,7 +194,7 @@ pub fn ingest_of(
             (None, true) => ordo_core::digest_in_any_order(&message.payload, &headers),
             (None, false) => digest(&message.payload, &headers),
         },
-        payload: message.payload,
+        payload: take(&mut message.payload),
         headers,
         key: key.unwrap_or_default(),
         numbered: (!producer.is_empty()).then(|| (producer.to_owned(), message.producer_sequence)),
@@ -315,24 +320,24 @@ pub fn stages_of(stages: Vec<String>) -> Result<Vec<String>, Failure> {
 
 /// Checks a worker's report on a message of the interface with this name, id and configuration. `jitter` is drawn only
 /// if it is needed. The chain is cut before its first outcome that is invalid or can't be the message's next step: that
-/// stage is then assigned by itself, and its report gets the refusal.
+/// stage is then assigned by itself, and its report gets the refusal. The outcomes are taken out of `report`.
 ///
 /// # Errors
 /// If it names something that the interface does not have, or is too large.
 pub fn report_of(
     (interface, name): (InterfaceId, &str),
     config: &InterfaceConfig,
-    mut report: v1::WorkReport,
+    report: &mut v1::WorkReport,
     mut jitter: impl FnMut() -> u16,
 ) -> Result<Report, Failure> {
     let Some(stage) = config.stage_number(&report.stage) else {
         let text = format!("interface {name:?} has no stage {}", quoted(&report.stage));
         return Err(Failure::new(Reason::UnknownStage, text));
     };
-    cut_large_chain(&mut report);
-    let outcome = outcome_of(name, config, report.outcome, &mut jitter)?;
+    cut_large_chain(report);
+    let outcome = outcome_of(name, config, report.outcome.take(), &mut jitter)?;
     let chain = match outcome.is_complete() {
-        true => chain_of(name, config, stage, report.chain, jitter),
+        true => chain_of(name, config, stage, take(&mut report.chain), jitter),
         false => Vec::new(),
     };
     Ok(Report {

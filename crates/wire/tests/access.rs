@@ -166,9 +166,9 @@ fn a_token_is_shown_by_its_name_with_its_state() {
 fn refused_changes_have_the_reasons_of_the_protocol() {
     let name = String::new;
     let unknown_grant = Refusal::UnknownGrant {
-        identity: name(),
-        grant: name(),
-        actual: name(),
+        identity: name().into(),
+        grant: name().into(),
+        actual: name().into(),
     };
     for (refusal, reason) in [
         (Refusal::UnknownToken(name()), Reason::UnknownIdentity),

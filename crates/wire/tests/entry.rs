@@ -324,22 +324,22 @@ fn deliveries() -> impl Strategy<Value = Command> {
 fn changes() -> impl Strategy<Value = Command> {
     prop_oneof![
         (interface(), ".{0,8}", config()).prop_map(|(interface, name, config)| {
-            Command::CreateInterface(CreateInterface {
+            Command::CreateInterface(Box::new(CreateInterface {
                 interface,
                 name,
                 config,
                 start: Default::default(),
-            })
+            }))
         }),
         (interface(), any::<u64>(), config(), any::<bool>()).prop_map(
             |(interface, config_version, config, release_held)| {
-                Command::UpdateInterface(UpdateInterface {
+                Command::UpdateInterface(Box::new(UpdateInterface {
                     interface,
                     config_version,
                     config,
                     release_held,
                     discard: false,
-                })
+                }))
             }
         ),
         (interface(), any::<bool>()).prop_map(|(interface, discard)| {
@@ -707,7 +707,7 @@ fn migrations() -> impl Strategy<Value = Command> {
     let place = || (interface(), prop::option::of(destination()));
     prop_oneof![
         (interface(), any::<bool>(), first()).prop_map(|(interface, held, first_sequence)| {
-            Command::CreateInterface(CreateInterface {
+            Command::CreateInterface(Box::new(CreateInterface {
                 interface,
                 name: "lab".to_owned(),
                 config: InterfaceConfig::default(),
@@ -716,7 +716,7 @@ fn migrations() -> impl Strategy<Value = Command> {
                     first_sequence,
                     first_sequence_pending: Default::default(),
                 },
-            })
+            }))
         }),
         (place(), ".{0,8}").prop_map(|((interface, destination), reason)| {
             Command::HoldDelivery(HoldDelivery {

@@ -18,7 +18,7 @@ fn checked(stage: &str, outcome: Option<work_report::Outcome>) -> Result<Report,
         stages: vec![StageConfig::named("check")],
         ..InterfaceConfig::default()
     };
-    let report = v1::WorkReport {
+    let report = &mut v1::WorkReport {
         stage: stage.to_owned(),
         outcome,
         ..v1::WorkReport::default()
@@ -63,7 +63,7 @@ fn a_long_name_given_twice_is_found_to_be_long() {
 
 /// Checks an order with an id of its own.
 fn ingest(message: v1::IngestMessage) -> Result<CheckedIngest, Failure> {
-    let message = v1::IngestMessage {
+    let message = &mut v1::IngestMessage {
         message_id: vec![7; 16].into(),
         payload: "order".into(),
         ..message
@@ -283,7 +283,7 @@ fn a_chain_is_cut_before_the_first_outcome_that_cannot_count() {
             stage: stage.to_owned(),
             outcome: Some(outcome),
         };
-        let report = v1::WorkReport {
+        let report = &mut v1::WorkReport {
             stage: "a".to_owned(),
             outcome: Some(work_report::Outcome::Complete(v1::WorkComplete::default())),
             chain: reported.into_iter().map(chained).collect(),

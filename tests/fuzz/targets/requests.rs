@@ -100,12 +100,12 @@ impl Node {
             n: 0,
             config: config.clone(),
         };
-        node.apply(Command::CreateInterface(CreateInterface {
+        node.apply(Command::CreateInterface(Box::new(CreateInterface {
             interface: INTERFACE,
             name: "i".to_owned(),
             config,
             start: Default::default(),
-        }));
+        })));
         node
     }
 
@@ -139,7 +139,7 @@ impl Node {
 
     fn ingest(&mut self, request: v1::IngestRequest) {
         for batch in request.batches {
-            for message in batch.messages {
+            for mut message in batch.messages {
                 let given = message.clone();
                 let result = ingest_of(
                     ordo_core::FeatureLevel::LATEST,
@@ -147,7 +147,7 @@ impl Node {
                     &self.config,
                     &batch.producer,
                     (batch.session, batch.heard_sequence),
-                    message,
+                    &mut message,
                 );
                 let Some(there) = checked(result) else {
                     continue;
@@ -163,7 +163,7 @@ impl Node {
                 assert!(too_large || !there.impossible);
                 assert!(too_large || ingest.payload.len() <= 16);
                 match there.too_large {
-                    Some(failure) => assert!(checked::<()>(Err(failure)).is_none()),
+                    Some(failure) => assert!(checked::<()>(Err(*failure)).is_none()),
                     None => self.apply(Command::Ingest(ingest)),
                 }
             }
@@ -178,9 +178,10 @@ impl Node {
         }
         // Creates a message to report on.
         self.ingest_one();
-        for report in request.reports {
+        for mut report in request.reports {
             let given = report.clone();
-            let Some(report) = checked(report_of((INTERFACE, "i"), &self.config, report, || 7))
+            let Some(report) =
+                checked(report_of((INTERFACE, "i"), &self.config, &mut report, || 7))
             else {
                 continue;
             };
@@ -267,24 +268,24 @@ impl Node {
         let name = checked(validate_interface_name(&request.name));
         let config = self.config_of(request.config.unwrap_or_default());
         if let (Some(()), Some(config)) = (name, config) {
-            self.apply(Command::CreateInterface(CreateInterface {
+            self.apply(Command::CreateInterface(Box::new(CreateInterface {
                 interface: InterfaceId(Uuid::from_u128(2)),
                 name: request.name,
                 config,
                 start: Default::default(),
-            }));
+            })));
         }
     }
 
     fn update(&mut self, request: v1::UpdateInterfaceRequest) {
         if let Some(config) = self.config_of(request.config.unwrap_or_default()) {
-            self.apply(Command::UpdateInterface(UpdateInterface {
+            self.apply(Command::UpdateInterface(Box::new(UpdateInterface {
                 interface: INTERFACE,
                 config_version: request.config_version,
                 config,
                 release_held: false,
                 discard: false,
-            }));
+            })));
         }
     }
 

@@ -106,9 +106,9 @@ impl CommandContext<'_> {
         let grants = grants_of(access, identity);
         if !grants.contains(grant) {
             return Err(Refusal::UnknownGrant {
-                identity: identity.to_owned(),
-                grant: grant.to_string(),
-                actual: grants_text(grants),
+                identity: identity.into(),
+                grant: grant.to_string().into(),
+                actual: grants_text(grants).into(),
             });
         }
         if *grant == ADMIN {

@@ -32,13 +32,14 @@ pub(super) enum RejectedBy {
 }
 
 impl CommandContext<'_> {
-    pub(super) fn answer(&mut self, command: Answer) -> Result<Reply, Refusal> {
+    pub(super) fn answer(&mut self, command: &mut Answer) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         let (number, sequence) = (command.destination, command.sequence);
         context.check_answer(number, command.epoch, sequence)?;
-        match command.kind {
-            AnswerKind::Ack => context.ack(number, sequence, command.reply),
-            kind => context.interrupt(number, sequence, kind, command.reply)?,
+        let reply = command.reply.take();
+        match &command.kind {
+            AnswerKind::Ack => context.ack(number, sequence, reply),
+            kind => context.interrupt(number, sequence, kind.clone(), reply)?,
         }
         Ok(Reply::Answered {
             checkpoint: context.destination(number).checkpoint,

@@ -22,7 +22,7 @@ const CHANGES_MAX: usize = 20;
 impl CommandContext<'_> {
     /// Applies an operator's command. One that is refused leaves no row, unless it has broken an invariant first;
     /// nor does one whose reply says that it changed nothing.
-    pub(super) fn operate(&mut self, operated: Operate) -> Reply {
+    pub(super) fn operate(&mut self, operated: &mut Operate) -> Reply {
         let id = operated.command.interface();
         let is_quarantined = |state: &State| {
             let there = state.interfaces.get(&id);
@@ -30,11 +30,11 @@ impl CommandContext<'_> {
         };
         let was_quarantined = is_quarantined(self.state);
         let mut row = AuditRow {
-            actor: operated.actor,
+            actor: std::mem::take(&mut operated.actor),
             ..self.action_of(&operated.command)
         };
-        self.why = operated.why;
-        let reply = self.run(*operated.command);
+        self.why = std::mem::take(&mut operated.why);
+        let reply = self.run(&mut operated.command);
         row.why = std::mem::take(&mut self.why);
         let broke_it = !was_quarantined && is_quarantined(self.state);
         let changed = match reply {
@@ -98,7 +98,7 @@ impl CommandContext<'_> {
         let begins_day = state.audit.add(&mut row, state.clock.cluster_time);
         let key = Key::Audit(state.audit.last);
         self.save_audit_chain(begins_day);
-        let put = Mutation::Put(key, Row::Audit(row));
+        let put = Mutation::Put(key, Row::Audit(Box::new(row)));
         self.state.mutations.push(put);
     }
 
@@ -114,7 +114,7 @@ impl CommandContext<'_> {
         // The state's level, not the entry's: a head that was written once would override every later chain.
         let has_head = state.level >= FeatureLevel::V3;
         if has_new_day || has_forgotten || !has_head {
-            let chain = Row::AuditChain(state.audit.clone());
+            let chain = Row::AuditChain(Box::new(state.audit.clone()));
             state.mutations.push(Mutation::Put(Key::AuditChain, chain));
         }
         if has_head {

@@ -25,8 +25,8 @@ impl InterfaceContext<'_> {
     pub(super) fn report_chain(
         &mut self,
         mut assigned: Assigned,
-        outcome: Outcome,
-        chain: Vec<ChainedOutcome>,
+        outcome: &mut Outcome,
+        chain: &mut [ChainedOutcome],
     ) -> Result<Reply, Refusal> {
         let (now, first_mutation) = (self.clock.wall_time, self.mutations.len());
         let in_chain = |later_ms: u64| InChain {
@@ -51,7 +51,7 @@ impl InterfaceContext<'_> {
             (assigned.stage, assigned.turn) = (next.stage, slot.turn);
             later_ms -= u64::from(next.took_ms);
             let completes = next.outcome.is_complete();
-            let result = self.record_outcome(assigned, next.outcome, Some(in_chain(later_ms)));
+            let result = self.record_outcome(assigned, &mut next.outcome, Some(in_chain(later_ms)));
             if result.is_err() {
                 break;
             }

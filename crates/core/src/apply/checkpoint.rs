@@ -193,6 +193,6 @@ impl InterfaceContext<'_> {
             },
         };
         self.index_outcomes(sequence, &record);
-        self.put(Key::Record(id, sequence), Row::Record(record));
+        self.put(Key::Record(id, sequence), Row::Record(Box::new(record)));
     }
 }

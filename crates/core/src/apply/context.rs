@@ -63,19 +63,25 @@ pub(super) struct InterfaceContext<'a> {
 }
 
 impl CommandContext<'_> {
-    /// The context of an interface that accepts commands.
+    /// The context of an interface that accepts commands. Inlined, so that it is built in place and not copied.
+    #[inline(always)]
     pub(super) fn interface(&mut self, id: InterfaceId) -> Result<InterfaceContext<'_>, Refusal> {
-        let context = self.any_interface(id)?;
-        match context.interface.quarantine.as_deref() {
-            None => Ok(context),
-            Some(quarantine) => Err(quarantine.refusal()),
-        }
+        self.context_of(id, false)
     }
 
     /// The context of an interface, even if it is quarantined.
     pub(super) fn any_interface(
         &mut self,
         id: InterfaceId,
+    ) -> Result<InterfaceContext<'_>, Refusal> {
+        self.context_of(id, true)
+    }
+
+    #[inline(always)]
+    fn context_of(
+        &mut self,
+        id: InterfaceId,
+        even_quarantined: bool,
     ) -> Result<InterfaceContext<'_>, Refusal> {
         let interfaces = self.state.interfaces.len();
         let interface = self
@@ -86,6 +92,9 @@ impl CommandContext<'_> {
         if !interface.dirty.listed {
             interface.dirty.listed = true;
             self.state.dirty.push_back(id);
+        }
+        if !even_quarantined && let Some(quarantine) = interface.quarantine.as_deref() {
+            return Err(quarantine.refusal());
         }
         Ok(InterfaceContext {
             interface,

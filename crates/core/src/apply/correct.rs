@@ -46,7 +46,7 @@ impl InterfaceContext<'_> {
     /// Accepts a message that was sent under `sent_as` and corrects `old`. It has a derived id of its own.
     pub(super) fn accept_correction(
         &mut self,
-        command: Ingest,
+        command: &mut Ingest,
         sent_as: MessageId,
         old: Sequence,
     ) -> Reply {
@@ -87,7 +87,7 @@ impl InterfaceContext<'_> {
     pub(super) fn put_variant(&mut self, sequence: Sequence, variant: Variant) {
         self.interface.rare.variants.insert(sequence, variant);
         let key = Key::Variant(self.interface.id, sequence);
-        self.put(key, Row::Variant(variant));
+        self.put(key, Row::Variant(Box::new(variant)));
     }
 
     /// Forgets a variant that is no longer known. Called wherever something goes that kept a message known.

@@ -114,7 +114,10 @@ impl InterfaceContext<'_> {
         self.dead_letter_cache
             .0
             .insert((id, key), dead_letter.clone());
-        self.put(Key::DeadLetter(id, key), Row::DeadLetter(dead_letter));
+        self.put(
+            Key::DeadLetter(id, key),
+            Row::DeadLetter(Box::new(dead_letter)),
+        );
         replaced
     }
 

@@ -6,7 +6,7 @@
 
 use super::context::CommandContext;
 use super::steps::Steps;
-use crate::command::{Entry, RunPosition};
+use crate::command::{Command, Entry, RunPosition};
 use crate::dead_letter_store::{DeadLetterStore, NoStore};
 use crate::effect::Effect;
 use crate::level::FeatureLevel;
@@ -39,12 +39,15 @@ impl State {
         store: &dyn DeadLetterStore,
         rules: &dyn Rules,
         index: u64,
-        entry: Entry,
+        mut entry: Entry,
         effects: &mut Vec<Effect>,
     ) -> Vec<Reply> {
         let follows = self.step(rules, &entry);
         let mut replies = Vec::with_capacity(entry.commands.len());
         effects.reserve(entry.commands.len());
+        let is_answer = |command: &&Command| matches!(command, Command::Answer(_));
+        self.watched
+            .reserve_exact(entry.commands.iter().filter(is_answer).count());
         let level = match entry.level {
             FeatureLevel::V1 => FeatureLevel::V1,
             _ => self.level,
@@ -68,14 +71,9 @@ impl State {
             store,
             steps: Steps::of_entry(rules),
         };
-        let mut commands = entry.commands.into_iter();
-        while commands.len() > 0 {
-            let next = commands.as_slice();
-            let next = &next[..next.len().min(READ_AHEAD)];
-            context.state.interfaces.read_ahead_for(next);
-            for command in commands.by_ref().take(READ_AHEAD) {
-                replies.push(context.run(command));
-            }
+        for commands in entry.commands.chunks_mut(READ_AHEAD) {
+            context.state.interfaces.read_ahead_for(commands);
+            replies.extend(commands.iter_mut().map(|command| context.run(command)));
         }
         self.put_watched(index);
         self.clock.wall_time = latest;

@@ -16,6 +16,7 @@ use crate::limits::PRODUCERS_MAX;
 use crate::mutation::{Key, PayloadRow, Row};
 use crate::reply::{Refusal, Reply};
 use crate::terms::IndexKey;
+use std::mem;
 
 /// Meaning of a producer's own number for a message.
 enum Numbered {
@@ -26,7 +27,7 @@ enum Numbered {
 }
 
 impl CommandContext<'_> {
-    pub(super) fn ingest(&mut self, mut command: Ingest) -> Result<Reply, Refusal> {
+    pub(super) fn ingest(&mut self, command: &mut Ingest) -> Result<Reply, Refusal> {
         if !self.follows {
             return Err(Refusal::Superseded);
         }
@@ -35,7 +36,7 @@ impl CommandContext<'_> {
         let mut corrects = None;
         let mut sent = context.interface.sent(sent_as, command.digest);
         if sent != Sent::New && context.level >= FeatureLevel::V5 {
-            sent = context.sent_below_level_5(&mut command).unwrap_or(sent);
+            sent = context.sent_below_level_5(command).unwrap_or(sent);
         }
         match sent {
             Sent::Known {
@@ -44,7 +45,7 @@ impl CommandContext<'_> {
             } => {
                 if let Some(sequence) = context.rules.known(Some(sequence)) {
                     command.message_id = message_id;
-                    return context.known(&command, sequence);
+                    return context.known(command, sequence);
                 }
             }
             Sent::Correction(old) => {
@@ -62,7 +63,7 @@ impl CommandContext<'_> {
         }
         context.interface.check_takes_messages()?;
         if is_order {
-            if let Some((producer, number)) = command.numbered {
+            if let Some((producer, number)) = command.numbered.take() {
                 context.consume(producer, number, command.message_id, None);
             }
             return Err(Refusal::IsOrder(sent_as));
@@ -210,10 +211,10 @@ impl InterfaceContext<'_> {
     }
 
     /// Accepts a message. `is_new` says that its id was looked for, and that no other message has it.
-    pub(super) fn accept(&mut self, command: Ingest, is_new: bool) -> Reply {
+    pub(super) fn accept(&mut self, command: &mut Ingest, is_new: bool) -> Reply {
         let sequence = self.rules.next_sequence(self.interface.last_sequence);
         let id = self.interface.id;
-        let terms = self.terms_of(&command);
+        let terms = self.terms_of(command);
         self.index(sequence, terms);
         if self.level >= FeatureLevel::V5 {
             self.interface
@@ -226,7 +227,7 @@ impl InterfaceContext<'_> {
         let payload_bytes = command.payload.len();
         let payload = PayloadRow {
             row: 0,
-            payload: command.payload,
+            payload: mem::take(&mut command.payload),
         };
         // Only a stage replaces a payload. The ingested headers are never replaced.
         if self.interface.config.keep_original && !self.interface.config.stages.is_empty() {
@@ -239,9 +240,10 @@ impl InterfaceContext<'_> {
             Row::Payload(payload),
         );
         if count > 0 {
-            self.put_headers(sequence, BodyId::of(sequence), 0, command.headers);
+            let headers = mem::take(&mut command.headers);
+            self.put_headers(sequence, BodyId::of(sequence), 0, headers);
         }
-        if let Some((producer, number)) = command.numbered {
+        if let Some((producer, number)) = command.numbered.take() {
             self.consume(producer, number, command.message_id, Some(sequence));
         }
         if let Some((session, received)) = command.session {
@@ -265,7 +267,7 @@ impl InterfaceContext<'_> {
             status: Status::Pending,
             destinations: DestinationSet::ALL,
             session: command.session.map(|(session, _)| session),
-            details: command.key.map(|key| {
+            details: command.key.take().map(|key| {
                 Box::new(Details {
                     key: Some(key),
                     ..Details::default()

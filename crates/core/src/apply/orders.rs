@@ -126,7 +126,7 @@ impl CommandContext<'_> {
             Sent::Known { sequence, .. } => return Err(Refusal::ConflictingPayload(sequence)),
         };
         context.remove_order(id);
-        let message = Ingest {
+        let message = &mut Ingest {
             interface: command.interface,
             message_id,
             digest: command.digest,

@@ -16,6 +16,7 @@ use crate::limits::{HEADER_BYTES_MAX, HEADERS_MAX};
 use crate::mutation::{EventKind, Key, PayloadRow, Row};
 use crate::reply::{Refusal, Reply};
 use bytes::Bytes;
+use std::mem::take;
 use std::sync::Arc;
 
 /// Reason why a reprocessed message is filtered.
@@ -30,7 +31,7 @@ pub(super) struct Assigned {
 }
 
 impl CommandContext<'_> {
-    pub(super) fn report(&mut self, command: Report) -> Result<Reply, Refusal> {
+    pub(super) fn report(&mut self, command: &mut Report) -> Result<Reply, Refusal> {
         let mut context = self.interface(command.interface)?;
         let assigned = Assigned {
             sequence: command.sequence,
@@ -38,9 +39,9 @@ impl CommandContext<'_> {
             turn: command.turn,
         };
         if !command.chain.is_empty() && context.level >= FeatureLevel::V4 {
-            return context.report_chain(assigned, command.outcome, command.chain);
+            return context.report_chain(assigned, &mut command.outcome, &mut command.chain);
         }
-        context.record_outcome(assigned, command.outcome, None)?;
+        context.record_outcome(assigned, &mut command.outcome, None)?;
         Ok(Reply::Done)
     }
 
@@ -70,7 +71,7 @@ impl InterfaceContext<'_> {
     pub(super) fn record_outcome(
         &mut self,
         assigned: Assigned,
-        outcome: Outcome,
+        outcome: &mut Outcome,
         in_chain: Option<InChain>,
     ) -> Result<(), Refusal> {
         match outcome {
@@ -79,16 +80,23 @@ impl InterfaceContext<'_> {
                 headers,
                 destinations,
                 key,
-            } => self.complete(assigned, payload, headers, &destinations, key, in_chain)?,
-            Outcome::Retry { reason, jitter } => self.retry(assigned, reason, jitter)?,
-            Outcome::Reject { reason } => self.reject(assigned, reason)?,
-            Outcome::Filter { reason } => self.filter(assigned, reason)?,
-            Outcome::Defer { after_ms, state } => self.defer(assigned, after_ms, &state)?,
+            } => self.complete(
+                assigned,
+                payload.take(),
+                take(headers),
+                destinations,
+                key.take(),
+                in_chain,
+            )?,
+            Outcome::Retry { reason, jitter } => self.retry(assigned, take(reason), *jitter)?,
+            Outcome::Reject { reason } => self.reject(assigned, take(reason))?,
+            Outcome::Filter { reason } => self.filter(assigned, take(reason))?,
+            Outcome::Defer { after_ms, state } => self.defer(assigned, *after_ms, state)?,
             Outcome::Unavailable {
                 after_ms,
                 generation,
                 reason,
-            } => return self.unavailable(assigned, after_ms, generation, reason),
+            } => return self.unavailable(assigned, *after_ms, *generation, take(reason)),
         }
         // Whatever else a probe came to: what its stage waited for is there.
         self.probe_succeeded(assigned);

@@ -199,7 +199,7 @@ impl InterfaceContext<'_> {
     fn change_restored(&mut self, change: impl FnOnce(&mut Restored)) {
         let restored = self.interface.restored.get_or_insert_default();
         change(restored);
-        let row = Row::Restored(Restored::clone(restored));
+        let row = Row::Restored(Box::new(Restored::clone(restored)));
         self.put(Key::Restored(self.interface.id), row);
     }
 

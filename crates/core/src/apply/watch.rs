@@ -11,6 +11,7 @@ use crate::limits::RECORD_HOURS_DEFAULT;
 use crate::mutation::{Key, Mutation, Row};
 use crate::state::State;
 use crate::watch::{self, WatchEvent, WatchGroup, WatchKind};
+use std::sync::Arc;
 
 impl State {
     /// Stores what an entry decided about messages. Events are kept as long as the records of any interface, and go by
@@ -57,18 +58,20 @@ impl InterfaceContext<'_> {
         }
         let interface = &*self.interface;
         let destination = destination.map_or("", |number| interface.destination_name(number));
-        let is_same = |last: &&mut WatchGroup| {
-            *last.interface == *interface.name && last.destination == destination
+        let last = self.watched.last_mut();
+        // Most entries acknowledge one message after the other, and most destinations have the same name.
+        let destination = match last.filter(|last| *last.destination == *destination) {
+            Some(last) if last.interface == interface.name => {
+                return last.events.extend_from_slice(events);
+            }
+            Some(last) => Arc::clone(&last.destination),
+            None => destination.into(),
         };
-        // Most entries acknowledge one message after the other.
-        match self.watched.last_mut().filter(is_same) {
-            Some(last) => last.events.extend_from_slice(events),
-            None => self.watched.push(WatchGroup {
-                interface: interface.name.to_string(),
-                destination: destination.to_owned(),
-                events: events.to_vec(),
-            }),
-        }
+        self.watched.push(WatchGroup {
+            interface: Arc::clone(&interface.name),
+            destination,
+            events: events.into(),
+        });
     }
 
     /// What became of a message for a destination that is past it; `None` if it was not meant for that one.

@@ -160,7 +160,7 @@ mod tests {
         let (interface, sequence) = (InterfaceId(Uuid::from_u128(1)), Sequence(1));
         let destination = DestinationNumber(0);
         let commands = vec![
-            Command::CreateInterface(CreateInterface {
+            Command::CreateInterface(Box::new(CreateInterface {
                 interface,
                 name: "lab".to_owned(),
                 start: Default::default(),
@@ -168,7 +168,7 @@ mod tests {
                     stages: vec![StageConfig::named("check")],
                     ..InterfaceConfig::default()
                 },
-            }),
+            })),
             Command::Grant(Grant {
                 interface,
                 destination,

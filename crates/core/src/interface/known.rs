@@ -75,12 +75,17 @@ impl Interface {
     #[must_use]
     pub fn sequence_of(&self, message_id: MessageId) -> Option<Sequence> {
         let messages = self.messages();
-        let places = self.ids.find(message_id);
-        let of_id = places.filter(|place| messages.id(*place) == Some(message_id));
         // If a bug gave the id to several, it stays with the first one that a client sent.
-        let is_made = |at: &Sequence| self.slot(*at).is_some_and(|slot| slot.origin() != *at);
-        let sequences = of_id.map(|place| messages.sequence(place));
-        let here = sequences.min_by_key(|at| (is_made(at), *at));
+        let rank = |at: Sequence| (self.slot(at).is_some_and(|slot| slot.origin() != at), at);
+        let mut here = None;
+        for place in self.ids.find(message_id) {
+            let at = messages.sequence(place);
+            if messages.id(place) == Some(message_id)
+                && here.is_none_or(|first| rank(at) < rank(first))
+            {
+                here = Some(at);
+            }
+        }
         here.or_else(|| self.known.get(&message_id).copied())
             .or_else(|| self.dead_letters.sequence_of(message_id))
     }

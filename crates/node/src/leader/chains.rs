@@ -67,20 +67,20 @@ impl ReadyQueues {
         interface: &Interface,
         slot: &Slot,
         following: &[StageConfig],
-    ) -> Option<Arc<[ChainedStage]>> {
+    ) -> Option<Arc<Vec<ChainedStage>>> {
         if following.is_empty() {
             return None;
         }
         let stages = following.iter().zip(slot.stage.next().0..);
         let stages = stages
             .map(|(stage, number)| (&*stage.name, generation(interface, StageNumber(number))));
-        let last = self.last_chain.as_deref().unwrap_or_default().iter();
+        let last = self.last_chain.iter().flat_map(|chain| chain.iter());
         if !last.map(|it| (&*it.name, it.generation)).eq(stages.clone()) {
             let stages = stages.map(|(name, generation)| ChainedStage {
                 name: name.into(),
                 generation,
             });
-            self.last_chain = Some(stages.collect());
+            self.last_chain = Some(Arc::new(stages.collect()));
         }
         self.last_chain.clone()
     }

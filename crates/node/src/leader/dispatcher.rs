@@ -600,7 +600,7 @@ impl Dispatcher {
                 stage: Arc::clone(&self.queues[queue].name),
                 stage_number: slot.stage,
                 turn: slot.turn,
-                attempts: slot.attempts.into(),
+                attempts: slot.attempts,
                 message_id: slot.message_id,
                 body: slot.body,
                 header_rows: slot.header_rows,

@@ -111,7 +111,7 @@ pub struct Assignment {
     /// The current turn.
     pub turn: Turn,
     /// Failed attempts of this stage so far.
-    pub attempts: u32,
+    pub attempts: u16,
     /// Its id.
     pub message_id: MessageId,
     /// Its payload and headers.
@@ -125,8 +125,13 @@ pub struct Assignment {
     /// What only some messages have.
     pub details: Option<Box<Details>>,
     /// The stages that the worker may run after this one without waiting for a commit, if there are any.
-    pub chain: Option<Arc<[ChainedStage]>>,
+    pub chain: Option<Arc<Vec<ChainedStage>>>,
 }
+
+const _: () = assert!(
+    size_of::<Assignment>() <= 128,
+    "every message takes one for each stage"
+);
 
 /// A stage that follows an assignment's own in its chain.
 #[derive(Clone, Debug, PartialEq, Eq)]

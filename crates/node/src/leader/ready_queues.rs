@@ -49,7 +49,7 @@ pub(crate) struct ReadyQueues {
     /// Workers connected for this stage, and the line of interfaces that have something ready, likewise.
     pub(crate) pools: WorkerPools,
     /// The last chain that was offered with an assignment in this stage.
-    pub(super) last_chain: Option<Arc<[ChainedStage]>>,
+    pub(super) last_chain: Option<Arc<Vec<ChainedStage>>>,
 }
 
 /// A position among interfaces with isolated messages, which are ordered by name.

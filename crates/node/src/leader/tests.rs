@@ -118,12 +118,12 @@ fn stages(names: &[&str]) -> InterfaceConfig {
 }
 
 fn create(interface: InterfaceId, name: &str, config: InterfaceConfig) -> Command {
-    Command::CreateInterface(CreateInterface {
+    Command::CreateInterface(Box::new(CreateInterface {
         interface,
         name: name.to_owned(),
         config,
         start: Default::default(),
-    })
+    }))
 }
 
 /// A message with a payload of `bytes`.
@@ -327,7 +327,7 @@ impl World {
             release_held: false,
             discard: false,
         };
-        self.apply(vec![Command::UpdateInterface(update)]);
+        self.apply(vec![Command::UpdateInterface(Box::new(update))]);
     }
 
     fn losses(&self, interface: u8, sequence: Sequence) -> u32 {

@@ -205,7 +205,7 @@ fn each_condition_has_its_kind() {
         reason: "no database".to_owned(),
     };
     cluster.report("suspended", 1, outage);
-    cluster.done(Command::UpdateInterface(UpdateInterface {
+    cluster.done(Command::UpdateInterface(Box::new(UpdateInterface {
         interface: id("paused"),
         config_version: 1,
         config: InterfaceConfig {
@@ -214,7 +214,7 @@ fn each_condition_has_its_kind() {
         },
         release_held: false,
         discard: false,
-    }));
+    })));
     let silent = InterfaceConfig {
         silence_ms: 60_000,
         ..plain()

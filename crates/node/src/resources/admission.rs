@@ -160,6 +160,18 @@ impl Admission {
             .cloned()
     }
 
+    /// Reads a little of the views that a stream is about to use one by one. Thousands of them are in no cache, and the
+    /// locks of [`Self::of`] would make the processor wait for each in turn.
+    pub(crate) fn read_ahead(&self, ids: impl Iterator<Item = InterfaceId>) {
+        let views = self.views.read().unwrap_or_else(PoisonError::into_inner);
+        let known = ids.filter_map(|id| views.by_id.get(&id));
+        black_box(known.fold(0, |read, view| {
+            read ^ Arc::strong_count(view)
+                ^ view.name.len()
+                ^ usize::from(view.config.is_poisoned())
+        }));
+    }
+
     /// Creates the view of an interface. Runs on the machine thread, so that no later change is missed.
     pub fn learn(&self, interface: &Interface) -> Arc<InterfaceView> {
         let mut views = self.views.write().unwrap_or_else(PoisonError::into_inner);
@@ -563,7 +575,7 @@ pub(crate) mod tests {
                 run: 1,
                 n: 1,
             },
-            commands: vec![Command::CreateInterface(create)],
+            commands: vec![Command::CreateInterface(Box::new(create))],
             level: ordo_core::FeatureLevel::BASE,
         };
         state.apply(&ordo_core::Production, 1, entry, &mut Vec::new());

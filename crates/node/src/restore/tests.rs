@@ -64,12 +64,12 @@ fn history(peers: &[PeerConfig]) -> Vec<Entry> {
             key: None,
         }))
     };
-    let create = Command::CreateInterface(CreateInterface {
+    let create = Command::CreateInterface(Box::new(CreateInterface {
         interface,
         name: "lab".to_owned(),
         config: one_stage(),
         start: Default::default(),
-    });
+    }));
     let reject = Command::Report(Report {
         interface,
         sequence: Sequence(1),

@@ -426,8 +426,8 @@ fn event_to_proto(group: &WatchGroup, event: &WatchEvent) -> v1::WatchEvent {
         WatchKind::Discarded => (WatchEventKind::Discarded, SkipReason::Unspecified),
     };
     v1::WatchEvent {
-        interface: group.interface.clone(),
-        destination: group.destination.clone(),
+        interface: group.interface.to_string(),
+        destination: group.destination.to_string(),
         sequence: event.sequence.0,
         kind: kind.into(),
         reason: reason.into(),
@@ -465,9 +465,9 @@ mod tests {
             may_come: false,
         };
         let group = |n| WatchGroup {
-            interface: "lab".to_owned(),
-            destination: "his".to_owned(),
-            events: vec![event(n)],
+            interface: "lab".into(),
+            destination: "his".into(),
+            events: [event(n)].into(),
         };
         let row_of = |n| WatchRow {
             at: WallTime(0),

@@ -167,7 +167,8 @@ impl Pump {
                         unknown_stages.retain(|stage| hello::may_know_of(&self.stream.caller, stage));
                         self.next.welcome = Some(v1::WorkWelcome { unknown_stages });
                     }
-                    Some(WorkPush::Assignments(mut assignments)) => self.assignments.extend(assignments.drain(..)),
+                    Some(WorkPush::Assignments(new)) if self.assignments.is_empty() => self.assignments = new.into(),
+                    Some(WorkPush::Assignments(new)) => self.assignments.extend(new),
                     Some(WorkPush::Replaced) => {
                         let text = "this stream was replaced by a newer stream with the same worker_id";
                         return Err(Failure::new(Reason::Replaced, text));
@@ -258,7 +259,7 @@ impl Pump {
     /// Handles one frame of the client.
     async fn frame(
         &mut self,
-        frame: v1::WorkRequest,
+        mut frame: v1::WorkRequest,
         responses: &Responses<Encoded>,
     ) -> Result<(), Failure> {
         let bytes = frame.encoded_len();
@@ -310,7 +311,8 @@ impl Pump {
                 }
                 false => Denied::new(),
             };
-            let (reports, commands) = Reports::check(&self.stream, frame.reports, denied).await?;
+            let (reports, commands) =
+                Reports::check(&self.stream, &mut frame.reports, denied).await?;
             let proposer = &self.stream.context.proposer;
             let proposed = (!commands.is_empty()).then(|| proposer.propose(commands));
             self.pending.push(reports, proposed, bytes);
@@ -389,7 +391,7 @@ impl Pump {
         };
         let (mut assigned, mut gone) = (0, Vec::new());
         let is_checked = self.stream.caller.is_audited();
-        let (turns, mut key_buffer) = (self.turns, String::new());
+        let turns = self.turns;
         while !size.is_full() && assigned < FRAME_ITEMS {
             let Some(assignment) = self.assignments.pop_front() else {
                 break;
@@ -406,14 +408,7 @@ impl Pump {
                 let origin = context.rules.known_outside_as(origin, message.sequence);
                 let begin = frame.0.len();
                 let body = (&payload.payload[..], &headers[..]);
-                assign(
-                    &mut frame,
-                    &assignment,
-                    origin,
-                    body,
-                    turns,
-                    &mut key_buffer,
-                );
+                assign(&mut frame, &assignment, origin, body, turns);
                 size.add_bytes(frame.0.len() - begin);
                 Written::Yes
             };
@@ -464,7 +459,6 @@ fn assign(
     origin: Sequence,
     (payload, headers): (&[u8], &[Header]),
     turns: TurnOffset,
-    key_buffer: &mut String,
 ) {
     let parts = KeyParts {
         interface_id: assignment.message.interface.0,
@@ -473,13 +467,13 @@ fn assign(
         stage: &assignment.stage,
         edits: assignment.body.edits().into(),
     };
-    let idempotency_key = parts.key(key_buffer);
-    let chain = assignment.chain.as_deref().unwrap_or_default();
-    let chain = chain.iter().map(|next| {
+    let idempotency_key = parts.key();
+    let chain = assignment.chain.iter().flat_map(|chain| chain.iter());
+    let chain = chain.map(|next| {
         let stage = &*next.name;
         encoded::work::ChainedStage {
             stage,
-            idempotency_key: KeyParts { stage, ..parts }.key(key_buffer),
+            idempotency_key: KeyParts { stage, ..parts }.key(),
             stage_generation: next.generation,
         }
     });
@@ -492,7 +486,7 @@ fn assign(
         sequence: assignment.message.sequence.0,
         stage: &assignment.stage,
         turn: turns.add_to(assignment.turn),
-        attempts: assignment.attempts,
+        attempts: assignment.attempts.into(),
         message_id: assignment.message_id.0,
         headers,
         payload,
@@ -558,7 +552,7 @@ mod tests {
             lease_ms: 10,
             stage_generation: 11,
             details: Some(Box::new(details)),
-            chain: Some(Arc::new([ChainedStage {
+            chain: Some(Arc::new(vec![ChainedStage {
                 name: "route".into(),
                 generation: 13,
             }])),
@@ -572,14 +566,7 @@ mod tests {
             (&b"payload"[..], &[header][..]),
             TurnOffset::of(Incarnation::FIRST),
         );
-        assign(
-            &mut frame,
-            &assignment,
-            Sequence(8),
-            body,
-            turns,
-            &mut String::new(),
-        );
+        assign(&mut frame, &assignment, Sequence(8), body, turns);
         let key = Uuid::new_v5(&Uuid::from_u128(1), b"3/8/parse/9");
         let chained_key = Uuid::new_v5(&Uuid::from_u128(1), b"3/8/route/9");
         let sent = v1::WorkAssignment {

@@ -30,7 +30,7 @@ const UNSAVED_BYTES_MAX: usize = 256 << 20;
 /// seconds in all.
 const UNSAVED_COMMANDS_MAX: usize = 2_000_000;
 /// Most changes for which capacity is kept between batches: some 4 MiB.
-const MUTATIONS_KEPT: usize = 1 << 14;
+const MUTATIONS_KEPT: usize = 1 << 15;
 
 /// A committed entry and, on the leader, the channel for its reply.
 pub(crate) type Committed = (Entry, Option<ApplyResponder<TypeConfig>>);

@@ -15,6 +15,8 @@ const ENTRY_BYTES: usize = 128;
 /// Bodies for which an empty cache keeps capacity.
 const KEPT: usize = 1_024;
 
+/// Cache lines of a payload that are read ahead. The processor continues a longer one by itself.
+const LINES_READ_AHEAD: usize = 4;
 /// Keys that are looked at when a body is removed.
 const TRIMMED_AT_ONCE: usize = 8;
 
@@ -84,7 +86,7 @@ impl BodyCache {
 
     /// Reads a little of the bodies that these changes remove. Tens of thousands are in no processor's caches, and it
     /// waits for many at once in the time of one.
-    pub(crate) fn read_ahead(&self, mutations: &[Mutation]) {
+    fn read_ahead(&self, mutations: &[Mutation]) {
         let gone = mutations.iter().filter_map(|mutation| match mutation {
             Mutation::Delete(Key::Payload(id, at)) => self.bodies.get(&(*id, *at)),
             _ => None,
@@ -94,18 +96,24 @@ impl BodyCache {
         }));
     }
 
-    /// Applies a change from an apply batch. Bodies that go by ranges stay until they are evicted: nothing in
-    /// the state leads to them any more.
-    pub(crate) fn take(&mut self, mutation: Mutation) {
-        if !self.is_on {
-            return;
+    /// Applies changes from an apply batch, and takes their headers. Bodies that go by ranges stay until they are
+    /// evicted: nothing in the state leads to them any more.
+    pub(crate) fn follow(&mut self, mutations: &mut [Mutation]) {
+        if self.is_on {
+            self.read_ahead(mutations);
+            mutations.iter_mut().for_each(|it| self.take(it));
         }
-        match mutation {
-            Mutation::Put(Key::Payload(id, at), Row::Payload(payload)) if at != at.original() => {
+    }
+
+    fn take(&mut self, mutation: &mut Mutation) {
+        match *mutation {
+            Mutation::Put(Key::Payload(id, at), Row::Payload(ref payload))
+                if at != at.original() =>
+            {
                 self.payload((id, at), payload)
             }
-            Mutation::Put(Key::Headers(id, at, row), Row::Headers(headers)) => {
-                self.headers((id, at), row, headers)
+            Mutation::Put(Key::Headers(id, at, row), Row::Headers(ref mut headers)) => {
+                self.headers((id, at), row, std::mem::take(headers))
             }
             Mutation::Delete(Key::Payload(id, at)) => self.remove((id, at)),
             Mutation::Delete(Key::Headers(id, at, row)) => self.headers((id, at), row, Vec::new()),
@@ -130,16 +138,28 @@ impl BodyCache {
         Some((&cached.payload, headers))
     }
 
-    /// Returns true if a body is cached with all of its header rows.
+    /// Returns true if a body is cached with all of its header rows. Also reads the beginning of its payload, which is
+    /// about to be sent.
     pub(crate) fn has(&self, key: BodyKey, header_rows: u64) -> bool {
-        let cached = self.bodies.get(&key);
-        cached.is_some_and(|cached| cached.has(header_rows))
+        self.bodies.get(&key).is_some_and(|cached| {
+            let lines = cached
+                .payload
+                .payload
+                .iter()
+                .step_by(64)
+                .take(LINES_READ_AHEAD);
+            black_box(lines.fold(0, |read, byte| read ^ byte));
+            cached.has(header_rows)
+        })
     }
 
-    fn payload(&mut self, key: BodyKey, mut new: PayloadRow) {
+    fn payload(&mut self, key: BodyKey, new: &PayloadRow) {
         let length = new.payload.len();
         // It is a slice of its log entry, and would keep all of that in memory.
-        new.payload = Bytes::copy_from_slice(&new.payload);
+        let new = PayloadRow {
+            row: new.row,
+            payload: Bytes::copy_from_slice(&new.payload),
+        };
         // A replaced payload keeps its headers and its place in the order.
         if let Some(there) = self.bodies.get_mut(&key) {
             let bytes = there.bytes - there.payload.payload.len() + length;
@@ -269,7 +289,7 @@ mod tests {
     }
 
     fn put_body(cache: &mut BodyCache, body: BodyId, payload: &'static [u8]) {
-        cache.take(Mutation::Put(
+        cache.take(&mut Mutation::Put(
             Key::Payload(INTERFACE, body),
             Row::Payload(PayloadRow {
                 row: 0,
@@ -283,7 +303,7 @@ mod tests {
             name: "n".to_owned(),
             value: value.to_owned(),
         }];
-        cache.take(Mutation::Put(
+        cache.take(&mut Mutation::Put(
             Key::Headers(INTERFACE, body(at), row),
             Row::Headers(headers),
         ));
@@ -357,7 +377,7 @@ mod tests {
             !cache.has((INTERFACE, edited), 1),
             "those are the original's"
         );
-        cache.take(Mutation::Delete(Key::Payload(INTERFACE, edited)));
+        cache.take(&mut Mutation::Delete(Key::Payload(INTERFACE, edited)));
         assert!(!cache.has((INTERFACE, edited), 0));
         assert_eq!(payload(&cache, 1).unwrap(), "original");
         assert_eq!(cache.bytes(), counted(&cache));
@@ -370,7 +390,7 @@ mod tests {
         for at in 2..5_000 {
             put(&mut cache, at, b"goes");
             put_headers(&mut cache, at, 0, "v");
-            cache.take(Mutation::Delete(Key::Payload(INTERFACE, body(at))));
+            cache.take(&mut Mutation::Delete(Key::Payload(INTERFACE, body(at))));
         }
         assert_eq!(payload(&cache, 2), None);
         assert_eq!(payload(&cache, 1).unwrap(), "stays");
@@ -388,7 +408,7 @@ mod tests {
         for at in 1..20_000 {
             put(&mut cache, at, b"stays");
             if at > 2_000 {
-                cache.take(Mutation::Delete(Key::Payload(INTERFACE, body(at))));
+                cache.take(&mut Mutation::Delete(Key::Payload(INTERFACE, body(at))));
             }
             assert!(cache.order.len() < 6_000, "{at}");
         }
@@ -402,7 +422,7 @@ mod tests {
             put(&mut cache, at, b"goes");
         }
         for at in 1..=5_000 {
-            cache.take(Mutation::Delete(Key::Payload(INTERFACE, body(at))));
+            cache.take(&mut Mutation::Delete(Key::Payload(INTERFACE, body(at))));
         }
         let kept = [cache.bodies.capacity(), cache.order.capacity()];
         assert!(kept.into_iter().all(|kept| kept < 2 * KEPT), "{kept:?}");

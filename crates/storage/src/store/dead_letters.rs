@@ -18,7 +18,7 @@ impl StateStore {
         key: DeadLetterKey,
     ) -> Result<Option<DeadLetter>, StoreError> {
         Ok(match self.get(&Key::DeadLetter(interface, key))? {
-            Some(Row::DeadLetter(dead_letter)) => Some(dead_letter),
+            Some(Row::DeadLetter(dead_letter)) => Some(*dead_letter),
             _ => None,
         })
     }

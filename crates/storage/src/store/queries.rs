@@ -37,7 +37,7 @@ impl StateStore {
         sequence: Sequence,
     ) -> Result<Option<Record>, StoreError> {
         Ok(match self.get(&Key::Record(interface, sequence))? {
-            Some(Row::Record(record)) => Some(record),
+            Some(Row::Record(record)) => Some(*record),
             _ => None,
         })
     }
@@ -248,7 +248,7 @@ impl StateStore {
     pub fn audit_rows(&self, after: u64, limit: usize) -> Result<Vec<(u64, AuditRow)>, StoreError> {
         let from = Key::Audit(after.saturating_add(1));
         self.rows_from(&from, limit, |key, row| match (key, row) {
-            (Key::Audit(number), Row::Audit(row)) => Some((number, row)),
+            (Key::Audit(number), Row::Audit(row)) => Some((number, *row)),
             _ => None,
         })
     }

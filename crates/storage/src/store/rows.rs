@@ -143,15 +143,15 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
         Key::Clock => Row::Clock(decode_fields(bytes)?),
         Key::Level => Row::Level(decode_fields(bytes)?),
         Key::OutcomesIndexedAfter => Row::OutcomesIndexedAfter(decode_fields(bytes)?),
-        Key::Config(..) => Row::Config(decode_config(bytes)?),
+        Key::Config(..) => Row::Config(Box::new(decode_config(bytes)?)),
         Key::Restores => Row::Restores(decode_fields(bytes)?),
         Key::Restored(..) => Row::Restored(decode_fields(bytes)?),
         Key::LaterEdits(..) => Row::LaterEdits(decode_fields(bytes)?),
         Key::Quarantine(..) => Row::Quarantine(decode_fields(bytes)?),
-        Key::Counters(..) => Row::Counters(decode_counters(bytes)?),
+        Key::Counters(..) => Row::Counters(Box::new(decode_counters(bytes)?)),
         Key::Hours(..) | Key::TermHours(..) | Key::WatchHours => Row::Hours(decode_fields(bytes)?),
         Key::Stage(..) => Row::Stage(decode_fields(bytes)?),
-        Key::Destination(..) => Row::Destination(decode_destination(bytes)?),
+        Key::Destination(..) => Row::Destination(Box::new(decode_destination(bytes)?)),
         Key::Producer(..) => Row::Producer(decode_fields(bytes)?),
         Key::HeldKey(..) | Key::DestinationHold(..) => Row::HeldKey(decode_fields(bytes)?),
         Key::Order(..) => Row::Order(decode_fields(bytes)?),
@@ -160,24 +160,24 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
             Row::OrderItem(key, item)
         }
         Key::OrderPart(..) => Row::OrderPart(bytes.to_vec().into()),
-        Key::DeadLetter(..) => Row::DeadLetter(decode_extended(
+        Key::DeadLetter(..) => Row::DeadLetter(Box::new(decode_extended(
             bytes,
             DEAD_LETTER,
             |row: &mut DeadLetter, set| row.details.get_or_insert_default().only_for = set,
-        )?),
-        Key::Slot(..) => Row::Slot(decode_slot(bytes)?),
+        )?)),
+        Key::Slot(..) => Row::Slot(Box::new(decode_slot(bytes)?)),
         Key::UnreceivedAnswer(..) => Row::UnreceivedAnswer(decode_fields(bytes)?),
-        Key::Variant(..) => {
-            Row::Variant(decode_extended(bytes, &[], |row: &mut Variant, since| {
-                row.retained_since = since
-            })?)
-        }
+        Key::Variant(..) => Row::Variant(Box::new(decode_extended(
+            bytes,
+            &[],
+            |row: &mut Variant, since| row.retained_since = since,
+        )?)),
         Key::Edits(..) => Row::Edits(decode_fields(bytes)?),
         Key::KeptBody(..) => Row::KeptBody(decode_fields(bytes)?),
         Key::Fingerprint(..) => Row::Fingerprint(bytes.to_vec().into()),
         Key::Payload(..) => Row::Payload(payload_of(bytes.to_vec())),
         Key::Headers(..) => Row::Headers(decode_fields(bytes)?),
-        Key::Record(..) => Row::Record(decode_record(bytes)?),
+        Key::Record(..) => Row::Record(Box::new(decode_record(bytes)?)),
         Key::Reply(..) => Row::Reply(decode_fields(bytes)?),
         Key::KeptHeaders(..) => Row::KeptHeaders(decode_fields(bytes)?),
         Key::Event(..) => Row::Event(decode_fields(bytes)?),

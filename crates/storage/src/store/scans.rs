@@ -28,7 +28,7 @@ impl StateStore {
         let mut records = Vec::with_capacity(sequences.len());
         self.each_value(wanted, false, key_of, |at, key, value| {
             if let Row::Record(record) = self.decode(key, &value)?.1 {
-                records.push((at, record));
+                records.push((at, *record));
             }
             Ok(())
         })?;

@@ -70,9 +70,9 @@ impl<K: Ord, V: Default> SortedMap<K, V> {
                 release_memory(list);
             }
             (Err(at), Some(after)) => {
-                if list.len() == list.capacity() {
+                if list.capacity() == 0 {
                     // The list itself would reserve four entries at first.
-                    list.reserve_exact(list.len().max(1));
+                    list.reserve_exact(1);
                 }
                 list.insert(at, (key, after));
             }

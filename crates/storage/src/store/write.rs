@@ -29,16 +29,11 @@ impl StateStore {
             let put = &mut |batch: &mut dyn Batch| codec::put_mutations(mutations, batch);
             self.engine().write(put)
         })?;
-        let mut mutations = mutations.drain(..);
-        while mutations.len() > 0 {
+        for some in mutations.chunks_mut(CACHED_AT_ONCE) {
             // Streams read bodies all the time, and must not wait for a whole batch.
-            let mut cache = lock(&self.inner.cache);
-            let next = mutations.as_slice();
-            cache.read_ahead(&next[..next.len().min(CACHED_AT_ONCE)]);
-            for mutation in mutations.by_ref().take(CACHED_AT_ONCE) {
-                cache.take(mutation);
-            }
+            lock(&self.inner.cache).follow(some);
         }
+        mutations.clear();
         *lock(&self.inner.applied) = applied;
         Ok(percent)
     }

@@ -302,7 +302,8 @@ async fn begin(directory: &Path) -> Node {
         config: ordo_core::InterfaceConfig::default(),
         start: Default::default(),
     };
-    node.write(1, Command::CreateInterface(create)).await;
+    node.write(1, Command::CreateInterface(Box::new(create)))
+        .await;
     node
 }
 

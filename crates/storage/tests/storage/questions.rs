@@ -38,7 +38,7 @@ fn commands(index: u64, messages: u64) -> Vec<Command> {
     let interface = interface_id(1);
     let destination = DestinationNumber(0);
     if index == 1 {
-        let create = Command::CreateInterface(CreateInterface {
+        let create = Command::CreateInterface(Box::new(CreateInterface {
             interface,
             name: "lab".to_owned(),
             config: InterfaceConfig {
@@ -47,7 +47,7 @@ fn commands(index: u64, messages: u64) -> Vec<Command> {
                 ..InterfaceConfig::default()
             },
             start: Default::default(),
-        });
+        }));
         let create = Operate {
             actor: "alice".to_owned(),
             why: "a new ward".to_owned(),

@@ -398,12 +398,12 @@ fn create(n: u64) -> Command {
         _ => {}
     }
     config.validate().unwrap();
-    Command::CreateInterface(CreateInterface {
+    Command::CreateInterface(Box::new(CreateInterface {
         interface: interface_id(n),
         name: format!("lane-{n}"),
         config,
         start: Default::default(),
-    })
+    }))
 }
 
 fn report(random: &mut Random, interface: &Interface) -> Option<Command> {

@@ -28,13 +28,13 @@ impl Chains {
         let mut config = (*there.config).clone();
         config.stages[1].chained = true;
         config.stages[2].chained = to_the_end;
-        let update = Command::UpdateInterface(UpdateInterface {
+        let update = Command::UpdateInterface(Box::new(UpdateInterface {
             interface: there.id,
             config_version: there.config_version,
             config,
             release_held: false,
             discard: false,
-        });
+        }));
         let level = FeatureLevel::LATEST;
         this.apply(Command::RaiseLevel(RaiseLevel { level }), Replica::Writes);
         this.apply(update, Replica::Writes);

@@ -97,12 +97,12 @@ impl Driver {
             entries: 0,
         };
         let create = |(index, shape): (u8, Shape)| {
-            Command::CreateInterface(CreateInterface {
+            Command::CreateInterface(Box::new(CreateInterface {
                 interface: driver.id(index),
                 name: format!("lane/{index}"),
                 config: config(shape),
                 start: Default::default(),
-            })
+            }))
         };
         let grant = |number| granted(driver.id(0), number);
         let mut commands: Vec<_> = (0u8..).zip(shapes).map(create).collect();
@@ -197,7 +197,10 @@ impl Driver {
             config: (*there.config).clone(),
             start: Default::default(),
         };
-        vec![Command::CreateInterface(create), granted(interface, 0)]
+        vec![
+            Command::CreateInterface(Box::new(create)),
+            granted(interface, 0),
+        ]
     }
 
     /// Ends with a restart of the second replica from what it wrote.

@@ -216,15 +216,15 @@ impl Driver {
                 old,
                 release_held,
                 change,
-            } => Command::UpdateInterface(UpdateInterface {
+            } => Command::UpdateInterface(Box::new(UpdateInterface {
                 interface,
                 config_version: there.map_or(1, |i| i.config_version) - u64::from(*old),
                 config: there.map_or_else(InterfaceConfig::default, |i| changed(i, *change)),
                 release_held: *release_held,
                 discard: *release_held,
-            }),
+            })),
             // Refused where there is one of that name.
-            Op::Create { name } => Command::CreateInterface(CreateInterface {
+            Op::Create { name } => Command::CreateInterface(Box::new(CreateInterface {
                 interface: match self.bench.state.interface(self.id(*name)) {
                     Some(_) => InterfaceId(id_of("drawn")),
                     None => self.id(*name),
@@ -236,7 +236,7 @@ impl Driver {
                     rules: 0,
                 }),
                 start: Default::default(),
-            }),
+            })),
             Op::Delete { discard } => Command::DeleteInterface(DeleteInterface {
                 interface,
                 discard: *discard,

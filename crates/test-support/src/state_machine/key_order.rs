@@ -392,13 +392,13 @@ fn holding(config: &InterfaceConfig) -> InterfaceConfig {
 }
 
 fn update(there: &Interface, config: InterfaceConfig) -> Command {
-    Command::UpdateInterface(UpdateInterface {
+    Command::UpdateInterface(Box::new(UpdateInterface {
         interface: there.id,
         config_version: there.config_version,
         config,
         release_held: true,
         discard: false,
-    })
+    }))
 }
 
 /// A command that brings an interface closer to being empty.

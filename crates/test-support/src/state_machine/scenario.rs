@@ -339,7 +339,7 @@ impl Scenario {
             "interface" => {
                 let interface = InterfaceId(id_of(words.value("as").unwrap_or(words.at(1))));
                 self.interface = Some(interface);
-                Command::CreateInterface(CreateInterface {
+                Command::CreateInterface(Box::new(CreateInterface {
                     interface,
                     name: words.at(1).to_owned(),
                     config: config(words),
@@ -348,7 +348,7 @@ impl Scenario {
                         first_sequence_pending: words.has("pending"),
                         first_sequence: Sequence(words.value_number("first").unwrap_or(1)),
                     },
-                })
+                }))
             }
             "ingest" => {
                 let payload = words.value("payload").unwrap_or(words.at(1)).as_bytes();
@@ -479,13 +479,13 @@ impl Scenario {
                 edit: words.has("edit").then(|| words.edit()),
                 turn: words.value_number("turn").map(Turn),
             }),
-            "update" => Command::UpdateInterface(UpdateInterface {
+            "update" => Command::UpdateInterface(Box::new(UpdateInterface {
                 interface: self.id(words),
                 config_version: words.value_number("version").expect("version="),
                 config: config(words),
                 release_held: words.has("release_held"),
                 discard: words.has("discard"),
-            }),
+            })),
             "delete" => Command::DeleteInterface(DeleteInterface {
                 interface: self.id(words),
                 discard: words.has("discard"),

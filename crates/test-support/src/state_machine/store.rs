@@ -174,7 +174,7 @@ impl Store {
         let events = groups.flat_map(|group| {
             let named = move |event: &WatchEvent| {
                 let (interface, destination) = (&group.interface, &group.destination);
-                (interface.clone(), destination.clone(), *event)
+                (interface.to_string(), destination.to_string(), *event)
             };
             group.events.iter().map(named)
         });
@@ -197,7 +197,7 @@ impl Store {
     pub fn audit(&self) -> Vec<(u64, &AuditRow)> {
         let rows = self.rows.range(Key::Audit(0)..);
         rows.map(|(key, row)| match (key, row) {
-            (Key::Audit(number), Row::Audit(row)) => (*number, row),
+            (Key::Audit(number), Row::Audit(row)) => (*number, &**row),
             _ => panic!("another row under {key:?}"),
         })
         .collect()
@@ -232,7 +232,7 @@ impl Store {
 impl DeadLetterStore for Store {
     fn dead_letter(&self, interface: InterfaceId, key: DeadLetterKey) -> Option<DeadLetter> {
         match self.rows.get(&Key::DeadLetter(interface, key))? {
-            Row::DeadLetter(dead_letter) => Some(dead_letter.clone()),
+            Row::DeadLetter(dead_letter) => Some(*dead_letter.clone()),
             _ => panic!("another row under a dead letter's key"),
         }
     }

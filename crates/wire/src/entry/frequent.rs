@@ -6,7 +6,7 @@
 
 use super::from_proto::{destination, digest, interface, message_key, uuid};
 use crate::encoded::Encoded;
-use crate::fields::{Fields, varint};
+use crate::fields::{Fields, push_with, varint};
 use crate::tags::internal as tags;
 use crate::tags::internal::command::{ANSWER, INGEST, REPORT};
 use crate::tags::internal::entry::COMMANDS;
@@ -22,9 +22,9 @@ pub(super) fn count(entry: &[u8]) -> usize {
     Fields(entry).count(COMMANDS)
 }
 
-/// Reads the next field of an entry, if it is one of these commands; otherwise the entry stays as it is. Payloads are
-/// slices of it.
-pub(super) fn read(entry: &mut Bytes) -> Option<Command> {
+/// Adds the next field of an entry to `commands`, if it is one of these; otherwise the entry stays as it is. Payloads
+/// are slices of it.
+pub(super) fn read(entry: &mut Bytes, commands: &mut Vec<Command>) -> Option<()> {
     let mut fields = Fields(entry);
     let mut command = Fields(fields.bytes(COMMANDS)?);
     let ingest = command.bytes(INGEST);
@@ -32,16 +32,14 @@ pub(super) fn read(entry: &mut Bytes) -> Option<Command> {
     let answer = command.bytes(ANSWER);
     command.end()?;
     let left = fields.0.len();
-    let command = match (ingest, report, answer) {
-        (Some(ingest), None, None) => read_ingest(Fields(ingest), entry),
-        (None, Some(report), None) => read_report(Fields(report), entry),
-        (None, None, Some(answer)) => read_answer(Fields(answer)),
-        _ => None,
-    };
-    if command.is_some() {
-        entry.advance(entry.len() - left);
+    match (ingest, report, answer) {
+        (Some(ingest), None, None) => read_ingest(Fields(ingest), entry, commands)?,
+        (None, Some(report), None) => read_report(Fields(report), entry, commands)?,
+        (None, None, Some(answer)) => read_answer(Fields(answer), commands)?,
+        _ => return None,
     }
-    command
+    entry.advance(entry.len() - left);
+    Some(())
 }
 
 /// Writes a command to an entry and returns true, if it is one of these.
@@ -66,7 +64,7 @@ fn write_command(
     });
 }
 
-fn read_ingest(mut fields: Fields<'_>, entry: &Bytes) -> Option<Command> {
+fn read_ingest(mut fields: Fields<'_>, entry: &Bytes, to: &mut Vec<Command>) -> Option<()> {
     use tags::ingest as tag;
     let interface = interface(fields.bytes(tag::INTERFACE_ID)?).ok()?;
     let message_id = uuid(fields.bytes(tag::MESSAGE_ID)?, "message_id").ok()?;
@@ -79,16 +77,19 @@ fn read_ingest(mut fields: Fields<'_>, entry: &Bytes) -> Option<Command> {
     let received = Sequence(fields.number(tag::HEARD_SEQUENCE));
     let key = message_key(fields.bytes(tag::KEY).unwrap_or_default()).ok()?;
     fields.end()?;
-    Some(Command::Ingest(Ingest {
-        interface,
-        message_id: MessageId(message_id),
-        digest,
-        payload: entry.slice_ref(payload),
-        headers,
-        numbered: (producer_sequence != 0).then(|| (producer.to_owned(), producer_sequence)),
-        session: session.map(|session| (ProducerSession(session), received)),
-        key,
-    }))
+    push_with(to, || {
+        Command::Ingest(Ingest {
+            interface,
+            message_id: MessageId(message_id),
+            digest,
+            payload: entry.slice_ref(payload),
+            headers,
+            numbered: (producer_sequence != 0).then(|| (producer.to_owned(), producer_sequence)),
+            session: session.map(|session| (ProducerSession(session), received)),
+            key,
+        })
+    });
+    Some(())
 }
 
 fn write_ingest(to: &mut Encoded, c: &Ingest) -> bool {
@@ -114,7 +115,7 @@ fn write_ingest(to: &mut Encoded, c: &Ingest) -> bool {
     true
 }
 
-fn read_report(mut fields: Fields<'_>, entry: &Bytes) -> Option<Command> {
+fn read_report(mut fields: Fields<'_>, entry: &Bytes, to: &mut Vec<Command>) -> Option<()> {
     use tags::report as tag;
     let interface = interface(fields.bytes(tag::INTERFACE_ID)?).ok()?;
     let sequence = Sequence(fields.number(tag::SEQUENCE));
@@ -129,14 +130,17 @@ fn read_report(mut fields: Fields<'_>, entry: &Bytes) -> Option<Command> {
         })
     });
     fields.end()?;
-    Some(Command::Report(Report {
-        interface,
-        sequence,
-        stage,
-        turn,
-        outcome,
-        chain,
-    }))
+    push_with(to, || {
+        Command::Report(Report {
+            interface,
+            sequence,
+            stage,
+            turn,
+            outcome,
+            chain,
+        })
+    });
+    Some(())
 }
 
 #[inline]
@@ -228,7 +232,7 @@ fn write_complete(to: &mut Encoded, outcome: &Outcome) {
     });
 }
 
-fn read_answer(mut fields: Fields<'_>) -> Option<Command> {
+fn read_answer(mut fields: Fields<'_>, to: &mut Vec<Command>) -> Option<()> {
     use tags::answer as tag;
     let interface = interface(fields.bytes(tag::INTERFACE_ID)?).ok()?;
     let destination = destination(fields.number(tag::DESTINATION).try_into().ok()?).ok()?;
@@ -236,14 +240,17 @@ fn read_answer(mut fields: Fields<'_>) -> Option<Command> {
     let sequence = Sequence(fields.number(tag::SEQUENCE));
     Fields(fields.bytes(tag::ACK)?).end()?;
     fields.end()?;
-    Some(Command::Answer(Answer {
-        interface,
-        destination,
-        epoch,
-        sequence,
-        kind: AnswerKind::Ack,
-        reply: None,
-    }))
+    push_with(to, || {
+        Command::Answer(Answer {
+            interface,
+            destination,
+            epoch,
+            sequence,
+            kind: AnswerKind::Ack,
+            reply: None,
+        })
+    });
+    Some(())
 }
 
 fn write_answer(to: &mut Encoded, c: &Answer) -> bool {
@@ -318,7 +325,7 @@ mod tests {
             assert!(write(&mut entry, &command), "{command:?}");
             let mut entry = Bytes::from(entry.0);
             assert_eq!(count(&entry), 1);
-            assert!(read(&mut entry).is_some(), "{command:?}");
+            assert!(read(&mut entry, &mut Vec::new()).is_some(), "{command:?}");
             assert!(entry.is_empty(), "{command:?}");
         }
     }

@@ -63,7 +63,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 excused: c.excused,
             }),
             From::Answer(c) => Command::Answer(answer_from_proto(c)?),
-            From::CreateInterface(c) => Command::CreateInterface(CreateInterface {
+            From::CreateInterface(c) => Command::CreateInterface(Box::new(CreateInterface {
                 interface: interface(&c.interface_id)?,
                 name: c.name,
                 config: interface_config_from_entry(c.config.ok_or(DecodeError::Field("config"))?)?,
@@ -72,14 +72,14 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                     first_sequence_pending: c.first_sequence_pending,
                     first_sequence: first_sequence(c.first_sequence.max(1))?,
                 },
-            }),
-            From::UpdateInterface(c) => Command::UpdateInterface(UpdateInterface {
+            })),
+            From::UpdateInterface(c) => Command::UpdateInterface(Box::new(UpdateInterface {
                 interface: interface(&c.interface_id)?,
                 config_version: c.config_version,
                 config: interface_config_from_entry(c.config.ok_or(DecodeError::Field("config"))?)?,
                 release_held: c.release_held,
                 discard: c.discard,
-            }),
+            })),
             From::DiscardDeadLetter(c) => Command::DiscardDeadLetter(DiscardDeadLetter {
                 interface: interface(&c.interface_id)?,
                 key: dead_letter_key(c.sequence, c.destination)?,

@@ -47,7 +47,10 @@ fn create(interface: u64) -> [Command; 2] {
         name: String::new(),
         position: None,
     };
-    [Command::CreateInterface(create), Command::Grant(grant)]
+    [
+        Command::CreateInterface(Box::new(create)),
+        Command::Grant(grant),
+    ]
 }
 
 /// Commands that ingest messages and deliver them at once.

@@ -50,7 +50,7 @@ fn extend(world: &mut World, worker: &TestWorker, hold: HeldAssignment) {
 }
 
 fn chain_of(assignment: &Assignment) -> Vec<&str> {
-    let chain = assignment.chain.as_deref().unwrap_or_default();
+    let chain = assignment.chain.as_deref().map_or(&[][..], Vec::as_slice);
     chain.iter().map(|stage| &*stage.name).collect()
 }
 

@@ -225,13 +225,13 @@ fn costs(size: Size) -> Vec<Cost> {
     let mut version = interface.config_version;
     costs.push(world.cost("an interface is changed", |world| {
         config.backlog += 1;
-        world.apply(vec![Command::UpdateInterface(UpdateInterface {
+        world.apply(vec![Command::UpdateInterface(Box::new(UpdateInterface {
             interface: id(CHANGED),
             config_version: version,
             config: config.clone(),
             release_held: false,
             discard: false,
-        })]);
+        }))]);
         version += 1;
     }));
     // The others' leases are longer.

@@ -63,12 +63,12 @@ impl Node {
     async fn with_snapshot() -> (Self, Snapshot) {
         let mut node = Self::start();
         let interface = InterfaceId(Uuid::from_u128(7));
-        let create = Command::CreateInterface(CreateInterface {
+        let create = Command::CreateInterface(Box::new(CreateInterface {
             interface,
             name: "a".into(),
             config: InterfaceConfig::default(),
             start: Default::default(),
-        });
+        }));
         let ingest = |n: u64| {
             Command::Ingest(Ingest {
                 interface,

@@ -32,7 +32,7 @@ pub(super) struct Answers {
 
 /// Handling of one answer.
 enum Plan {
-    Refused(Failure),
+    Refused(Box<Failure>),
     /// Proposed: the reply with this number holds the result. Several acks may share one.
     Proposed(usize, &'static str),
 }
@@ -47,7 +47,7 @@ impl Answers {
         subscriptions: &mut BTreeMap<u32, Option<Granted>>,
     ) -> (Self, Vec<Command>) {
         let mut plan = Vec::with_capacity(answers.len());
-        let mut commands: Vec<Command> = Vec::new();
+        let mut commands: Vec<Command> = Vec::with_capacity(answers.len());
         let mut acks: BTreeMap<u32, usize> = BTreeMap::new();
         let mut notes = Vec::new();
         for answer in answers {
@@ -56,7 +56,7 @@ impl Answers {
             let (mut command, name) = match command_of(rules, granted, answer, &mut notes) {
                 Ok(there) => there,
                 Err(failure) => {
-                    plan.push((number, Plan::Refused(failure)));
+                    plan.push((number, Plan::Refused(failure.into())));
                     continue;
                 }
             };

@@ -12,6 +12,7 @@ use ordo_core::{
 use ordo_wire::request::{ingest_of, quoted};
 use ordo_wire::status::{Failure, reason_of};
 use ordo_wire::v1::{self, IngestRefused, Reason, ingest_result};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -40,18 +41,18 @@ pub(super) struct Frame {
 /// Handling of one message.
 enum Plan {
     /// Refused: the result is known.
-    Refused(IngestRefused),
+    Refused(Box<IngestRefused>),
     /// Proposed: the next reply is the result.
     Proposed { payload_bytes: u64 },
     /// Refused for good: the next reply says if its producer sequence was used up.
-    Consumed(IngestRefused),
+    Consumed(Box<IngestRefused>),
 }
 
 /// A message that is proposed if there is capacity for it.
 struct Candidate {
     ingest: Ingest,
     /// Set if the message exceeds a limit: it is accepted only if its id is known.
-    refused: Option<IngestRefused>,
+    refused: Option<Box<IngestRefused>>,
     /// True if it exceeds a limit of the state machine itself: then it is not accepted even if its id is known.
     impossible: bool,
     /// Index in the plan.
@@ -70,7 +71,7 @@ impl Frame {
         let (mut messages, mut bytes) = (0, 0);
         for plan in self.plan {
             let result = match plan {
-                Plan::Refused(refused) => ingest_result::Result::Refused(refused),
+                Plan::Refused(refused) => ingest_result::Result::Refused(*refused),
                 Plan::Proposed { payload_bytes } => {
                     messages += 1;
                     bytes += payload_bytes;
@@ -78,7 +79,7 @@ impl Frame {
                 }
                 Plan::Consumed(refused) => match replies.next().ok_or_else(run_ended)? {
                     Reply::Refused(Refusal::ProducerRefused(_)) => {
-                        ingest_result::Result::Refused(refused)
+                        ingest_result::Result::Refused(*refused)
                     }
                     other => result_of(other)?,
                 },
@@ -153,16 +154,17 @@ impl Acceptor {
     pub(super) async fn accept(
         &mut self,
         caller: &Caller,
-        frame: v1::IngestRequest,
+        mut frame: v1::IngestRequest,
     ) -> Result<(Frame, Option<Pending>, usize), Failure> {
         let mut accepted = Accepted::default();
         let messages: usize = frame.batches.iter().map(|batch| batch.messages.len()).sum();
         accepted.plan.reserve_exact(messages);
         accepted.commands.reserve_exact(messages);
-        for mut batch in frame.batches {
+        accepted.permits.reserve_exact(frame.batches.len());
+        for batch in &mut frame.batches {
             // As with an unknown interface, the refusal is final and leaves a transient one in force.
             if let Err(denied) = caller.check(&batch.interface) {
-                accepted.refuse_all(&batch, &permanent(denied.reason, denied.text));
+                accepted.refuse_all(batch, &permanent(denied.reason, denied.text));
                 continue;
             }
             batch.session = self.own_session(caller, batch.session);
@@ -173,6 +175,7 @@ impl Acceptor {
             commands,
             permits,
             mut bytes,
+            ..
         } = accepted;
         // Refused messages count as well: their results wait until the frames before them are answered.
         bytes += plan.len() * MESSAGE_BYTES;
@@ -202,7 +205,7 @@ impl Acceptor {
 
     async fn accept_batch(
         &mut self,
-        batch: v1::IngestBatch,
+        batch: &mut v1::IngestBatch,
         accepted: &mut Accepted,
     ) -> Result<(), Failure> {
         let Some(view) = view_named(&self.context, &batch.interface).await? else {
@@ -210,7 +213,7 @@ impl Acceptor {
                 Reason::UnknownInterface,
                 format!("interface {} is unknown", quoted(&batch.interface)),
             );
-            accepted.refuse_all(&batch, &refused);
+            accepted.refuse_all(batch, &refused);
             return Ok(());
         };
         if let Some(latest) = self.refused.get(&view.name).copied() {
@@ -232,15 +235,10 @@ impl Acceptor {
             return Ok(());
         }
         let config = view.config();
-        let candidates = check_all(
-            self.context.peers.levels.cluster.get(),
-            &view,
-            &config,
-            batch,
-            accepted,
-        );
-        if !candidates.is_empty() {
-            self.admit(&view, &config, candidates, accepted).await?;
+        let level = self.context.peers.levels.cluster.get();
+        check_all(level, &view, &config, batch, accepted);
+        if !accepted.candidates.is_empty() {
+            self.admit(&view, &config, accepted).await?;
         }
         Ok(())
     }
@@ -251,13 +249,13 @@ impl Acceptor {
         &mut self,
         view: &Arc<InterfaceView>,
         config: &InterfaceConfig,
-        candidates: Vec<Candidate>,
         accepted: &mut Accepted,
     ) -> Result<(), Failure> {
+        let mut candidates = std::mem::take(&mut accepted.candidates);
         let fit = candidates
             .iter()
             .filter(|candidate| candidate.refused.is_none());
-        let sizes: Vec<u64> = fit
+        let sizes: SmallVec<[u64; 8]> = fit
             .map(|candidate| size_of(&candidate.ingest) as u64)
             .collect();
         let (permit, mut free, mut transient) =
@@ -267,7 +265,7 @@ impl Acceptor {
             true => Vec::new(),
             false => self.known(view.id, &candidates).await?,
         };
-        for (n, candidate) in candidates.into_iter().enumerate() {
+        for (n, candidate) in candidates.drain(..).enumerate() {
             let Candidate {
                 ingest,
                 refused,
@@ -295,6 +293,7 @@ impl Acceptor {
                 }
             }
         }
+        accepted.candidates = candidates;
         Ok(())
     }
 
@@ -324,13 +323,13 @@ impl Acceptor {
         view.note_refusal(refusal);
         self.refusals += 1;
         self.refused.insert(Arc::clone(&view.name), self.refusals);
-        Plan::Refused(IngestRefused {
+        Plan::Refused(Box::new(IngestRefused {
             reason: refusal.reason.into(),
             text: refusal.text.clone(),
             refusal: self.refusals,
             retry_after_ms: refusal.retry_after_ms,
             ..IngestRefused::default()
-        })
+        }))
     }
 }
 
@@ -341,13 +340,15 @@ struct Accepted {
     commands: Vec<Command>,
     permits: Vec<AdmissionPermit>,
     bytes: usize,
+    /// Those of the current batch. With many interfaces, most batches have one message.
+    candidates: Vec<Candidate>,
 }
 
 impl Accepted {
     fn refuse_all(&mut self, batch: &v1::IngestBatch, refused: &IngestRefused) {
         let messages = batch.messages.iter();
         self.plan
-            .extend(messages.map(|_| Plan::Refused(refused.clone())));
+            .extend(messages.map(|_| Plan::Refused(Box::new(refused.clone()))));
     }
 
     fn ingest(&mut self, ingest: Ingest) {
@@ -357,7 +358,7 @@ impl Accepted {
 
     /// Refuses a message for good. A producer sequence that came with it is used up through the log, so that it leaves
     /// no gap.
-    fn consume(&mut self, ingest: Ingest, refused: IngestRefused, at: usize) {
+    fn consume(&mut self, ingest: Ingest, refused: Box<IngestRefused>, at: usize) {
         let Some(numbered) = ingest.numbered else {
             self.plan[at] = Plan::Refused(refused);
             return;
@@ -378,18 +379,18 @@ fn size_of(ingest: &Ingest) -> usize {
     MESSAGE_BYTES + ingest.payload.len() + headers_bytes(&ingest.headers)
 }
 
-/// Refuses messages that can never be accepted, and returns the others.
+/// Refuses messages that can never be accepted, and makes the others candidates.
 fn check_all(
     level: ordo_core::FeatureLevel,
     view: &InterfaceView,
     config: &InterfaceConfig,
-    batch: v1::IngestBatch,
+    batch: &mut v1::IngestBatch,
     accepted: &mut Accepted,
-) -> Vec<Candidate> {
-    let mut candidates = Vec::with_capacity(batch.messages.len());
-    let wrong = |failure: Failure| permanent(failure.reason, failure.text);
+) {
+    accepted.candidates.reserve(batch.messages.len());
+    let wrong = |failure: Failure| Box::new(permanent(failure.reason, failure.text));
     let session = (batch.session, batch.heard_sequence);
-    for message in batch.messages {
+    for message in &mut batch.messages {
         let checked = match ingest_of(level, view.id, config, &batch.producer, session, message) {
             Ok(checked) => checked,
             Err(failure) => {
@@ -401,14 +402,13 @@ fn check_all(
         accepted.plan.push(Plan::Proposed {
             payload_bytes: checked.ingest.payload.len() as u64,
         });
-        candidates.push(Candidate {
+        accepted.candidates.push(Candidate {
             ingest: checked.ingest,
-            refused: checked.too_large.map(wrong),
+            refused: checked.too_large.map(|it| wrong(*it)),
             impossible: checked.impossible,
             at,
         });
     }
-    candidates
 }
 
 fn earlier_refused(latest: u64) -> Transient {

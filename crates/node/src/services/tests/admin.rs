@@ -69,12 +69,12 @@ async fn a_long_list_is_put_together_of_parts() {
     node.create("pharmacy", v1::InterfaceConfig::default())
         .await;
     let create = |n: u128| {
-        Command::CreateInterface(CreateInterface {
+        Command::CreateInterface(Box::new(CreateInterface {
             interface: InterfaceId(Uuid::from_u128(n)),
             name: format!("lab/{n:03}"),
             config: InterfaceConfig::default(),
             start: Default::default(),
-        })
+        }))
     };
     let created = node
         .context()

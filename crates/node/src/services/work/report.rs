@@ -13,12 +13,14 @@ use ordo_core::limits::STAGES_MAX;
 use ordo_core::{
     Command, InterfaceConfig, InterfaceId, Outcome, Refusal, Reply, Report, Sequence, Turn,
 };
+use ordo_wire::push_with;
 use ordo_wire::request::{report_of, uuid_of};
 use ordo_wire::status::{Failure, reason_of};
 use ordo_wire::v1::{self, Reason};
 use rand::Rng;
 use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
+use uuid::Uuid;
 
 /// The label of a completion in the metrics.
 const COMPLETE: &str = "complete";
@@ -30,9 +32,9 @@ pub(super) struct Reports {
 
 /// Handling of one report.
 enum Plan {
-    Refused(Failure),
+    Refused(Box<Failure>),
     /// Its interface is deleted, and the worker no longer holds the message.
-    Deleted(Freed, Failure),
+    Deleted(Freed, Box<Failure>),
     Proposed {
         freed: Freed,
         /// The number of its chained outcomes.
@@ -46,29 +48,33 @@ impl Reports {
     /// Refuses denied and invalid reports and turns the others into commands, in order.
     pub(super) async fn check(
         stream: &Stream,
-        reports: Vec<v1::WorkReport>,
+        reports: &mut [v1::WorkReport],
         mut denied: Denied,
     ) -> Result<(Self, Vec<Command>), Failure> {
         let context = &stream.context;
         let mut plan = Vec::with_capacity(reports.len());
         let mut commands = Vec::with_capacity(reports.len());
-        let mut last: Option<(Arc<InterfaceView>, Arc<InterfaceConfig>)> = None;
-        for (at, mut report) in reports.into_iter().enumerate() {
+        let mut last: Option<(Arc<InterfaceConfig>, Arc<InterfaceView>)> = None;
+        let ids = reports
+            .iter()
+            .filter_map(|it| Uuid::from_slice(&it.interface_id).ok());
+        context.admission.read_ahead(ids.map(InterfaceId));
+        for (at, report) in reports.iter_mut().enumerate() {
             if let Some(failure) = denied.remove(&at) {
-                plan.push(Plan::Refused(failure));
+                plan.push(Plan::Refused(failure.into()));
                 continue;
             }
             let id = match uuid_of("interface_id", &report.interface_id) {
                 Ok(id) => InterfaceId(id),
                 Err(failure) => {
-                    plan.push(Plan::Refused(failure));
+                    plan.push(Plan::Refused(failure.into()));
                     continue;
                 }
             };
-            if last.as_ref().is_none_or(|(view, _)| view.id != id) {
+            if last.as_ref().is_none_or(|(_, view)| view.id != id) {
                 last = view_of(context, id)
                     .await?
-                    .map(|view| (Arc::clone(&view), view.config()));
+                    .map(|view| (view.config(), view));
             }
             let freed = Freed {
                 message: MessageRef {
@@ -77,10 +83,10 @@ impl Reports {
                 },
                 turn: Turn(report.turn),
             };
-            let Some((view, config)) = &last else {
+            let Some((config, view)) = &last else {
                 let text = format!("interface {id} is unknown");
                 let failure = Failure::new(Reason::UnknownInterface, text);
-                plan.push(Plan::Deleted(freed, failure));
+                plan.push(Plan::Deleted(freed, failure.into()));
                 continue;
             };
             cut_to_role(&stream.caller, view, &mut report.chain);
@@ -92,9 +98,9 @@ impl Reports {
                         chained: command.chain.len(),
                         last: name_of(last.unwrap_or(&command.outcome)),
                     });
-                    commands.push(Command::Report(command));
+                    push_with(&mut commands, || Command::Report(command));
                 }
-                Err(failure) => plan.push(Plan::Refused(failure)),
+                Err(failure) => plan.push(Plan::Refused(failure.into())),
             }
         }
         Ok((Self { plan }, commands))
@@ -108,7 +114,7 @@ impl Reports {
         replies: Vec<Reply>,
     ) -> (Vec<v1::WorkResult>, Vec<Freed>) {
         let mut replies = replies.into_iter();
-        let mut freed = Vec::new();
+        let mut freed = Vec::with_capacity(self.plan.len());
         let mut applied = BTreeMap::<_, u64>::new();
         let mut completed = 0;
         let mut results = Vec::with_capacity(self.plan.len());
@@ -192,7 +198,7 @@ fn command_of(
     context: &Context,
     view: &InterfaceView,
     config: &InterfaceConfig,
-    report: v1::WorkReport,
+    report: &mut v1::WorkReport,
 ) -> Result<Report, Failure> {
     let jitter = || {
         let rng = context.rng.lock();

@@ -5,8 +5,8 @@
 use super::*;
 use ordo_core::access::{Role, RoleGrant, Token, TokenHash};
 use ordo_core::{
-    AuditChain, AuditHead, AuditRow, BodyId, Branch, ClockRow, ClusterTime, ConsumerId, Contents,
-    CountersRow, DeadLetter, DeadLetterKey, Destination, DestinationConfig, DestinationDetails,
+    AuditHead, AuditRow, BodyId, Branch, ClockRow, ClusterTime, ConsumerId, Contents, CountersRow,
+    DeadLetter, DeadLetterKey, Destination, DestinationConfig, DestinationDetails,
     DestinationNumber, DestinationSet, Details, Digest, Epoch, EventKind, EventRow, FailCause,
     FinishedHour, GivenUp, Header, HeldKey, Holder, Incarnation, IndexKey, InterfaceConfig,
     InterfaceId, KeptHeadersRow, MessageId, MessageKey, OnFailure, OrderItem, OrderRow, Outage,
@@ -175,7 +175,7 @@ fn config() -> impl Strategy<Value = (Key, Row)> {
                 forwarding: false,
                 first_sequence_pending: Default::default(),
             };
-            (Key::Config(ID), Row::Config(row))
+            (Key::Config(ID), Row::Config(Box::new(row)))
         },
     )
 }
@@ -220,7 +220,7 @@ fn counters() -> impl Strategy<Value = (Key, Row)> {
                 originals_through: Default::default(),
                 time_order: Default::default(),
             };
-            (Key::Counters(ID), Row::Counters(row))
+            (Key::Counters(ID), Row::Counters(Box::new(row)))
         },
     )
 }
@@ -250,7 +250,7 @@ fn stage() -> impl Strategy<Value = (Key, Row)> {
                 outages,
                 clock,
             };
-            (Key::Stage(ID, StageNumber(0)), Row::Stage(row))
+            (Key::Stage(ID, StageNumber(0)), Row::Stage(Box::new(row)))
         },
     )
 }
@@ -323,7 +323,7 @@ fn variant() -> impl Strategy<Value = (Key, Row)> {
                 discarded,
                 retained_since: Default::default(),
             };
-            (Key::Variant(ID, Sequence(1)), Row::Variant(row))
+            (Key::Variant(ID, Sequence(1)), Row::Variant(Box::new(row)))
         },
     )
 }
@@ -380,7 +380,7 @@ fn destination() -> impl Strategy<Value = (Key, Row)> {
                 };
                 (
                     Key::Destination(ID, DestinationNumber(0)),
-                    Row::Destination(row),
+                    Row::Destination(Box::new(row)),
                 )
             },
         )
@@ -439,7 +439,7 @@ fn dead_letter() -> impl Strategy<Value = (Key, Row)> {
                     parked,
                 };
                 let key = DeadLetterKey::of(Sequence(1));
-                (Key::DeadLetter(ID, key), Row::DeadLetter(row))
+                (Key::DeadLetter(ID, key), Row::DeadLetter(Box::new(row)))
             },
         )
 }
@@ -517,7 +517,7 @@ fn record() -> impl Strategy<Value = (Key, Row)> {
                     header_rows,
                     unlisted: Default::default(),
                 };
-                (Key::Record(ID, Sequence(1)), Row::Record(row))
+                (Key::Record(ID, Sequence(1)), Row::Record(Box::new(row)))
             },
         )
 }
@@ -552,9 +552,9 @@ fn for_people() -> impl Strategy<Value = (Key, Row)> {
             WatchKind::Discarded,
         ];
         let group = WatchGroup {
-            interface: "a".to_owned(),
-            destination,
-            events: kinds.map(event).into(),
+            interface: "a".into(),
+            destination: destination.into(),
+            events: kinds.map(event).into_iter().collect(),
         };
         let row = WatchRow {
             at: WallTime(at),
@@ -570,10 +570,10 @@ fn for_people() -> impl Strategy<Value = (Key, Row)> {
             hash: [7; 32],
             ..AuditRow::default()
         };
-        (Key::Audit(at), Row::Audit(row))
+        (Key::Audit(at), Row::Audit(Box::new(row)))
     });
     let term = Key::Term(ID, 1, IndexKey([7; 16]), Sequence(1));
-    let chain = (Key::AuditChain, Row::AuditChain(AuditChain::default()));
+    let chain = (Key::AuditChain, Row::AuditChain(Box::default()));
     prop_oneof![watch, audit, Just((term, Row::Term)), Just(chain)]
 }
 
@@ -822,7 +822,7 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
         ),
         (
             Key::Restored(ID),
-            Row::Restored(restored),
+            Row::Restored(Box::new(restored)),
             "01 01 010305 01 060107 08 09 01 010a".to_owned(),
         ),
         (
@@ -832,12 +832,12 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
         ),
         (
             destination_key(),
-            Row::Destination(destination),
+            Row::Destination(Box::new(destination)),
             format!("04 {fields}"),
         ),
         (
             destination_key(),
-            Row::Destination(with_receiver),
+            Row::Destination(Box::new(with_receiver)),
             format!("05 {fields} 04 01 01 09 01010305 01"),
         ),
     ] {
@@ -861,14 +861,14 @@ fn the_layout_of_the_rows_about_migrations_is_permanent() {
     extension.receiver.received_through = Sequence(4);
     let (key, row) = (
         Key::Destination(ID, DestinationNumber(0)),
-        Row::Destination(destination),
+        Row::Destination(Box::new(destination)),
     );
     let hex = format!("06 {} 04 00 07 0172", "00".repeat(19));
     assert_eq!(bytes_of(&row), from_hex(&hex));
     assert_eq!(format!("{:?}", read_hex(&key, &hex)), format!("{row:?}"));
 
     let config = |first_sequence, forwarding| {
-        bytes_of(&Row::Config(ConfigRow {
+        bytes_of(&Row::Config(Box::new(ConfigRow {
             name: "a".to_owned(),
             incarnation: Incarnation(1),
             config_version: 2,
@@ -876,7 +876,7 @@ fn the_layout_of_the_rows_about_migrations_is_permanent() {
             first_sequence,
             forwarding,
             first_sequence_pending: Default::default(),
-        }))
+        })))
     };
     let plain = config(Sequence(1), false);
     let followed_by = |fields: [u8; 2]| [&[4], &plain[1..], &fields].concat();
@@ -948,7 +948,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
         (
             Key::Counters(ID),
             "02 09 08 07 06 05 04 03 01 ac02 02 01",
-            Row::Counters(CountersRow {
+            Row::Counters(Box::new(CountersRow {
                 last_sequence: Sequence(9),
                 watermark: Sequence(8),
                 failed: 7,
@@ -970,7 +970,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
                 block: Default::default(),
                 originals_through: Default::default(),
                 time_order: Default::default(),
-            }),
+            })),
         ),
         (
             Key::Hours(ID),
@@ -983,7 +983,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
         (
             Key::Destination(ID, DestinationNumber(0)),
             "02 09 08 01 10 01010101010101010101010101010101 0163 07 06 0172 05 04 03 02 01 02 01 0174",
-            Row::Destination(Destination {
+            Row::Destination(Box::new(Destination {
                 checkpoint: Sequence(9),
                 epoch: Epoch(8),
                 holder: Some(Holder {
@@ -1006,7 +1006,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
                     ..DestinationDetails::default()
                 }
                 .boxed(),
-            }),
+            })),
         ),
         (
             Key::Producer(ID, "p".to_owned()),
@@ -1021,7 +1021,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
             Key::DeadLetter(ID, dead_letter),
             "01 10 01010101010101010101010101010101 02020202020202020202020202020202 03 04 04 05 0172 06 07 ffff03 \
              08 09 0a 0b 0c 01 0d 01 0e 01 07 01 01",
-            Row::DeadLetter(DeadLetter {
+            Row::DeadLetter(Box::new(DeadLetter {
                 message_id: MessageId(uuid(1)),
                 digest: Digest([2; 16]),
                 stage: StageNumber(3),
@@ -1043,7 +1043,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
                 outages: 0,
                 details: None,
                 parked: false,
-            }),
+            })),
         ),
         (
             Key::UnreceivedAnswer(ID, at),
@@ -1059,14 +1059,14 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
             Key::Variant(ID, at),
             "01 10 01010101010101010101010101010101 10 02020202020202020202020202020202 \
              03030303030303030303030303030303 01 04 01",
-            Row::Variant(Variant {
+            Row::Variant(Box::new(Variant {
                 sent_as: MessageId(uuid(1)),
                 message_id: MessageId(uuid(2)),
                 digest: Digest([3; 16]),
                 corrects: Some(Sequence(4)),
                 discarded: true,
                 retained_since: Default::default(),
-            }),
+            })),
         ),
         (Key::Payload(ID, body), "70", payload(0)),
         (
@@ -1086,7 +1086,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
             Key::Record(ID, at),
             "03 10 01010101010101010101010101010101 02020202020202020202020202020202 02 02 ffff03 00 03 04 01 05 \
              06 07 01 07 01 01 08 01 ac02 01 01 09",
-            Row::Record(Record {
+            Row::Record(Box::new(Record {
                 message_id: MessageId(uuid(1)),
                 digest: Digest([2; 16]),
                 status: Status::Failed(FailCause::Losses),
@@ -1106,7 +1106,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
                 details: None,
                 header_rows: 0,
                 unlisted: Default::default(),
-            }),
+            })),
         ),
         (
             Key::Event(ID, at, 2, 3),

@@ -117,7 +117,10 @@ impl Operator {
     /// Makes one change, and returns the new configuration version.
     async fn execute(&self, prepared: Result<Prepared, Failure>) -> Result<u64, Failure> {
         let reply = match prepared? {
-            Prepared::Create(create) => self.change(Command::CreateInterface(create)).await?,
+            Prepared::Create(create) => {
+                self.change(Command::CreateInterface(Box::new(create)))
+                    .await?
+            }
             Prepared::Update(update) => self.propose_update(update).await?,
             Prepared::Delete(delete) => self.change(Command::DeleteInterface(delete)).await?,
         };

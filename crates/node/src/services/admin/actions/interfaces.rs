@@ -21,7 +21,8 @@ impl Operator {
         let name = request.name.clone();
         let level = self.reader.read(false, |view| view.state.level()).await?;
         let create = self.creation(request, level)?;
-        self.change(Command::CreateInterface(create)).await?;
+        self.change(Command::CreateInterface(Box::new(create)))
+            .await?;
         let interface = Some(self.reader.get(&name, true).await?);
         Ok(v1::CreateInterfaceResponse { interface })
     }

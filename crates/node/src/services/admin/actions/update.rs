@@ -106,7 +106,7 @@ impl Operator {
         // Each command discards thousands of dead letters, and the one that finds none left changes the configuration.
         loop {
             match self
-                .change(Command::UpdateInterface(update.command.clone()))
+                .change(Command::UpdateInterface(Box::new(update.command.clone())))
                 .await
             {
                 Ok(Reply::Discarding { .. }) => {}
