@@ -339,7 +339,7 @@ fn with_messages(count: u64) -> State {
             key: None,
         })
     };
-    let commands = [Command::CreateInterface(create)]
+    let commands = [Command::CreateInterface(Box::new(create))]
         .into_iter()
         .chain((1..=count).map(ingest));
     let entry = ordo_core::Entry {

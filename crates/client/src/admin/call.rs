@@ -33,6 +33,13 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
+    /// The kind of a change that may be a dry run.
+    pub(crate) const fn change_unless(dry_run: bool) -> Self {
+        if dry_run { Self::Read } else { Self::Change }
+    }
+}
+
+impl Kind {
     const fn is_read(self) -> bool {
         matches!(self, Self::Read | Self::ReadAnywhere)
     }

@@ -138,10 +138,7 @@ impl Admin {
         &self,
         request: RedriveDeadLettersRequest,
     ) -> Result<RedriveDeadLettersResponse, CallError> {
-        let kind = match request.dry_run {
-            true => Kind::Read,
-            false => Kind::Change,
-        };
+        let kind = Kind::change_unless(request.dry_run);
         let probe = probe_for(&request.interface, request.filter.as_ref());
         self.call_after(probe, kind, request).await
     }
@@ -155,10 +152,7 @@ impl Admin {
         &self,
         request: DiscardDeadLettersRequest,
     ) -> Result<DiscardDeadLettersResponse, CallError> {
-        let kind = match request.dry_run {
-            true => Kind::Read,
-            false => Kind::Change,
-        };
+        let kind = Kind::change_unless(request.dry_run);
         let probe = probe_for(&request.interface, request.filter.as_ref());
         self.call_after(probe, kind, request).await
     }

@@ -151,7 +151,7 @@ impl Admin {
             self.require_level(LEVEL_4, field).await?;
         }
         let count = changes.len();
-        let kind = if dry_run { Kind::Read } else { Kind::Change };
+        let kind = Kind::change_unless(dry_run);
         let request = ChangeInterfacesRequest {
             changes,
             dry_run,

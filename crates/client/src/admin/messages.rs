@@ -115,10 +115,7 @@ impl Admin {
         &self,
         request: ReprocessMessagesRequest,
     ) -> Result<ReprocessMessagesResponse, CallError> {
-        let kind = match request.dry_run {
-            true => Kind::Read,
-            false => Kind::Change,
-        };
+        let kind = Kind::change_unless(request.dry_run);
         let response = self.call(kind, request).await;
         response.map_err(before_version_0_4("reprocessing", None))
     }

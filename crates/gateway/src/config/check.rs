@@ -283,7 +283,6 @@ fn collide(one: SocketAddr, other: SocketAddr) -> bool {
     same_port && one.is_ipv4() == other.is_ipv4() && (all || one == other)
 }
 
-/// Returns true if two receivers would be the same destination of the same interface.
 /// Returns true if an address is surely that of a listener on this machine.
 fn reaches(address: &str, listener: SocketAddr) -> bool {
     let ip = listener.ip();
@@ -303,6 +302,7 @@ fn takes_all_of(send: &SendConfig, listen: &ListenConfig) -> bool {
     }
 }
 
+/// Returns true if two receivers would be the same destination of the same interface.
 fn overlap(one: &SendConfig, other: &SendConfig) -> bool {
     let interfaces = match (one.prefix(), other.prefix()) {
         (Some(one), Some(other)) => one.starts_with(other) || other.starts_with(one),
