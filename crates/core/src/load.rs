@@ -92,9 +92,7 @@ impl Loader {
             (Key::Level, Row::Level(level)) => self.state.level = supported(level)?,
             (Key::Config(id), Row::Config(row)) => self.interface(id, *row)?,
             (Key::Restores, Row::Restores(row)) => self.state.restores = row,
-            (Key::Restored(id), Row::Restored(row)) => {
-                self.get(id)?.restored = Some(Box::new(*row))
-            }
+            (Key::Restored(id), Row::Restored(row)) => self.get(id)?.restored = Some(row),
             (Key::LaterEdits(id, origin), Row::LaterEdits(row)) => {
                 self.get(id)?.rare.later_edits.insert(origin, row);
             }

@@ -37,9 +37,7 @@ impl Kind {
     pub(crate) const fn change_unless(dry_run: bool) -> Self {
         if dry_run { Self::Read } else { Self::Change }
     }
-}
 
-impl Kind {
     const fn is_read(self) -> bool {
         matches!(self, Self::Read | Self::ReadAnywhere)
     }

@@ -543,7 +543,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         let mut replies = replies.into_iter();
         for (count, listener) in sent.listeners {
             let own: Vec<Reply> = match count == replies.len() {
-                // The last listener gets the list's memory, and a single one gets its replies without a copy.
+                // A single listener gets its replies without a copy.
                 true => std::mem::take(&mut replies).collect(),
                 false => replies.by_ref().take(count).collect(),
             };
