@@ -289,13 +289,13 @@ mod tests {
     }
 
     fn put_body(cache: &mut BodyCache, body: BodyId, payload: &'static [u8]) {
-        cache.take(&mut Mutation::Put(
+        cache.follow(&mut [Mutation::Put(
             Key::Payload(INTERFACE, body),
             Row::Payload(PayloadRow {
                 row: 0,
                 payload: Bytes::from_static(payload),
             }),
-        ));
+        )]);
     }
 
     fn put_headers(cache: &mut BodyCache, at: u64, row: u8, value: &str) {
@@ -303,10 +303,10 @@ mod tests {
             name: "n".to_owned(),
             value: value.to_owned(),
         }];
-        cache.take(&mut Mutation::Put(
+        cache.follow(&mut [Mutation::Put(
             Key::Headers(INTERFACE, body(at), row),
             Row::Headers(headers),
-        ));
+        )]);
     }
 
     fn payload(cache: &BodyCache, at: u64) -> Option<Bytes> {
@@ -377,7 +377,7 @@ mod tests {
             !cache.has((INTERFACE, edited), 1),
             "those are the original's"
         );
-        cache.take(&mut Mutation::Delete(Key::Payload(INTERFACE, edited)));
+        cache.follow(&mut [Mutation::Delete(Key::Payload(INTERFACE, edited))]);
         assert!(!cache.has((INTERFACE, edited), 0));
         assert_eq!(payload(&cache, 1).unwrap(), "original");
         assert_eq!(cache.bytes(), counted(&cache));
@@ -390,7 +390,7 @@ mod tests {
         for at in 2..5_000 {
             put(&mut cache, at, b"goes");
             put_headers(&mut cache, at, 0, "v");
-            cache.take(&mut Mutation::Delete(Key::Payload(INTERFACE, body(at))));
+            cache.follow(&mut [Mutation::Delete(Key::Payload(INTERFACE, body(at)))]);
         }
         assert_eq!(payload(&cache, 2), None);
         assert_eq!(payload(&cache, 1).unwrap(), "stays");
@@ -408,7 +408,7 @@ mod tests {
         for at in 1..20_000 {
             put(&mut cache, at, b"stays");
             if at > 2_000 {
-                cache.take(&mut Mutation::Delete(Key::Payload(INTERFACE, body(at))));
+                cache.follow(&mut [Mutation::Delete(Key::Payload(INTERFACE, body(at)))]);
             }
             assert!(cache.order.len() < 6_000, "{at}");
         }
@@ -422,7 +422,7 @@ mod tests {
             put(&mut cache, at, b"goes");
         }
         for at in 1..=5_000 {
-            cache.take(&mut Mutation::Delete(Key::Payload(INTERFACE, body(at))));
+            cache.follow(&mut [Mutation::Delete(Key::Payload(INTERFACE, body(at)))]);
         }
         let kept = [cache.bodies.capacity(), cache.order.capacity()];
         assert!(kept.into_iter().all(|kept| kept < 2 * KEPT), "{kept:?}");

@@ -69,7 +69,7 @@ async fn report_memory(nodes: &Nodes) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes and gigabytes; what it prints stands in docs/performance.md"]
+#[ignore = "takes minutes and gigabytes; see docs/internals/testing.md"]
 async fn millions_of_waiting_messages() {
     let interfaces = size("ORDO_LARGE_INTERFACES", 25_000);
     let messages = size("ORDO_LARGE_MESSAGES", 3_000_000);
@@ -114,7 +114,7 @@ async fn millions_of_waiting_messages() {
 /// A node flushes after a quarter of this, unless its disk does not keep up. So the states are set back, as if no flush
 /// had come through.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes and gigabytes; what it prints stands in docs/performance.md"]
+#[ignore = "takes minutes and gigabytes; see docs/internals/testing.md"]
 async fn a_gibibyte_of_log_behind_the_last_flush() {
     let uncut = "[raft]\nlog_bytes = 4000000000\nsnapshot_entries = 100000000\n";
     let mut nodes = Nodes::running(3, uncut).await.unwrap();
