@@ -310,7 +310,7 @@ impl Metrics {
         r.register(
             "answers",
             "Number of consumer answers recorded, by answer (ack, retry, reject, held, unavailable or \
-             unavailable_sent)",
+             unavailable_sent). The answer held begins a consumer hold",
             self.answers.clone(),
         );
         r.register(
@@ -330,7 +330,7 @@ impl Metrics {
         );
         r.register(
             "held_interfaces",
-            "Number of interfaces whose ingest or delivery is held since a restore, until `ordo interface release`",
+            "Number of interfaces with a restore hold on ingest or delivery, until `ordo interface release`",
             self.held_interfaces.clone(),
         );
         r.register(

@@ -50,7 +50,7 @@ impl CheckMetrics {
         );
         r.register(
             "erasure_overdue",
-            "1 if this node's files have held dropped contents for longer than storage.erase_within_ms, otherwise 0",
+            "1 if this node's files have kept dropped contents for longer than storage.erase_within_ms, otherwise 0",
             self.erasure_overdue.clone(),
         );
         r.register(

@@ -240,7 +240,8 @@ impl InterfaceMetrics {
         );
         r.register(
             "interface_blocked",
-            "1 for each cause that blocks an interface (held, suspended or full). Only the leader reports it",
+            "1 for each cause that blocks an interface: held (any kind of hold, or an expired multipart order), \
+             suspended or full. Only the leader reports it",
             self.blocked.clone(),
         );
         r.register(
@@ -250,12 +251,12 @@ impl InterfaceMetrics {
         );
         r.register(
             "held_keys",
-            "Number of keys that are held until an operator resolves them. It is 0 on followers",
+            "Number of key holds, which an operator must resolve. It is 0 on followers",
             self.held_keys.clone(),
         );
         r.register(
             "parked",
-            "Number of messages that are parked because their key is held. It is 0 on followers",
+            "Number of messages that are parked by a key hold. It is 0 on followers",
             self.parked.clone(),
         );
         r.register(

@@ -43,7 +43,10 @@ public enum Reason {
    * backlog}).
    */
   BACKLOG_FULL,
-  /** Transient: the interface is paused, draining, or held after a restore. */
+  /**
+   * Transient: the interface is paused, draining or switched back, waits for its first sequence, or
+   * has a restore hold on its ingest.
+   */
   PAUSED,
   /**
    * Transient: an earlier message for this interface was refused on this stream, so later ones are
@@ -121,7 +124,7 @@ public enum Reason {
    * acknowledged.
    */
   NOT_ACKNOWLEDGED,
-  /** The change would release, overtake or alter a message or key that is held for an operator. */
+  /** The change would end or bypass a failure hold, a key hold or a position hold. */
   HELD,
   /** There is nothing to resolve: the message has not failed, or the key is not held. */
   NOT_HELD,
@@ -131,7 +134,7 @@ public enum Reason {
   ACKNOWLEDGED,
   /** The order was never begun, or was abandoned. */
   UNKNOWN_ORDER,
-  /** The order was not finished in time and is held for an operator. */
+  /** The multipart order was not finished in time and waits for an operator. */
   ORDER_EXPIRED,
   /**
    * The order already has an item with this key and a different payload, its items do not match the
