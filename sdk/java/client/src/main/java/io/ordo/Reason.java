@@ -126,7 +126,7 @@ public enum Reason {
   NOT_ACKNOWLEDGED,
   /** The change would end or bypass a failure hold, a key hold or a position hold. */
   HELD,
-  /** There is nothing to resolve: the message has not failed, or the key is not held. */
+  /** There is nothing to resolve: the message has not failed, or the key has no key hold. */
   NOT_HELD,
   /** The payload or the watch events are no longer kept. */
   TRIMMED,
