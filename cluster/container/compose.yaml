@@ -6,7 +6,7 @@
 name: ordo
 
 x-container: &container
-  image: ordo:0.4.0
+  image: ordo:0.5.0
   pull_policy: never
   init: true
   read_only: true
