@@ -10,7 +10,6 @@ mod fence;
 mod forward;
 mod handle;
 mod handshake;
-mod heartbeat;
 mod levels;
 mod liveness;
 mod network;
@@ -75,14 +74,12 @@ pub(crate) fn settings(node_id: u64, timing: &RaftTiming, archives: bool) -> Arc
         removed_leader_step_down: StepDownPolicy::After(timing.heartbeat_ms),
         enable_pre_vote: Some(true),
         // A leader without a quorum pauses its heartbeats. Otherwise a follower that still receives them would refuse
-        // its vote to the others for ever. The pause covers that follower's lease, its time-out, and the tick that
-        // notices it.
+        // its vote to the others for ever. The pause covers that follower's lease and its time-out, with a margin.
         quorum_loss_probe_interval: Some(2 * timing.election_ms_max + 3 * timing.heartbeat_ms),
-        // The state is not durable when it is applied, and the commit index is not saved: a leader that came back
-        // could lead with a state it has yet to replay.
+        // A restarted leader would stand for election without Pre-Vote, and could depose its successor.
         enable_leader_restore: Some(false),
         allow_log_reversion: Some(false),
-        backoff: "100ms 200ms ...1000ms".to_owned(),
+        backoff: Some("100ms 200ms ...1000ms".to_owned()),
         ..openraft::Config::default()
     };
     Arc::new(config.validate().expect("the configuration was checked"))

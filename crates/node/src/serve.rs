@@ -155,11 +155,6 @@ pub async fn start_with<P: Components>(
     let level = Arc::clone(&peers.levels.cluster);
     let metrics = Arc::clone(&basis.metrics);
     let mut started = start_machine(&config, &seams, &components, level, metrics, &mut storage)?;
-    started
-        .machine
-        .snapshot_if_ahead_of_log(storage.last_log_id)
-        .await
-        .map_err(storage_failed)?;
     refuse_rollback(&config, &peers, &mut storage, &mut started.machine).await?;
     let (log, store) = (storage.log, storage.store);
     let network = PeerNetwork::new(peers, log.clone(), store.clone(), &config.raft);

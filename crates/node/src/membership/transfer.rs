@@ -1,15 +1,14 @@
 //! Transfer of leadership from one node to another.
 
 use super::{ANSWER_WITHIN, CHANGE_WITHIN, Membership, matched, refused};
-use crate::raft::{Raft, is_storing};
+use crate::raft::is_storing;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::VoteRequest;
 use openraft::{Instant as _, RaftMetrics, ReadPolicy};
-use ordo_storage::{TypeConfig, Vote};
+use ordo_storage::TypeConfig;
 use ordo_wire::status::Failure;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 /// Interval at which a leader that hands over looks at what the other nodes report.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -68,7 +67,6 @@ impl Membership {
         };
         let triggered = self.raft.trigger().transfer_leader(target).await;
         triggered.map_err(|error| refused(format!("this node is stopping: {error}")))?;
-        tokio::spawn(step_down_later(self.raft.clone(), metrics.vote));
         let mut changes = self.raft.server_metrics();
         let taken_over = async {
             loop {
@@ -109,24 +107,5 @@ impl Membership {
     pub(super) async fn is_confirmed(&self) -> bool {
         let confirmed = self.raft.ensure_linearizable(ReadPolicy::ReadIndex);
         matches!(timeout(ANSWER_WITHIN, confirmed).await, Ok(Ok(_)))
-    }
-}
-
-/// Makes this node a follower if it still leads with `vote` some time after a transfer has begun.
-///
-/// openraft never cancels a transfer, so a leader whose target fails would neither serve nor stand for election again,
-/// although it may have the longest log. It steps down when it grants a later vote. No node has the id 0, so that vote
-/// elects nobody, and every real candidate of the same term outranks it.
-async fn step_down_later(raft: Raft, vote: Vote) {
-    sleep(2 * Duration::from_millis(raft.config().election_timeout_max)).await;
-    if raft.is_leader() && raft.server_metrics().borrow_watched().vote == vote {
-        tracing::warn!("no other node has taken over: this node steps down");
-        let last_log_id = raft.data_metrics().borrow_watched().last_log;
-        let request = VoteRequest {
-            leadership_transfer: true,
-            ..VoteRequest::new(Vote::new(vote.leader_id.term + 1, 0), last_log_id)
-        };
-        // Fails only if consensus has stopped.
-        let _ = raft.vote(request).await;
     }
 }

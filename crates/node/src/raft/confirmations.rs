@@ -1,9 +1,9 @@
 //! Tracks up to which moment a quorum has confirmed that this node leads.
 //!
-//! A quorum lease does not show that. openraft lets a follower vote at once after a restart, or for a transfer of
-//! leadership, and each node has its own `election_ms_max`. openraft may also take the answer to one request for the
-//! answer to a later one. So the network records here when each acknowledged request was sent, and no time-out is
-//! involved: if a quorum acknowledges requests that were sent after some moment, no other leader was elected before it.
+//! A quorum lease does not show that. A follower votes at once for a transfer of leadership, and in version 0.4.0 also
+//! after a restart, and each node has its own `election_ms_max`. So the network records here when each acknowledged
+//! request was sent, and no time-out is involved: if a quorum acknowledges requests that were sent after some moment, no
+//! other leader was elected before it.
 
 use super::handle::Raft;
 use openraft::async_runtime::WatchReceiver;

@@ -3,7 +3,7 @@
 use crate::identity::markers::RebuildRecord;
 use openraft::alias::{CommittedLeaderIdOf, LeaderIdOf};
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
+    AppendEntriesRequest, AppendError, AppendResult, ConflictHint, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::vote::RaftLeaderId;
@@ -167,25 +167,38 @@ pub(crate) fn append(request: proto::AppendRequest) -> Result<AppendEntriesReque
     })
 }
 
-pub(crate) fn appended_to_proto(result: &StreamAppendResult<TypeConfig>) -> proto::AppendResponse {
+pub(crate) fn appended_to_proto(result: &AppendResult<TypeConfig>) -> proto::AppendResponse {
     use proto::append_response::Result;
+    let samples = match result {
+        Err(AppendError::Conflict {
+            hint: Some(hint), ..
+        }) => hint.log_ids.as_slice(),
+        _ => &[],
+    };
     proto::AppendResponse {
+        conflict_hint: samples.iter().map(log_id_to_proto).collect(),
         result: Some(match result {
             Ok(last) => Result::Success(proto::AppendSuccess {
                 last_log_id: last.as_ref().map(log_id_to_proto),
             }),
-            Err(StreamAppendError::Conflict(at)) => Result::Conflict(log_id_to_proto(at)),
-            Err(StreamAppendError::HigherVote(vote)) => Result::HigherVote(vote_to_proto(vote)),
+            Err(AppendError::Conflict { log_id, .. }) => Result::Conflict(log_id_to_proto(log_id)),
+            Err(AppendError::HigherVote(vote)) => Result::HigherVote(vote_to_proto(vote)),
         }),
     }
 }
 
-pub(crate) fn appended(response: proto::AppendResponse) -> Result<StreamAppendResult<TypeConfig>> {
+pub(crate) fn appended(response: proto::AppendResponse) -> Result<AppendResult<TypeConfig>> {
     use proto::append_response::Result;
     Ok(match response.result.ok_or(missing("result"))? {
         Result::Success(success) => Ok(success.last_log_id.map(log_id)),
-        Result::Conflict(at) => Err(StreamAppendError::Conflict(log_id(at))),
-        Result::HigherVote(higher) => Err(StreamAppendError::HigherVote(vote(Some(higher))?)),
+        Result::Conflict(at) => {
+            let samples = Vec::from_iter(response.conflict_hint.into_iter().map(log_id));
+            Err(AppendError::Conflict {
+                log_id: log_id(at),
+                hint: (!samples.is_empty()).then(|| ConflictHint::new(samples)),
+            })
+        }
+        Result::HigherVote(higher) => Err(AppendError::HigherVote(vote(Some(higher))?)),
     })
 }
 
@@ -193,15 +206,22 @@ pub(crate) fn vote_request_to_proto(request: &VoteRequest<TypeConfig>) -> proto:
     proto::VoteRequest {
         vote: Some(vote_to_proto(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id_to_proto),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
-pub(crate) fn vote_request(request: proto::VoteRequest) -> Result<VoteRequest<TypeConfig>> {
+/// The protocol does not name the leader that asked for an election. It is taken to be the one of this node's `own` vote,
+/// if the candidate's term is the next one.
+pub(crate) fn vote_request(
+    request: proto::VoteRequest,
+    own: Vote,
+) -> Result<VoteRequest<TypeConfig>> {
+    let vote = vote(request.vote)?;
+    let is_next_term = vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
     Ok(VoteRequest {
-        vote: vote(request.vote)?,
+        vote,
         last_log_id: request.last_log_id.map(log_id),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer_from: (request.leadership_transfer && is_next_term).then_some(own),
     })
 }
 

@@ -20,7 +20,7 @@ const TO: &str = "ordo-to";
 const LEVEL_MAX: &str = "ordo-level-max";
 /// In a candidate's call: its own membership, by which it counts the votes, names it with its storage.
 const MEMBER: &str = "ordo-member";
-/// In a stream of appends: it has one heartbeat.
+/// In a stream of appends: it has one heartbeat. Without this, version 0.4.0 responds only once its disk has synced.
 pub(super) const HEARTBEAT: &str = "ordo-heartbeat";
 
 /// Identifies a node in the membership: its number and the id of its data directory.

@@ -77,6 +77,8 @@ struct State {
     appended: VecDeque<(Instant, u64)>,
     /// When this node last gave way, and how often it had done so shortly before.
     gave_way: Option<(Instant, u32)>,
+    /// The vote with which this node last began a transfer of leadership.
+    transferred: Option<Vote>,
     /// What the scrub has found.
     damage: Option<String>,
 }
@@ -149,7 +151,8 @@ impl Liveness {
         while (state.appended.get(1)).is_some_and(|(at, _)| now - *at >= STALLED_AFTER) {
             state.appended.pop_front();
         }
-        if seen.leads {
+        // Consensus names this node until a transfer has succeeded, or this node has stood for election again.
+        if seen.leads && seen.vote != state.transferred {
             self.led();
         }
         state.own = seen;
@@ -208,6 +211,11 @@ impl Liveness {
     pub(crate) fn unled_for(&self) -> Duration {
         let at = self.led_at.lock().unwrap_or_else(PoisonError::into_inner);
         at.elapsed()
+    }
+
+    /// Notes that this node stops leading with `vote`, in order to transfer leadership.
+    pub(crate) fn transfers(&self, vote: Vote) {
+        self.lock().transferred = Some(vote);
     }
 
     /// Notes that this node gives way.

@@ -19,8 +19,8 @@ use openraft::errors::{
 };
 use openraft::network::RPCOption;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-    StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use ordo_storage::log::Log;
@@ -51,7 +51,7 @@ const OPEN: Duration = Duration::from_secs(2);
 /// Least time for which a newer commit index waits although entries go out that could bring it.
 const COMMIT_EVERY: Duration = Duration::from_millis(5);
 
-type AppendResult = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type Appended = Result<AppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// Creates the connections that openraft uses.
 #[derive(Clone)]
@@ -223,13 +223,12 @@ impl PeerLink {
         &self,
         mut input: S,
         option: RPCOption,
-    ) -> Result<BoxStream<'static, AppendResult>, RPCError<TypeConfig>>
+    ) -> Result<BoxStream<'static, Appended>, RPCError<TypeConfig>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         // As long as the requests in flight, which HTTP/2's window bounds.
         let (sent, unanswered) = mpsc::unbounded_channel();
-        // openraft waits its back-off within this stream, so a first request must be taken before anything can fail.
         let Some(first) = input.next().await else {
             return Ok(Box::pin(stream::empty()));
         };
@@ -417,7 +416,7 @@ struct Session {
 }
 
 impl Session {
-    async fn next(&mut self) -> Option<AppendResult> {
+    async fn next(&mut self) -> Option<Appended> {
         let answer = loop {
             let is_due = !self.unanswered.is_empty();
             match tokio::time::timeout(STALL, self.answers.message()).await {
@@ -461,7 +460,7 @@ impl Session {
         self.reach.found(self.to.node_id);
         Some(match convert::appended(answer) {
             Ok(result) => {
-                let follows = !matches!(result, Err(StreamAppendError::HigherVote(_)));
+                let follows = !matches!(result, Err(AppendError::HigherVote(_)));
                 let result = self.fenced(result);
                 if let Ok(Ok(Some(matched))) = &result {
                     self.follower.acknowledged(matched.index);
@@ -479,15 +478,15 @@ impl Session {
     }
 
     /// Notes what the follower acknowledged, and ends the stream if it has lost some of that.
-    fn fenced(&self, result: StreamAppendResult<TypeConfig>) -> AppendResult {
+    fn fenced(&self, result: AppendResult<TypeConfig>) -> Appended {
         match &result {
             Ok(Some(LogId { index, .. })) => self.fence.has(self.vote, *index),
-            Err(StreamAppendError::Conflict(at)) => {
+            Err(AppendError::Conflict { log_id: at, .. }) => {
                 self.fence
                     .conflict(self.vote, at.index)
                     .map_err(|lost| RPCError::Unreachable(Unreachable::new(&lost)))?;
             }
-            Ok(None) | Err(StreamAppendError::HigherVote(_)) => {}
+            Ok(None) | Err(AppendError::HigherVote(_)) => {}
         }
         Ok(result)
     }
@@ -500,13 +499,13 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         let limit = option.soft_ttl();
         let mut answers = self
             .append_stream(Box::pin(stream::once(async { rpc })), option)
             .await?;
         match tokio::time::timeout(limit, answers.next()).await {
-            Ok(Some(answer)) => answer.map(AppendEntriesResponse::from),
+            Ok(Some(answer)) => answer,
             Ok(None) => Err(self.failed(&Status::cancelled("it ended the call without an answer"))),
             Err(_) => Err(self.failed(&Status::deadline_exceeded("no answer in time"))),
         }
@@ -516,12 +515,12 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, AppendResult>, RPCError<TypeConfig>>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            let answers: BoxStream<'s, AppendResult> = self.append_stream(input, option).await?;
+            let answers: BoxStream<'s, Appended> = self.append_stream(input, option).await?;
             Ok(answers)
         })
     }
@@ -582,6 +581,7 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.peers.batching.suspend();
+        self.peers.liveness.transfers(*req.from_leader());
         let mut request = convert::transfer_to_proto(&req);
         // The successor would wait in vain for entries that this leader cannot replicate. The votes decide whether its
         // log is long enough.

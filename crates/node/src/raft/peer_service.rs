@@ -4,12 +4,11 @@ use super::fence::Fences;
 use super::forward::Forwarder;
 use super::handle::Raft;
 use super::handshake::{
-    self, HEARTBEAT, NodeName, check, check_caller_level, check_candidate, check_certificate,
-    check_vote,
+    self, NodeName, check, check_caller_level, check_candidate, check_certificate, check_vote,
 };
 use super::levels::Levels;
 use super::succession::Succession;
-use super::{convert, heartbeat, rebuild, snapshot};
+use super::{convert, rebuild, snapshot};
 use crate::backup_status::BackupStatus;
 use crate::config::TlsConfig;
 use crate::identity::{Identity, IdentityError};
@@ -21,8 +20,7 @@ use crate::transport::net::Remote;
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::async_runtime::WatchReceiver;
-use openraft::type_config::TypeConfigExt;
-use ordo_storage::{Snapshot, StateStore, TypeConfig};
+use ordo_storage::{Snapshot, StateStore, Vote};
 use ordo_wire::internal::v1 as proto;
 use ordo_wire::status::Failure;
 use prost::Message;
@@ -31,7 +29,7 @@ use proto::peer_service_server::PeerServiceServer;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 use uuid::Uuid;
@@ -134,6 +132,10 @@ impl PeerService {
         Ok(from)
     }
 
+    fn own_vote(&self) -> Vote {
+        self.raft.server_metrics().borrow_watched().vote
+    }
+
     /// Receives a snapshot and installs it, even if the sender leaves before the end: only one is received at a time,
     /// and the next one must not disturb an installation.
     async fn receive(
@@ -203,24 +205,18 @@ impl proto::peer_service_server::PeerService for PeerService {
         if self.forwarder.peers.liveness.write_wait() >= HUNG_REFUSES_AFTER {
             return Err(Status::unavailable("its disk does not respond"));
         }
-        let is_heartbeat = request.metadata().contains_key(HEARTBEAT);
-        let (tell_first, first) = oneshot::channel();
         let fence = self.fences.of(from.node_id, from.storage_id);
         let requests = (
             request.into_inner(),
             fence,
             self.succession.appends_from(from.node_id),
             Arc::clone(&self.resources),
-            Some((
-                self.raft.metrics().borrow_watched().last_log_index,
-                tell_first,
-            )),
+            Some(self.raft.metrics().borrow_watched().last_log_index),
         );
         // A broken or malformed request ends the stream that openraft reads; requests taken before are still answered.
         let requests = stream::unfold(requests, move |state| async move {
             // The end of the log is known for the stream's first request only.
-            let (mut requests, fence, mut appends, resources, first) = state;
-            let (log_end, tell_first) = first.unzip();
+            let (mut requests, fence, mut appends, resources, log_end) = state;
             let mut request = match requests.message().await {
                 Ok(request) => request?,
                 Err(status) => {
@@ -245,10 +241,6 @@ impl proto::peer_service_server::PeerService for PeerService {
                 Ok(request) => {
                     fence.has(request.vote.leader_id, synced);
                     appends.received();
-                    if let Some(tell) = tell_first {
-                        // Only the response to a heartbeat waits for it.
-                        let _ = tell.send((request.vote, TypeConfig::now()));
-                    }
                     Some((request, (requests, fence, appends, resources, None)))
                 }
                 Err(error) => {
@@ -258,10 +250,6 @@ impl proto::peer_service_server::PeerService for PeerService {
             }
         });
         let answers = self.raft.stream_append(requests);
-        let answers = match is_heartbeat {
-            true => heartbeat::answer(self.raft.clone(), answers, first).left_stream(),
-            false => answers.right_stream(),
-        };
         let answers = answers.map(|answer| match answer {
             Ok(result) => Ok(convert::appended_to_proto(&result)),
             Err(fatal) => Err(stopped(fatal)),
@@ -274,7 +262,7 @@ impl proto::peer_service_server::PeerService for PeerService {
         request: Request<proto::VoteRequest>,
     ) -> Result<Response<proto::VoteResponse>, Status> {
         let from = self.candidate(&request)?;
-        let request = convert::vote_request(request.into_inner())?;
+        let request = convert::vote_request(request.into_inner(), self.own_vote())?;
         check_vote(from, &request.vote)?;
         // A candidate saves its vote for itself before it asks for others.
         let fence = self.fences.of(from.node_id, from.storage_id);
@@ -294,7 +282,7 @@ impl proto::peer_service_server::PeerService for PeerService {
             last_log_id,
             leadership_transfer: false,
         };
-        let request = convert::vote_request(request)?;
+        let request = convert::vote_request(request, self.own_vote())?;
         check_vote(from, &request.vote)?;
         self.succession.asked_by(from.node_id, request.last_log_id);
         let answer = self.raft.pre_vote(request).await.map_err(stopped)?;

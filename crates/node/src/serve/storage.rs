@@ -8,9 +8,7 @@ use crate::resources::disk_space::DiskLimits;
 use openraft::storage::RaftLogStorage;
 use ordo_storage::engine::EngineFactory;
 use ordo_storage::log::{Log, LogOptions, LogThread};
-use ordo_storage::{
-    Disk, FileDisk, LogId, MachineLoop, Observer, RaftLog, StateStore, StoreOptions,
-};
+use ordo_storage::{Disk, FileDisk, MachineLoop, Observer, RaftLog, StateStore, StoreOptions};
 use std::fmt;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -62,8 +60,6 @@ pub(super) struct OpenedStorage {
     /// `None` where a task writes.
     pub(super) log_thread: Option<LogThread>,
     pub(super) store: StateStore,
-    /// The last log entry's id.
-    pub(super) last_log_id: Option<LogId>,
     /// The first failure of the store.
     pub(super) failure: oneshot::Receiver<ServeError>,
 }
@@ -131,7 +127,6 @@ pub(super) async fn open_storage(
         log,
         log_thread,
         store,
-        last_log_id: state.last_log_id,
         failure,
     })
 }

@@ -85,23 +85,6 @@ impl<E: Send + 'static> RaftStateMachine<TypeConfig> for Machine<E> {
 }
 
 impl<E: Send + 'static> Machine<E> {
-    /// Takes a snapshot if the state is ahead of the log, which ends at `last`. Runs before consensus starts.
-    ///
-    /// A leader applies entries that a quorum has, even if its own disk does not have them yet. When it loses power
-    /// then, the state's last flush may be ahead of the log, and openraft purges such a log up to the state. Without a
-    /// snapshot as new as that, a follower that needs an entry in between could be sent neither the entry nor a
-    /// snapshot that includes it.
-    ///
-    /// # Errors
-    /// If the snapshot can't be taken.
-    pub async fn snapshot_if_ahead_of_log(&mut self, last: Option<LogId>) -> Result<(), io::Error> {
-        let last = last.map_or(0, |last| last.index);
-        if self.store.applied().index() > last {
-            self.get_snapshot_builder().await.build_snapshot().await?;
-        }
-        Ok(())
-    }
-
     /// Replaces the state by the snapshot in `directory`, whose files were just written, synced and found to have the
     /// lengths and checksums in `verified`. They are not read for that again. The caller removes the directory
     /// afterwards.

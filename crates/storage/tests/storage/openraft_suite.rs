@@ -5,7 +5,7 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, v2::RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -126,7 +126,7 @@ impl RaftNetworkV2<TypeConfig> for Nobody {
         &mut self,
         _: AppendEntriesRequest<TypeConfig>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         Err(RPCError::Unreachable(unreachable()))
     }
 
@@ -204,14 +204,12 @@ async fn start(directory: &Path) -> Node {
         check_invariants: true,
         ..MachineOptions::default()
     };
-    let (mut machine, machine_loop) =
+    let (machine, machine_loop) =
         Machine::new(store.clone(), last_applied.clone(), options).unwrap();
     let handle = machine.handle();
     let thread = machine_loop.spawn().unwrap();
     let mut log = log;
     log.drop_replaced(&store).unwrap();
-    let last = log.get_log_state().await.unwrap().last_log_id;
-    machine.snapshot_if_ahead_of_log(last).await.unwrap();
     let config = Config {
         snapshot_policy: SnapshotPolicy::LogsSinceLast(50),
         max_in_snapshot_log_to_keep: 5,
@@ -356,8 +354,7 @@ async fn a_node_answers_purges_below_its_snapshots_only_and_comes_back_whole() {
     node.stop().await;
 }
 
-/// A leader that loses power may have flushed entries that its own log did not have yet: see
-/// [`Machine::snapshot_if_ahead_of_log`].
+/// A leader that loses power may have flushed entries that its own log did not have yet.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_state_ahead_of_its_log_comes_back_with_a_snapshot_as_new_as_the_log_is_purged() {
     let directory = tempfile::tempdir().unwrap();

@@ -72,20 +72,32 @@ fn answers_come_back_as_they_went() {
     for result in [
         Ok(Some(id(4))),
         Ok(None),
-        Err(StreamAppendError::Conflict(id(3))),
-        Err(StreamAppendError::HigherVote(Vote::new(9, 1))),
+        Err(AppendError::Conflict {
+            log_id: id(3),
+            hint: None,
+        }),
+        Err(AppendError::Conflict {
+            log_id: id(3),
+            hint: Some(ConflictHint::new(vec![id(1), id(2)])),
+        }),
+        Err(AppendError::HigherVote(Vote::new(9, 1))),
     ] {
         assert_eq!(appended(appended_to_proto(&result)).unwrap(), result);
     }
     let request = VoteRequest {
         vote: Vote::new(4, 1),
         last_log_id: Some(id(4)),
-        leadership_transfer: true,
+        leadership_transfer_from: Some(Vote::new_committed(3, 2)),
     };
-    assert_eq!(
-        vote_request(vote_request_to_proto(&request)).unwrap(),
-        request
-    );
+    let received_in = |term| {
+        vote_request(
+            vote_request_to_proto(&request),
+            Vote::new_committed(term, 2),
+        )
+        .unwrap()
+    };
+    assert_eq!(received_in(3), request);
+    assert_eq!(received_in(4).leadership_transfer_from, None);
     let response = VoteResponse {
         vote: Vote::new(4, 1),
         vote_granted: true,
