@@ -150,6 +150,10 @@ impl RaftLogStorage<TypeConfig> for WatchedLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
+        // A vote takes two syncs, of which the disk's delay covers one.
+        if !self.host.sync_time().is_zero() {
+            tokio::time::sleep(self.host.sync_time()).await;
+        }
         self.alive()?;
         if bugs::has(Bug::VoteForgotten) && self.vote.is_some() {
             self.vote = Some(*vote);

@@ -24,6 +24,8 @@ pub const HTTP: u16 = 7402;
 /// Largest write that passes a link which loses large packets.
 const SMALL_PACKET_BYTES: usize = 1_400;
 const RETRANSMIT: Duration = Duration::from_millis(500);
+/// Most bytes of one connection that pass a narrow link before those of another.
+const BURST_BYTES: usize = 8 << 10;
 
 /// A node's end of a connection. Once a trap has taken the node down nothing leaves it any more, though its tasks run
 /// on until the end of the tick.
@@ -35,6 +37,8 @@ struct NodeStream {
     remote: String,
     /// Pause before a lost packet is sent again. Everything behind it waits.
     retransmit: Option<Pin<Box<Sleep>>>,
+    /// Time until the next bytes have passed a narrow link.
+    transmit: Option<Pin<Box<Sleep>>>,
 }
 
 impl NodeStream {
@@ -47,6 +51,7 @@ impl NodeStream {
             boot,
             remote: remote.unwrap_or_default(),
             retransmit: None,
+            transmit: None,
         })
     }
 }
@@ -65,7 +70,7 @@ impl AsyncWrite for NodeStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        data: &[u8],
+        mut data: &[u8],
     ) -> Poll<io::Result<usize>> {
         if self.host.is_dead(self.boot) {
             return Poll::Pending;
@@ -76,6 +81,18 @@ impl AsyncWrite for NodeStream {
                 .get_or_insert_with(|| Box::pin(sleep(RETRANSMIT)));
             ready!(pause.as_mut().poll(cx));
             self.retransmit = None;
+        }
+        let burst = data.len().min(BURST_BYTES);
+        if self.transmit.is_none() {
+            self.transmit = self
+                .host
+                .transmit(&self.remote, burst)
+                .map(|it| Box::pin(sleep(it)));
+        }
+        if let Some(pause) = &mut self.transmit {
+            ready!(pause.as_mut().poll(cx));
+            self.transmit = None;
+            data = &data[..burst];
         }
         Pin::new(&mut self.stream).poll_write(cx, data)
     }

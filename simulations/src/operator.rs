@@ -3,6 +3,7 @@
 use crate::network::{self, PEER, PUBLIC};
 use crate::run::Notes;
 use ordo_client::{CallError, Cluster, Secret, proto};
+use ordo_model::attention::{self, Check, CheckState};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -31,6 +32,26 @@ pub enum Job {
     Remove(u64),
     /// Remove a node that lost its disk, and add it again.
     Rejoin(u64),
+    /// Ask once for a change of a node, whether or not it makes sense.
+    Ask(Change, u64),
+    /// Run `ordo status --check` for the canary's interface.
+    Status,
+}
+
+/// A change of the membership.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// Add or replace a node.
+    Add,
+    /// The same, and make it a voter.
+    Promote,
+    /// Remove a node.
+    Remove,
+}
+
+impl Change {
+    pub(crate) const ACCEPTED: &str = "membership changes accepted";
+    pub(crate) const REFUSED: &str = "membership changes refused";
 }
 
 /// Sends jobs to the operator, who does them one at a time.
@@ -40,6 +61,7 @@ pub struct Operator {
     queue: Arc<Mutex<Option<UnboundedReceiver<Job>>>>,
     changing: Arc<AtomicBool>,
     idle: Arc<AtomicBool>,
+    saw_ok: Arc<AtomicBool>,
     left: Arc<Mutex<Vec<Job>>>,
     notes: Notes,
     nodes: Vec<String>,
@@ -57,6 +79,7 @@ impl Operator {
             queue: Arc::new(Mutex::new(Some(queue))),
             changing: Arc::default(),
             idle: Arc::new(AtomicBool::new(true)),
+            saw_ok: Arc::default(),
             left: Arc::default(),
             notes,
             nodes: nodes.to_vec(),
@@ -98,6 +121,12 @@ impl Operator {
         self.idle.load(Ordering::Acquire)
     }
 
+    /// Returns true if the last [`Job::Status`] said OK.
+    #[must_use]
+    pub fn saw_ok(&self) -> bool {
+        self.saw_ok.load(Ordering::Acquire)
+    }
+
     /// Runs the operator on its host.
     pub async fn run(self) -> turmoil::Result {
         let queue = self.queue.lock().expect("no panic holds it").take();
@@ -109,8 +138,10 @@ impl Operator {
             .collect();
         let cluster = network::cluster(&addresses, self.seed, self.token.clone());
         while let Some(job) = queue.recv().await {
-            self.changing
-                .store(!matches!(job, Job::Init | Job::Transfer), Ordering::Release);
+            self.changing.store(
+                !matches!(job, Job::Init | Job::Transfer | Job::Status),
+                Ordering::Release,
+            );
             self.notes.line(format_args!("operator begins: {job:?}"));
             let done = self.job(&cluster, job).await;
             self.notes
@@ -140,6 +171,30 @@ impl Operator {
             Job::Remove(id) => self.remove(&admin, id, until).await,
             Job::Join(id) | Job::Rejoin(id) => self.join(&admin, id, true, until).await,
             Job::Learn(id) => self.join(&admin, id, false, until).await,
+            Job::Ask(change, node_id) => {
+                let result = ask(&admin.timeout(PATIENCE), change, node_id).await;
+                self.notes.count(if result.is_ok() {
+                    Change::ACCEPTED
+                } else {
+                    Change::REFUSED
+                });
+                self.notes.line(format_args!(
+                    "operator: {:?}",
+                    result.as_ref().map_err(short)
+                ));
+                true
+            }
+            Job::Status => {
+                let status = attention::fetch(&admin, crate::canary::NAME).await;
+                let problems = status.iter().flat_map(|it| &it.problems);
+                // That notice depends on the real time.
+                for problem in problems.filter(|it| it.kind != "own_clock") {
+                    self.notes.line(format_args!("status: {}", problem.kind));
+                }
+                let is_ok = status.is_ok_and(|it| matches!(Check::from(&it).state, CheckState::Ok));
+                self.saw_ok.store(is_ok, Ordering::Release);
+                true
+            }
         }
     }
 
@@ -168,15 +223,7 @@ impl Operator {
         let mut added = false;
         loop {
             let result = match added {
-                false => {
-                    let node = proto::AddNodeRequest {
-                        node_id,
-                        peer_address: format!("n{node_id}:{PEER}"),
-                        public_address: format!("n{node_id}:{PUBLIC}"),
-                        replace: true,
-                    };
-                    admin.add_node(node).await
-                }
+                false => ask(admin, Change::Add, node_id).await,
                 true => admin.promote_node(node_id).await,
             };
             match result {
@@ -196,6 +243,23 @@ impl Operator {
             sleep(AGAIN).await;
         }
     }
+}
+
+async fn ask(admin: &ordo_client::Admin, change: Change, node_id: u64) -> Result<(), CallError> {
+    if change == Change::Remove {
+        return admin.remove_node(node_id).await;
+    }
+    let node = proto::AddNodeRequest {
+        node_id,
+        peer_address: format!("n{node_id}:{PEER}"),
+        public_address: format!("n{node_id}:{PUBLIC}"),
+        replace: true,
+    };
+    admin.add_node(node).await?;
+    if change == Change::Promote {
+        admin.promote_node(node_id).await?;
+    }
+    Ok(())
 }
 
 fn short(error: &CallError) -> String {

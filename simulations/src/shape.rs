@@ -50,6 +50,8 @@ pub struct Shape {
     pub chains: bool,
     /// One client sends and receives all the time, which shows whether the cluster delivers.
     pub canary: bool,
+    /// That client also processes its messages in a stage.
+    pub canary_has_stage: bool,
 }
 
 impl Shape {
@@ -104,6 +106,7 @@ impl Shape {
             ],
             chains: false,
             canary: false,
+            canary_has_stage: false,
         }
     }
 

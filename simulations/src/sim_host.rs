@@ -10,6 +10,7 @@ use ordo_storage::{LogId, StoppedStorage};
 use ordo_test_support::{Flawed, MemDisk, MemoryState};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -44,6 +45,27 @@ pub struct Degraded {
     pub write_ms: u64,
     /// Hosts at which its large packets do not arrive.
     pub loses_large_to: Vec<String>,
+    /// Links of limited bandwidth, by the host at the other end.
+    narrow: BTreeMap<String, NarrowLink>,
+}
+
+/// One direction of a link, which all of its connections share.
+#[derive(Debug)]
+struct NarrowLink {
+    bytes_per_second: u64,
+    busy_until_us: u64,
+}
+
+impl Degraded {
+    /// Limits the bandwidth to each of these hosts.
+    pub fn narrow_links(&mut self, to: Vec<String>, bytes_per_second: u64) {
+        let link = || NarrowLink {
+            bytes_per_second,
+            busy_until_us: 0,
+        };
+        self.narrow
+            .extend(to.into_iter().map(|host| (host, link())));
+    }
 }
 
 /// One node's machine.
@@ -382,6 +404,22 @@ impl SimHost {
             .loses_large_to
             .iter()
             .any(|it| it == to)
+    }
+
+    /// Queues bytes on the link to a host, and returns the time until they have passed; `None` if it has no limit.
+    pub fn transmit(&self, to: &str, bytes: usize) -> Option<Duration> {
+        let now_us = self.notes.now_us();
+        let mut state = self.lock();
+        let link = state.degraded.narrow.get_mut(to)?;
+        link.busy_until_us =
+            link.busy_until_us.max(now_us) + bytes as u64 * 1_000_000 / link.bytes_per_second;
+        Some(Duration::from_micros(link.busy_until_us - now_us))
+    }
+
+    /// The least duration of a sync.
+    #[must_use]
+    pub fn sync_time(&self) -> Duration {
+        Duration::from_millis(self.lock().degraded.write_ms)
     }
 
     /// Breaks the disk.

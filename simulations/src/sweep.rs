@@ -2,7 +2,9 @@
 
 use crate::bugs::Bug;
 use crate::faults::Fault;
-use crate::world::{DISASTER_COVERAGE, PARTIAL_COVERAGE, RunOutcome, Scenario, Variant};
+use crate::world::{
+    DISASTER_COVERAGE, PARTIAL_COVERAGE, PROGRESS_COVERAGE, RunOutcome, Scenario, Variant,
+};
 use anyhow::{Context, Result, bail, ensure};
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
@@ -228,6 +230,7 @@ fn check_fault_coverage(total: &SweepTotal, scenario: Scenario) -> Result<()> {
         Scenario::Faults => (&MUST_HAPPEN[..], ENOUGH_SEEDS),
         Scenario::Disaster => (DISASTER_COVERAGE, ENOUGH_DISASTERS),
         Scenario::Partial => (PARTIAL_COVERAGE, ENOUGH_PARTIAL),
+        Scenario::Progress => (PROGRESS_COVERAGE, ENOUGH_PARTIAL),
     };
     let missed: Vec<&str> = required
         .iter()

@@ -73,7 +73,8 @@ pub struct Workload {
     ending: CancellationToken,
     /// Result of the final phase; `None` until it is over.
     ended: Rc<RefCell<Option<Result<(), String>>>>,
-    delivered_ms: Rc<Cell<u64>>,
+    /// What the canary has received, and is to send.
+    pub canary: Rc<canary::Canary>,
 }
 
 /// Everything that each client needs.
@@ -89,7 +90,7 @@ struct Common {
     making: Rc<Cell<u32>>,
     /// The watcher's place, which outlives its process.
     bookmark: Bookmark,
-    delivered_ms: Rc<Cell<u64>>,
+    canary: Rc<canary::Canary>,
     /// The interfaces, once they exist.
     ready: watch::Receiver<Vec<InterfaceShape>>,
 }
@@ -148,7 +149,7 @@ impl Workload {
             ending: CancellationToken::new(),
             making: Rc::default(),
             bookmark: Bookmark::default(),
-            delivered_ms: Rc::default(),
+            canary: Rc::default(),
             ready,
         };
         let mut this = Self {
@@ -157,7 +158,7 @@ impl Workload {
             hosts: Vec::new(),
             ending: common.ending.clone(),
             ended: Rc::default(),
-            delivered_ms: Rc::clone(&common.delivered_ms),
+            canary: Rc::clone(&common.canary),
         };
         this.clerk(sim, &common, made);
         this.makers(sim, &common);
@@ -217,7 +218,7 @@ impl Workload {
             self.host(sim, common, "short-lived", create_and_delete);
         }
         if common.shape.canary {
-            self.host(sim, common, "canary", send_and_receive);
+            self.host(sim, common, canary::NAME, send_and_receive);
         }
         if common.shape.orders {
             self.host(sim, common, "orders", build_orders);
@@ -312,7 +313,7 @@ impl Workload {
     /// The time at which the canary sent the last message that it has received.
     #[must_use]
     pub fn delivered_ms(&self) -> u64 {
-        self.delivered_ms.get()
+        self.canary.delivered_ms.get()
     }
 
     /// Returns true if everything has finished.
@@ -485,7 +486,11 @@ async fn produce(mut life: Life) {
 }
 
 async fn send_and_receive(life: Life) {
-    let running = canary::run(life.cluster, &life.common.delivered_ms);
+    let running = canary::run(
+        life.cluster,
+        &life.common.canary,
+        life.common.shape.canary_has_stage,
+    );
     life.common.ending.run_until_cancelled(running).await;
 }
 

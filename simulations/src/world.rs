@@ -4,6 +4,7 @@ mod convergence;
 mod disaster;
 mod injection;
 mod partial;
+mod progress;
 
 use crate::access::Secure;
 use crate::bugs::Bug;
@@ -32,6 +33,7 @@ use turmoil::Sim;
 
 pub(crate) use disaster::COVERAGE as DISASTER_COVERAGE;
 pub(crate) use partial::COVERAGE as PARTIAL_COVERAGE;
+pub(crate) use progress::COVERAGE as PROGRESS_COVERAGE;
 
 /// Simulated time per step, in milliseconds.
 const TICK_MS: u64 = 5;
@@ -60,6 +62,8 @@ pub enum Scenario {
     Disaster,
     /// Disks and links are half broken for a long time, and the rest of the cluster must go on.
     Partial,
+    /// All nodes are slow, the links to clients are half broken, or an operator changes the membership at random.
+    Progress,
 }
 
 /// Everything but the seed that determines a run.
@@ -189,11 +193,11 @@ pub fn run(seed: u64, variant: Variant, show: &Show) -> RunOutcome {
     let root = root.expect("a temporary directory can be made");
     let (root, interfaces) = (root.path(), variant.interfaces);
     let (healed_ms, simulated_ms) = match variant.scenario {
-        Scenario::Faults | Scenario::Partial => {
+        Scenario::Faults | Scenario::Partial | Scenario::Progress => {
             let mut world = World::new(seed, variant, root, notes.clone());
             world.history = show.history.clone();
             (
-                catch_panic(&notes, || world.live(variant.scenario)),
+                catch_panic(&notes, || world.live(variant.scenario, seed)),
                 world.now_ms(),
             )
         }
@@ -294,8 +298,8 @@ impl World<'_, Workload> {
         let latency_max = Duration::from_millis(rng.random_range(1..20));
         let mut sim = network(seed, latency_max);
         let (watch, mut timing) = (Watch::new(notes.clone()), timing(&mut rng));
-        let is_partial = variant.scenario == Scenario::Partial;
-        if is_partial {
+        let checks_liveness = variant.scenario != Scenario::Faults;
+        if checks_liveness {
             // The time in which commits resume is stated for the default timeouts.
             timing = RaftTiming {
                 snapshot_entries: timing.snapshot_entries,
@@ -304,10 +308,11 @@ impl World<'_, Workload> {
                 ..RaftTiming::default()
             };
         }
-        let spares = if is_partial { 0 } else { SPARES };
+        let spares = if checks_liveness { 0 } else { SPARES };
         let hosts = machines(&mut rng, (members, spares), &timing, root, &notes);
         let mut shape = Shape::draw(&mut rng, variant.interfaces);
-        shape.canary = is_partial;
+        shape.canary = checks_liveness;
+        shape.canary_has_stage = variant.scenario == Scenario::Progress && rng.random();
         shape.chain_stages(seed);
         rules::limit_steps(shape.steps);
         let secure = Secure::of(seed, root, &notes);
@@ -355,10 +360,11 @@ impl World<'_, Workload> {
 
     /// Runs all phases; returns the time that the cluster took to converge, or `None` if a guarantee was broken before
     /// the history could be judged.
-    fn live(&mut self, scenario: Scenario) -> Option<u64> {
+    fn live(&mut self, scenario: Scenario, seed: u64) -> Option<u64> {
         self.operator.send(Job::Init);
         match scenario {
             Scenario::Partial => self.inject_partial_faults()?,
+            Scenario::Progress => self.hinder_progress(seed)?,
             _ => self.inject_faults()?,
         }
         self.heal();
@@ -471,6 +477,19 @@ impl<'a, C: Clients> World<'a, C> {
             self.step()?;
         }
         Some(())
+    }
+
+    /// Runs for `ms`.
+    fn pass(&mut self, ms: u64) -> Option<()> {
+        (0..ms / TICK_MS).try_for_each(|_| self.step())
+    }
+
+    /// Ends the run with a violation of `check` unless it `holds`.
+    fn require(&mut self, check: &str, holds: bool) -> Option<()> {
+        if !holds {
+            self.notes.violation(check, self.why_not_converged());
+        }
+        self.step()
     }
 
     /// Runs one tick; returns `None` once a guarantee is broken, which ends the run.

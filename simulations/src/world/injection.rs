@@ -77,14 +77,7 @@ impl<C: Clients> World<'_, C> {
                 ms,
             } => {
                 let at = self.pick(who);
-                let name = self.hosts[at].name.clone();
-                let others = self.everyone().into_iter().filter(|other| *other != name);
-                let pairs: Vec<_> = others.map(|other| (name.clone(), other)).collect();
-                for (a, b) in &pairs {
-                    let latency = Duration::from_millis(latency_ms);
-                    self.sim.set_link_latency(a.as_str(), b.as_str(), latency);
-                }
-                self.later(ms, Action::Links(pairs));
+                self.delay_links(at, self.everyone(), latency_ms, ms);
             }
             Fault::DiskBusy { who, busy_ms, ms } => {
                 let at = self.pick(who);
@@ -142,6 +135,18 @@ impl<C: Clients> World<'_, C> {
         true
     }
 
+    /// Sets the latency between a node and `others`, for `ms`.
+    pub(super) fn delay_links(&mut self, at: usize, others: Vec<String>, latency_ms: u64, ms: u64) {
+        let name = self.hosts[at].name.clone();
+        let others = others.into_iter().filter(|other| *other != name);
+        let pairs: Vec<_> = others.map(|other| (name.clone(), other)).collect();
+        for (a, b) in &pairs {
+            let latency = Duration::from_millis(latency_ms);
+            self.sim.set_link_latency(a.as_str(), b.as_str(), latency);
+        }
+        self.later(ms, Action::Links(pairs));
+    }
+
     fn pick(&mut self, who: Who) -> usize {
         let (members, leader) = (self.members(), self.leader());
         let any = members[self.rng.random_range(0..members.len())];
@@ -179,7 +184,7 @@ impl<C: Clients> World<'_, C> {
     }
 
     /// Takes a node down; returns false if it was down already.
-    fn take_down(&mut self, host: &Arc<SimHost>, down: Down, ms: u64) -> bool {
+    pub(super) fn take_down(&mut self, host: &Arc<SimHost>, down: Down, ms: u64) -> bool {
         if !self.down.insert(host.name.clone()) {
             return false;
         }
@@ -246,7 +251,7 @@ impl<C: Clients> World<'_, C> {
         self.cut(pairs, ms);
     }
 
-    fn cut(&mut self, pairs: Vec<(String, String)>, ms: u64) {
+    pub(super) fn cut(&mut self, pairs: Vec<(String, String)>, ms: u64) {
         self.numbered += 1;
         let cut = self.numbered;
         self.cuts.insert(cut, pairs);

@@ -13,7 +13,7 @@ use rand::seq::SliceRandom;
 use std::collections::BTreeSet;
 
 /// Longest time from sending a message until its delivery, or until a problem is reported.
-const RESUMED_WITHIN_MS: u64 = 30_000;
+pub(super) const RESUMED_WITHIN_MS: u64 = 30_000;
 /// Duration of a fault.
 const LASTS_MS: u64 = RESUMED_WITHIN_MS + 5_000;
 /// Faults in a run. The second one meets the backoff from the first.
@@ -35,7 +35,7 @@ pub const COVERAGE: &[&str] = &[
 ];
 
 #[derive(Clone, Copy, Debug)]
-enum Partial {
+pub(super) enum Partial {
     HungDisk,
     /// Every write takes this many milliseconds.
     SlowDisk(u64),
@@ -52,14 +52,19 @@ impl World<'_, Workload> {
         for _ in 0..ROUNDS {
             self.recover()?;
             self.partial_fault()?;
-            self.heal();
-            self.members().into_iter().for_each(|at| self.switch_on(at));
+            self.repair();
         }
         Some(())
     }
 
+    /// Ends all faults, and starts the nodes that are down.
+    pub(super) fn repair(&mut self) {
+        self.heal();
+        (0..self.hosts.len()).for_each(|at| self.switch_on(at));
+    }
+
     /// Runs until the cluster has converged, and has delivered a message that was sent from now on.
-    fn recover(&mut self) -> Option<()> {
+    pub(super) fn recover(&mut self) -> Option<()> {
         let begun = self.now_ms();
         self.run_until("everything_heals", RESUMED_WITHIN_MS, |world| {
             world.workload.delivered_ms() > begun && world.has_converged()
@@ -73,14 +78,8 @@ impl World<'_, Workload> {
         for host in &self.hosts {
             host.degrade(|it| it.disk_hung_until_ms = until_ms);
         }
-        while self.now_ms() < until_ms + SHARED_STALL_MS {
-            self.step()?;
-        }
-        if self.leadership() != before {
-            self.notes
-                .violation("a_shared_stall_passes", self.why_not_converged());
-        }
-        self.step()
+        self.pass(2 * SHARED_STALL_MS)?;
+        self.require("a_shared_stall_passes", self.leadership() == before)
     }
 
     fn partial_fault(&mut self) -> Option<()> {
@@ -138,7 +137,7 @@ impl World<'_, Workload> {
         }
     }
 
-    fn begin(&mut self, at: usize, fault: Partial, until_ms: u64) {
+    pub(super) fn begin(&mut self, at: usize, fault: Partial, until_ms: u64) {
         let (host, others) = (self.hosts[at].clone(), self.node_names());
         self.notes
             .line(format_args!("FAULT {fault:?} of {}", host.name));

@@ -1,0 +1,189 @@
+//! Faults under which everything still responds: slowness of all nodes, half-broken links to clients, and operators who
+//! ask for any change of the membership.
+
+use super::World;
+use super::partial::{Partial, RESUMED_WITHIN_MS};
+use crate::canary;
+use crate::faults::Way;
+use crate::operator::{Change, Job};
+use crate::points::Down;
+use crate::workload::Workload;
+use rand::Rng;
+use rand::seq::{IndexedRandom, SliceRandom};
+
+/// Time after which the status must report a message that stands still: five minutes, and the time to notice.
+const REPORTED_WITHIN_MS: u64 = 320_000;
+/// Longer than any run.
+const FOR_EVER_MS: u64 = 3_600_000;
+
+const SLOW_SYNCS: &str = "fault: slow syncs on all nodes";
+const LONG_ROUND_TRIPS: &str = "fault: long round trips";
+const NARROW_LINKS: &str = "fault: narrow links";
+const CLIENTS_CUT_OFF: &str = "fault: clients that do not reach the leader";
+const CLIENTS_LOSE_LARGE: &str = "fault: large packets to clients are lost";
+
+/// Events that a sweep must have seen.
+pub const COVERAGE: &[&str] = &[
+    SLOW_SYNCS,
+    LONG_ROUND_TRIPS,
+    NARROW_LINKS,
+    CLIENTS_CUT_OFF,
+    CLIENTS_LOSE_LARGE,
+    Change::ACCEPTED,
+    Change::REFUSED,
+];
+
+impl World<'_, Workload> {
+    /// Injects one of the three kinds of fault. Consecutive seeds have different ones.
+    pub(super) fn hinder_progress(&mut self, seed: u64) -> Option<()> {
+        self.recover()?;
+        match seed % 3 {
+            0 => self.slow_down()?,
+            1 => self.hinder_clients()?,
+            _ => self.change_members()?,
+        }
+        self.repair();
+        Some(())
+    }
+
+    /// Slowness within the supported range must depose no leader, and prevent neither a transfer nor an election.
+    fn slow_down(&mut self) -> Option<()> {
+        let kinds: u8 = self.rng.random_range(1..8);
+        if kinds & 1 != 0 {
+            self.notes.count(SLOW_SYNCS);
+            let shortest_ms = *[0, 200, 500].choose(&mut self.rng)?;
+            for host in &self.hosts {
+                let sync_ms = self.rng.random_range(shortest_ms..=500);
+                self.notes
+                    .line(format_args!("FAULT syncs of {sync_ms} ms on {}", host.name));
+                host.degrade(|it| it.write_ms = sync_ms);
+            }
+        }
+        if kinds & 2 != 0 {
+            self.notes.count(LONG_ROUND_TRIPS);
+            let latency_ms = self.rng.random_range(40..=75);
+            self.notes
+                .line(format_args!("FAULT {latency_ms} ms between nodes"));
+            for at in self.members() {
+                self.delay_links(at, self.node_names(), latency_ms, FOR_EVER_MS);
+            }
+        }
+        if kinds & 4 != 0 {
+            self.notes.count(NARROW_LINKS);
+            let rate = self.rng.random_range(250_000..500_000);
+            self.notes
+                .line(format_args!("FAULT {rate} bytes/s between nodes"));
+            for host in &self.hosts {
+                host.degrade(|it| it.narrow_links(self.node_names(), rate));
+            }
+            self.workload.canary.sends_large.set(true);
+        }
+        let before = self.leadership();
+        self.pass(5_000)?;
+        self.delivers("a_slow_cluster_delivers")?;
+        self.require("slowness_deposes_no_leader", self.leadership() == before)?;
+
+        let leader = self.leader()?;
+        self.operate(Job::Transfer)?;
+        self.delivers("a_slow_cluster_transfers")?;
+        self.require("a_slow_cluster_transfers", self.leader() != Some(leader))?;
+
+        for down_ms in [100, FOR_EVER_MS] {
+            let leader = self.hosts[self.leader()?].clone();
+            let down = *[Down::Killed, Down::PowerLost].choose(&mut self.rng)?;
+            self.take_down(&leader, down, down_ms);
+            self.delivers("a_slow_cluster_elects")?;
+        }
+        Some(())
+    }
+
+    /// If the canary's messages stand still, the status is not OK. None of them may fail.
+    fn hinder_clients(&mut self) -> Option<()> {
+        self.pass(5_000)?;
+        self.operate(Job::Status)?;
+        self.require("a_healthy_cluster_is_ok", self.operator.saw_ok())?;
+        if self.rng.random_ratio(1, 3) {
+            self.notes.count(CLIENTS_CUT_OFF);
+            self.notes.line(CLIENTS_CUT_OFF);
+            let leader = self.hosts[self.leader()?].name.clone();
+            let client = canary::NAME.to_owned();
+            self.cut(
+                vec![(leader.clone(), client.clone()), (client, leader)],
+                FOR_EVER_MS,
+            );
+        } else {
+            self.notes.count(CLIENTS_LOSE_LARGE);
+            self.notes.line(CLIENTS_LOSE_LARGE);
+            for host in &self.hosts {
+                host.degrade(|it| it.loses_large_to.push(canary::NAME.to_owned()));
+            }
+        }
+        self.pass(REPORTED_WITHIN_MS)?;
+        for _ in 0..5 {
+            self.operate(Job::Status)?;
+            self.require(
+                "the_fault_stops_the_canary",
+                self.now_ms() - self.workload.delivered_ms() > 300_000,
+            )?;
+            self.require("a_standstill_is_not_ok", !self.operator.saw_ok())?;
+            self.pass(3_000)?;
+        }
+        self.repair();
+        self.delivers("everything_heals")?;
+        let skipped = self.workload.canary.skipped.get();
+        self.require("lost_packets_fail_no_message", skipped == 0)
+    }
+
+    /// While a minority of the voters and any other nodes are broken, no request may cost the quorum.
+    fn change_members(&mut self) -> Option<()> {
+        for _ in 0..3 {
+            let leader = self.hosts[self.leader()?].running()?;
+            let voters = Vec::from_iter(leader.raft.voter_ids());
+            drop(leader);
+            let (mut broken, mut others): (Vec<_>, Vec<_>) =
+                (0..self.hosts.len()).partition(|at| voters.contains(&self.hosts[*at].id));
+            broken.shuffle(&mut self.rng);
+            broken.truncate((voters.len() - 1) / 2);
+            others.retain(|_| self.rng.random());
+            for at in broken.into_iter().chain(others) {
+                let faults = [
+                    Partial::Down,
+                    Partial::SlowDisk(15_000),
+                    Partial::LargePacketsLost(Way::Both),
+                ];
+                let fault = *faults.choose(&mut self.rng)?;
+                self.begin(at, fault, FOR_EVER_MS);
+            }
+            for _ in 0..4 {
+                let pause_ms = self.rng.random_range(0..3_000);
+                self.pass(pause_ms)?;
+                let node_id = self.hosts.choose(&mut self.rng)?.id;
+                let change = *[Change::Remove, Change::Remove, Change::Add, Change::Promote]
+                    .choose(&mut self.rng)?;
+                self.operate(Job::Ask(change, node_id))?;
+                self.delivers("a_change_keeps_the_quorum")?;
+            }
+            self.repair();
+            self.recover()?;
+        }
+        Some(())
+    }
+
+    /// Runs until a message that was sent from now on is delivered.
+    fn delivers(&mut self, check: &str) -> Option<()> {
+        let begun = self.now_ms();
+        self.run_until(check, RESUMED_WITHIN_MS, |world| {
+            world.workload.delivered_ms() > begun
+        })?;
+        self.notes
+            .line(format_args!("{check}: after {} ms", self.now_ms() - begun));
+        self.step()
+    }
+
+    fn operate(&mut self, job: Job) -> Option<()> {
+        self.operator.send(job);
+        self.run_until("everything_ends", RESUMED_WITHIN_MS, |world| {
+            world.operator.is_idle()
+        })
+    }
+}
