@@ -129,7 +129,8 @@ impl Fence {
             return Err(lost);
         }
         // Under another vote the acknowledgements were to another leader, whose entries may have been replaced.
-        if vote != state.shown.vote || index > state.shown.index {
+        // Index 0 stands for a vote alone, which a new cluster's nodes give with an empty log.
+        if vote != state.shown.vote || state.shown.index == 0 || index > state.shown.index {
             return Ok(());
         }
         let lost = Lost {
@@ -188,6 +189,8 @@ mod tests {
         let fence = Fences::default().of(2, Uuid::from_u128(1));
         fence.has(leader(3), 10);
         assert_eq!(fence.conflict(leader(4), 5), Ok(()));
+        fence.has(leader(4), 0);
+        assert_eq!(fence.conflict(leader(4), 0), Ok(()), "it has only voted");
         fence.has(leader(4), 6);
         fence.has(leader(3), 100);
         assert_eq!(fence.conflict(leader(4), 7), Ok(()));
