@@ -6,6 +6,7 @@ mod calls;
 mod confirmations;
 mod consensus;
 mod convert;
+mod deadlines;
 mod fence;
 mod forward;
 mod handle;
@@ -22,7 +23,7 @@ mod succession;
 
 pub(crate) use ask_resources::ask_resources;
 pub(crate) use batching::Batching;
-pub(crate) use calls::{Identified, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, Peers, WINDOW_BYTES, identify};
+pub(crate) use calls::{Identified, Peers, WINDOW_BYTES, identify};
 pub use consensus::RaftConsensus;
 pub(crate) use convert::bytes_of;
 pub use fence::LogPosition;

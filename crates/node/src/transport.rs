@@ -1,6 +1,7 @@
 //! Connections, their TLS, and limits on the requests that arrive over them.
 
 mod insecure_clients;
+pub(crate) mod keep_alive;
 pub mod net;
 pub(crate) mod peer_dialer;
 pub(crate) mod request_limiter;

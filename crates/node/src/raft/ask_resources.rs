@@ -1,6 +1,7 @@
 //! Asks another node about its memory and disk, and the feature levels that it supports.
 
-use super::calls::{Peers, Purpose, within};
+use super::calls::{Peers, Purpose};
+use super::deadlines::within;
 use super::handshake::{NodeName, addressed};
 use crate::limits::RESOURCES_ANSWERED_WITHIN;
 use ordo_storage::Member;
@@ -20,7 +21,16 @@ pub(crate) async fn ask_resources(
         storage_id: member.storage_id,
     };
     let mut client = peers.client(node_id, &member.peer, Purpose::Poll)?;
-    within(RESOURCES_ANSWERED_WITHIN, ask_over(&mut client, peers, to)).await
+    // All nodes are asked in one round, so a deadline that grows when it is missed would let a dead node delay the others.
+    let delay = peers
+        .liveness
+        .round_trip(node_id)
+        .min(RESOURCES_ANSWERED_WITHIN);
+    within(
+        RESOURCES_ANSWERED_WITHIN + delay,
+        ask_over(&mut client, peers, to),
+    )
+    .await
 }
 
 /// The same over a given connection, and without a time limit.

@@ -3,6 +3,7 @@
 use super::batching::Batching;
 use super::confirmations::Confirmations;
 use super::convert;
+use super::deadlines::{Deadline, Deadlines, within};
 use super::fence::Fences;
 use super::handshake::NodeName;
 use super::levels::Levels;
@@ -14,9 +15,9 @@ use crate::identity::Identity;
 use crate::identity::markers::RebuildRecord;
 use crate::level::{BASE, ClusterLevel};
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
+use crate::transport::keep_alive::{Arrivals, KeptAlive, PING_AFTER, PING_TIMEOUT};
 use crate::transport::net::Io;
 use crate::transport::peer_dialer::PeerDialer;
-use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use hyper_util::rt::TokioIo;
 use openraft::raft::AppendEntriesRequest;
@@ -36,15 +37,9 @@ use uuid::Uuid;
 
 /// HTTP/2 windows between nodes, in bytes.
 pub(crate) const WINDOW_BYTES: u32 = 16 * 1024 * 1024;
-/// Silence on a connection after which it is probed.
-pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// Time that the other side has to answer a probe, busy as it may be. Together with [`KEEP_ALIVE`] it limits how long a
-/// node can lag behind on a connection that a partition left half dead.
-pub(crate) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Base of the deadline for a connection, with its DNS lookup and TLS handshake.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time to find out who is at an address. There are two of them to ask within [`CONNECT_TIMEOUT`].
-const FOUND_WITHIN: Duration = Duration::from_millis(800);
 
 /// Calls of one purpose have a connection of their own, so that a snapshot, a full append window or a large packet that
 /// is lost can't hold up a heartbeat.
@@ -76,6 +71,7 @@ pub(crate) struct Peers {
     pub(crate) checks: Arc<Checks>,
     pub(crate) liveness: Arc<Liveness>,
     pub(crate) cut: LogCut,
+    pub(super) deadlines: Arc<Deadlines>,
     channels: Arc<Mutex<BTreeMap<ChannelKey, Channel>>>,
     /// Current addresses of the nodes, from the membership.
     places: Arc<Mutex<BTreeMap<(u64, Uuid), String>>>,
@@ -106,6 +102,7 @@ impl Peers {
             confirmations: Confirmations::default(),
             batching,
             cut: LogCut::default(),
+            deadlines: Arc::default(),
             channels: Arc::default(),
             places: Arc::default(),
         }
@@ -173,7 +170,7 @@ impl Peers {
     /// Storage id of the node that serves clients at `address`, in plaintext and without credentials.
     pub(crate) async fn storage_at(&self, address: &str) -> Result<Uuid, Status> {
         let (plain, there) = (Arc::clone(&self.dialer.plain), address.to_owned());
-        let mut client = AdminServiceClient::new(lazy(address, move || plain.dial(&there))?);
+        let mut client = AdminServiceClient::new(lazy(address, move |_| plain.dial(&there))?);
         let call = client.get_cluster_status(Request::new(GetClusterStatusRequest::default()));
         let response = within(CALL_TIMEOUT, call).await?.into_inner();
         Ok(convert::uuid(&response.storage_id)?)
@@ -222,41 +219,56 @@ fn channel(
     elsewhere: Option<&String>,
 ) -> Result<Channel, Status> {
     let (dialer, first, elsewhere) = (Arc::clone(dialer), address.to_owned(), elsewhere.cloned());
-    lazy(address, move || {
+    lazy(address, move |limit| {
         let (dialer, first, elsewhere) = (Arc::clone(&dialer), first.clone(), elsewhere.clone());
         Box::pin(async move {
             let place = match elsewhere {
-                Some(there) => find(&dialer, node_id, [first, there]).await?,
+                Some(there) => find(&dialer, node_id, [first, there], limit * 2 / 5).await?,
                 None => first,
             };
-            dialer.dial(node_id, &place).await
+            // A handshake fails first, so that it is reported as the cause.
+            dialer.dial(node_id, &place, limit * 9 / 10).await
         })
     })
 }
 
-/// A channel that calls `connect` on first use, and whenever the connection was lost.
+/// A channel that calls `connect` with its time limit on first use, and whenever the connection was lost.
 fn lazy(
     address: &str,
-    connect: impl Fn() -> BoxFuture<'static, io::Result<Box<dyn Io>>> + Send + 'static,
+    connect: impl Fn(Duration) -> BoxFuture<'static, io::Result<Box<dyn Io>>> + Send + 'static,
 ) -> Result<Channel, Status> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| {
             Status::invalid_argument(format!("{address:?} is not an address: {error}"))
         })?
-        .connect_timeout(CONNECT_TIMEOUT)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
-        .http2_keep_alive_interval(KEEP_ALIVE)
-        .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
+        .http2_keep_alive_interval(PING_AFTER)
+        .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true);
-    let connector = tower::service_fn(move |_| connect().map_ok(TokioIo::new));
+    let deadline = Deadline::new(CONNECT_TIMEOUT);
+    let connector = tower::service_fn(move |_| {
+        let deadline = deadline.clone();
+        let connecting = connect(deadline.limit());
+        async move {
+            let connected = deadline.run(async { Ok(connecting.await) }).await;
+            let io = connected
+                .map_err(|missed| io::Error::new(io::ErrorKind::TimedOut, missed.message()))??;
+            io::Result::Ok(TokioIo::new(KeptAlive::new(io, Arrivals::default())))
+        }
+    });
     Ok(endpoint.connect_with_connector_lazy(connector))
 }
 
 /// The first of these addresses at which the node is.
-async fn find(dialer: &Arc<PeerDialer>, node_id: u64, places: [String; 2]) -> io::Result<String> {
+async fn find(
+    dialer: &Arc<PeerDialer>,
+    node_id: u64,
+    places: [String; 2],
+    each_within: Duration,
+) -> io::Result<String> {
     for place in places {
-        let found = within(FOUND_WITHIN, identify(dialer, node_id, &place)).await;
+        let found = within(each_within, identify(dialer, node_id, &place)).await;
         if found.is_ok_and(|found| found.name.node_id == node_id) {
             return Ok(place);
         }
@@ -320,20 +332,6 @@ pub(crate) struct Identified {
     /// The highest feature level that it supports. The first release is taken for level 2: it can't be distinguished
     /// here.
     pub(crate) level_max: u32,
-}
-
-/// Runs `call`, and returns an error when it takes longer than `limit`.
-pub(crate) async fn within<T>(
-    limit: Duration,
-    call: impl Future<Output = Result<T, Status>>,
-) -> Result<T, Status> {
-    match tokio::time::timeout(limit, call).await {
-        Ok(result) => result,
-        Err(_) => Err(Status::deadline_exceeded(format!(
-            "no answer within {} ms",
-            limit.as_millis()
-        ))),
-    }
 }
 
 #[cfg(test)]

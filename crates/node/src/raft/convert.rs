@@ -199,6 +199,7 @@ pub(crate) fn appended(response: proto::AppendResponse) -> Result<AppendResult<T
             })
         }
         Result::HigherVote(higher) => Err(AppendError::HigherVote(vote(Some(higher))?)),
+        Result::Arriving(_) => return Err(missing("result")),
     })
 }
 

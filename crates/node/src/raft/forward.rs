@@ -1,7 +1,8 @@
 //! Lets any node commit audit rows and recovery tokens through the leader, learn how far the leader has applied, and
 //! have it transfer leadership.
 
-use super::calls::{Peers, Purpose, within};
+use super::calls::{Peers, Purpose};
+use super::deadlines::{Call, FACTOR_MAX, within};
 use super::handle::Raft;
 use super::handshake::{NodeName, addressed, membership};
 use crate::proposer::Proposer;
@@ -15,6 +16,7 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+/// Base of the deadline.
 const FORWARD_WITHIN: Duration = Duration::from_secs(2);
 /// More than the leader takes to give up on a transfer.
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(15);
@@ -32,12 +34,16 @@ impl Forwarder {
     /// After an error they may have been committed.
     pub(crate) async fn forward(&self, commands: Vec<Command>) -> Result<u64, Status> {
         let leader = self.raft.metrics().borrow_watched().current_leader;
+        let deadline = self
+            .peers
+            .deadlines
+            .of(leader.unwrap_or(0), Call::Forward, FORWARD_WITHIN);
         if leader == Some(self.peers.identity.node_id()) {
-            return within(FORWARD_WITHIN, self.commit(commands)).await;
+            return deadline.run(self.commit(commands)).await;
         }
         let (to, mut client) = self.leader()?;
         let request = addressed(self.encode(commands), &self.peers.identity, to)?;
-        let response = within(FORWARD_WITHIN, client.forward(request)).await;
+        let response = deadline.run(client.forward(request)).await;
         let response = response.map_err(|status| explained(to.node_id, status))?;
         Ok(response.into_inner().applied_index)
     }
@@ -91,7 +97,7 @@ impl Forwarder {
         }
         match ordo_wire::entry::decode(request.entry) {
             Ok(entry) if entry.commands.iter().all(may_be_forwarded) => {
-                within(FORWARD_WITHIN, self.commit(entry.commands)).await
+                within(FORWARD_WITHIN * FACTOR_MAX, self.commit(entry.commands)).await
             }
             _ => Err(Status::invalid_argument(
                 "only audit rows and recovery tokens can be forwarded",

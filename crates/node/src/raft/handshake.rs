@@ -22,6 +22,8 @@ const LEVEL_MAX: &str = "ordo-level-max";
 const MEMBER: &str = "ordo-member";
 /// In a stream of appends: it has one heartbeat. Without this, version 0.4.0 responds only once its disk has synced.
 pub(super) const HEARTBEAT: &str = "ordo-heartbeat";
+/// In a stream of appends: the leader understands reports that bytes are arriving.
+pub(super) const ARRIVALS: &str = "ordo-arrivals";
 
 /// Identifies a node in the membership: its number and the id of its data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

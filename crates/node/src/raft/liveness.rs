@@ -5,6 +5,7 @@
 //! are small, and say whether their sender could lead. `serve/liveness.rs` takes the measurements.
 
 mod decisions;
+mod elections;
 #[cfg(test)]
 mod tests;
 
@@ -25,7 +26,7 @@ pub(crate) const STALLED_AFTER: Duration = Duration::from_secs(5);
 const STATE_STALLED_AFTER: Duration = Duration::from_secs(15);
 /// Bytes of a request that shows that a link carries large packets: more than a jumbo frame.
 pub(crate) const LARGE_BYTES: usize = 10 << 10;
-/// Interval and time limit of small probes, and of large ones.
+/// Interval of small probes, and of large ones. Each interval without a response counts as a failure.
 pub(crate) const SMALL_PROBE_EVERY: Duration = Duration::from_secs(1);
 pub(crate) const LARGE_PROBE_EVERY: Duration = Duration::from_secs(2);
 /// Probes in a row that fail before a link counts as broken. They are counted and not timed, so that a node whose
@@ -58,6 +59,7 @@ pub(crate) struct Observation {
     pub(crate) others: BTreeMap<u64, u64>,
     pub(crate) last_log_id: Option<LogId>,
     pub(crate) committed_index: u64,
+    pub(crate) committed_term: u64,
     /// `None` while a snapshot is installed.
     pub(crate) applied_index: Option<u64>,
     pub(crate) writes: WriteLatency,
@@ -77,8 +79,10 @@ struct State {
     appended: VecDeque<(Instant, u64)>,
     /// When this node last gave way, and how often it had done so shortly before.
     gave_way: Option<(Instant, u32)>,
-    /// The vote with which this node last began a transfer of leadership.
+    /// The vote of the last leader that began a transfer of leadership.
     transferred: Option<Vote>,
+    election: Option<elections::Election>,
+    awaits_leader_until: Option<Instant>,
     /// What the scrub has found.
     damage: Option<String>,
 }
@@ -89,6 +93,8 @@ struct Link {
     /// The last response to a small probe; without contents from a version that has no probes.
     response: Option<(Instant, Option<ProbeResponse>)>,
     small_failures: u32,
+    /// The durations of small probes.
+    round_trips: Recent,
     /// When a large request last arrived there.
     large_at: Option<Instant>,
     large_failures: u32,
@@ -100,6 +106,29 @@ struct Link {
 struct Stall {
     position: u64,
     since: Option<Instant>,
+}
+
+/// The last measurements of a duration.
+#[derive(Default)]
+struct Recent(VecDeque<Duration>);
+
+impl Recent {
+    const KEPT: usize = 11;
+
+    fn add(&mut self, measured: Duration) {
+        self.0.push_front(measured);
+        self.0.truncate(Self::KEPT);
+    }
+
+    /// Missing measurements count as zero.
+    fn median(&self) -> Duration {
+        let mut sorted = Vec::from(self.0.clone());
+        sorted.sort_unstable();
+        sorted
+            .into_iter()
+            .nth_back(Self::KEPT / 2)
+            .unwrap_or_default()
+    }
 }
 
 impl Stall {
@@ -155,6 +184,7 @@ impl Liveness {
         if seen.leads && seen.vote != state.transferred {
             self.led();
         }
+        state.committed_in(seen.committed_term);
         state.own = seen;
     }
 
@@ -168,8 +198,13 @@ impl Liveness {
         self.lock().damage = damage;
     }
 
-    /// Takes the result of a small probe: `None` if there was no response.
-    pub(crate) fn probed(&self, node_id: u64, response: Option<Option<ProbeResponse>>) {
+    /// Takes the result of a small probe: `None` if there was no response, or none yet.
+    pub(crate) fn probed(
+        &self,
+        node_id: u64,
+        response: Option<Option<ProbeResponse>>,
+        took: Duration,
+    ) {
         self.update(node_id, |link| match response {
             None => link.small_failures = link.small_failures.saturating_add(1),
             Some(response) => {
@@ -178,8 +213,17 @@ impl Liveness {
                     link.large_failures = 0;
                 }
                 link.response = Some((Instant::now(), response));
+                link.round_trips.add(took);
             }
         });
+    }
+
+    /// The usual round trip to a node; zero unless it responds.
+    pub(crate) fn round_trip(&self, node_id: u64) -> Duration {
+        self.lock()
+            .links
+            .get(&node_id)
+            .map_or(Duration::ZERO, Link::round_trip)
     }
 
     /// Notes whether a large request has arrived at a node, be it a probe or an append.
@@ -190,8 +234,8 @@ impl Liveness {
         });
     }
 
-    /// Notes that a node has received more of a snapshot.
-    pub(crate) fn snapshot_advanced(&self, node_id: u64) {
+    /// Notes that a node has received more of a snapshot, or of a long append.
+    pub(crate) fn transfer_advanced(&self, node_id: u64) {
         self.sent_large(node_id, true);
         self.update(node_id, |link| link.replication.since = None);
     }
@@ -211,11 +255,6 @@ impl Liveness {
     pub(crate) fn unled_for(&self) -> Duration {
         let at = self.led_at.lock().unwrap_or_else(PoisonError::into_inner);
         at.elapsed()
-    }
-
-    /// Notes that this node stops leading with `vote`, in order to transfer leadership.
-    pub(crate) fn transfers(&self, vote: Vote) {
-        self.lock().transferred = Some(vote);
     }
 
     /// Notes that this node gives way.
@@ -257,6 +296,14 @@ impl State {
 impl Link {
     fn responds(&self) -> bool {
         matches!(self.response, Some((at, _)) if at.elapsed() < RESPONSE_OLD)
+    }
+
+    fn round_trip(&self) -> Duration {
+        if self.responds() {
+            self.round_trips.median()
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// The node's recent account of itself.

@@ -2,11 +2,12 @@
 
 use super::ask_resources::ask_over;
 use super::batching::{COMMIT_WAIT, Follower};
-use super::calls::{Peers, Purpose, within};
+use super::calls::{Peers, Purpose};
 use super::confirmations::Confirmations;
 use super::convert;
+use super::deadlines::{Call, Deadline};
 use super::fence::Fence;
-use super::handshake::{HEARTBEAT, NodeName, addressed, as_member, flagged};
+use super::handshake::{ARRIVALS, HEARTBEAT, NodeName, addressed, as_member, flagged};
 use super::levels::Unsupported;
 use super::liveness::{LARGE_BYTES, Liveness, STALLED_AFTER};
 use super::snapshot;
@@ -41,12 +42,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::transport::Channel;
 use tonic::{Code, Status, Streaming};
 
-/// Time that a follower has to answer an append. Its disk may be slow; HTTP/2's own keep-alive notices a dead
-/// connection earlier.
+/// Base of the deadline for a follower's next response to appends, or report that they arrive.
 const STALL: Duration = Duration::from_secs(10);
 
-/// Time that opening a stream of appends may take, the connection included.
-const OPEN: Duration = Duration::from_secs(2);
+/// Least base of the other deadlines. A vote may wait for three syncs and a new connection.
+const RESPONSE: Duration = Duration::from_millis(2_500);
 
 /// Least time for which a newer commit index waits although entries go out that could bring it.
 const COMMIT_EVERY: Duration = Duration::from_millis(5);
@@ -169,10 +169,29 @@ impl PeerLink {
         addressed(message, &self.peers.identity, self.to).map_err(|status| self.failed(&status))
     }
 
+    fn deadline(&self, call: Call) -> Deadline {
+        let base = if call == Call::Append {
+            STALL
+        } else {
+            RESPONSE.max(self.election / 2)
+        };
+        self.peers.deadlines.of(self.to.node_id, call, base)
+    }
+
     /// Refuses to let a node that has diverged lead or send its state.
     fn check_own_state(&self) -> Result<(), RPCError<TypeConfig>> {
         let checked = self.peers.divergence.check(self.peers.identity.node_id());
         checked.map_err(|text| RPCError::Unreachable(Unreachable::from_string(text)))
+    }
+
+    /// Refuses to begin an election while another one may still succeed, or other nodes should stand first.
+    fn check_turn(&self) -> Result<(), RPCError<TypeConfig>> {
+        let liveness = &self.peers.liveness;
+        if liveness.awaits_leader() || liveness.delays_candidacy(self.election) {
+            let text = "this node does not stand for election yet";
+            return Err(RPCError::Network(NetworkError::from_string(text)));
+        }
+        Ok(())
     }
 
     /// A candidate's call. Every request for a vote passes here, whatever began the election.
@@ -208,7 +227,10 @@ impl PeerLink {
         &self,
         client: &mut PeerServiceClient<Channel>,
     ) -> Result<u32, RPCError<TypeConfig>> {
-        let answer = within(OPEN, ask_over(client, &self.peers, self.to)).await;
+        let answer = self
+            .deadline(Call::Open)
+            .run(ask_over(client, &self.peers, self.to))
+            .await;
         let answer = answer.map_err(|status| self.lost(&status))?;
         let supports = self.peers.levels.check(self.to.node_id);
         supports.map(|()| answer.rules).map_err(unsupported)
@@ -222,7 +244,6 @@ impl PeerLink {
     async fn append_stream<S>(
         &self,
         mut input: S,
-        option: RPCOption,
     ) -> Result<BoxStream<'static, Appended>, RPCError<TypeConfig>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
@@ -277,17 +298,18 @@ impl PeerLink {
         };
         let (requests, guard) = until_dropped(requests);
         let request = self.request(requests)?;
-        // openraft gives a heartbeat no longer than that; for a stream the same would be too short on a slow network.
-        let (request, limit) = match self.purpose {
-            Purpose::Heartbeat => (flagged(request, HEARTBEAT), option.soft_ttl()),
-            _ => (request, OPEN),
+        let (flag, call) = match self.purpose {
+            Purpose::Heartbeat => (HEARTBEAT, Call::Heartbeat),
+            _ => (ARRIVALS, Call::Append),
         };
-        let call = client.append(request);
-        let answers = within(limit, call)
+        let answers = self
+            .deadline(Call::Open)
+            .run(client.append(flagged(request, flag)))
             .await
             .map_err(|status| self.lost(&status))?
             .into_inner();
         let session = Session {
+            deadline: self.deadline(call),
             answers,
             unanswered,
             follower,
@@ -400,6 +422,7 @@ where
 
 /// One stream of appends and what came back so far.
 struct Session {
+    deadline: Deadline,
     answers: Streaming<proto::AppendResponse>,
     /// When each unanswered request was sent, and true for a large one. They are answered in order.
     unanswered: mpsc::UnboundedReceiver<(Instant, bool)>,
@@ -419,7 +442,17 @@ impl Session {
     async fn next(&mut self) -> Option<Appended> {
         let answer = loop {
             let is_due = !self.unanswered.is_empty();
-            match tokio::time::timeout(STALL, self.answers.message()).await {
+            let limit = self.deadline.limit();
+            let began = Instant::now();
+            let answer = timeout_at(began + limit, self.answers.message()).await;
+            if is_due {
+                self.deadline.record(began.elapsed());
+            }
+            match answer {
+                Ok(Ok(Some(proto::AppendResponse {
+                    result: Some(proto::append_response::Result::Arriving(_)),
+                    ..
+                }))) => self.liveness.transfer_advanced(self.to.node_id),
                 Ok(answer) => break answer,
                 // An answer to something sent before this wait began is still missing.
                 Err(_) if is_due => {
@@ -427,7 +460,7 @@ impl Session {
                         action: RPCTypes::AppendEntries,
                         id: self.from,
                         target: self.to.node_id,
-                        timeout: STALL,
+                        timeout: limit,
                     })));
                 }
                 Err(_) => {}
@@ -498,29 +531,24 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
-        let limit = option.soft_ttl();
-        let mut answers = self
-            .append_stream(Box::pin(stream::once(async { rpc })), option)
-            .await?;
-        match tokio::time::timeout(limit, answers.next()).await {
-            Ok(Some(answer)) => answer,
-            Ok(None) => Err(self.failed(&Status::cancelled("it ended the call without an answer"))),
-            Err(_) => Err(self.failed(&Status::deadline_exceeded("no answer in time"))),
-        }
+        let mut answers = self.append_stream(stream::iter([rpc])).await?;
+        let unanswered =
+            || Err(self.failed(&Status::cancelled("it ended the call without an answer")));
+        answers.next().await.unwrap_or_else(unanswered)
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
-        option: RPCOption,
+        _: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, Appended>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            let answers: BoxStream<'s, Appended> = self.append_stream(input, option).await?;
+            let answers: BoxStream<'s, Appended> = self.append_stream(input).await?;
             Ok(answers)
         })
     }
@@ -528,13 +556,16 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
     async fn vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
+        self.peers.liveness.election_begins(rpc.vote.leader_id);
         let (mut client, request) = (
             self.client(Purpose::Heartbeat)?,
             self.candidacy(convert::vote_request_to_proto(&rpc))?,
         );
-        let answer = within(option.soft_ttl(), client.vote(request))
+        let answer = self
+            .deadline(Call::Vote)
+            .run(client.vote(request))
             .await
             .map_err(|status| self.failed(&status))?;
         let answer = convert::vote_response(answer.into_inner())
@@ -548,20 +579,21 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
     async fn pre_vote(
         &mut self,
         rpc: VoteRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        if self.peers.liveness.delays_candidacy(self.election) {
-            let text = "this node lets the others stand for election first";
-            return Err(RPCError::Network(NetworkError::from_string(text)));
-        }
+        self.check_turn()?;
         let request = proto::PreVoteRequest {
             vote: Some(convert::vote_to_proto(&rpc.vote)),
             last_log_id: rpc.last_log_id.as_ref().map(convert::log_id_to_proto),
         };
         let (mut client, request) = (self.client(Purpose::Heartbeat)?, self.candidacy(request)?);
-        let answer = within(option.soft_ttl(), client.pre_vote(request))
+        let answer = self
+            .deadline(Call::PreVote)
+            .run(client.pre_vote(request))
             .await
             .map_err(|status| self.failed(&status))?;
+        // An election may have begun meanwhile.
+        self.check_turn()?;
         let proto::PreVoteResponse {
             vote,
             granted,
@@ -578,10 +610,10 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
     async fn transfer_leader(
         &mut self,
         req: TransferLeaderRequest<TypeConfig>,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         self.peers.batching.suspend();
-        self.peers.liveness.transfers(*req.from_leader());
+        self.peers.liveness.transfer_begins(&req);
         let mut request = convert::transfer_to_proto(&req);
         // The successor would wait in vain for entries that this leader cannot replicate. The votes decide whether its
         // log is long enough.
@@ -590,7 +622,9 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
         }
         let (mut client, request) = (self.client(Purpose::Heartbeat)?, self.request(request)?);
         let call = client.transfer_leader(request);
-        let answer = within(option.soft_ttl(), call)
+        let answer = self
+            .deadline(Call::Vote)
+            .run(call)
             .await
             .map_err(|status| self.failed(&status))?;
         convert::transferred(answer.into_inner()).map_err(|error| self.failed(&error.into()))
@@ -623,8 +657,8 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
                 .map_err(|_| snapshot::silent("receiver", silence));
             let (liveness, node_id) = (&self.peers.liveness, self.to.node_id);
             let answers = opened??.into_inner().inspect(|answer| {
-                if answer.as_ref().is_ok_and(|it| it.progress > 0) {
-                    liveness.snapshot_advanced(node_id);
+                if answer.as_ref().is_ok_and(|it| it.held.is_none()) {
+                    liveness.transfer_advanced(node_id);
                 }
             });
             // Not before: a node that can't be reached must not hold up this one's next snapshot.

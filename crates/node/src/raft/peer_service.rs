@@ -4,7 +4,8 @@ use super::fence::Fences;
 use super::forward::Forwarder;
 use super::handle::Raft;
 use super::handshake::{
-    self, NodeName, check, check_caller_level, check_candidate, check_certificate, check_vote,
+    self, ARRIVALS, NodeName, check, check_caller_level, check_candidate, check_certificate,
+    check_vote,
 };
 use super::levels::Levels;
 use super::succession::Succession;
@@ -16,10 +17,12 @@ use crate::level::SUPPORTED;
 use crate::limits::PEER_MESSAGE_BYTES_MAX;
 use crate::log_throttle::LogThrottle;
 use crate::resources::cluster::ClusterResources;
+use crate::transport::keep_alive::Arrivals;
 use crate::transport::net::Remote;
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use openraft::async_runtime::WatchReceiver;
+use openraft::raft::TransferLeaderError;
 use ordo_storage::{Snapshot, StateStore, Vote};
 use ordo_wire::internal::v1 as proto;
 use ordo_wire::status::Failure;
@@ -182,6 +185,11 @@ impl PeerService {
     }
 }
 
+fn arrivals_of<T>(request: &Request<T>) -> Arrivals {
+    let remote = request.extensions().get::<Remote>();
+    remote.map(|it| it.arrivals.clone()).unwrap_or_default()
+}
+
 fn stopped(error: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("consensus has stopped on this node: {error}"))
 }
@@ -205,6 +213,10 @@ impl proto::peer_service_server::PeerService for PeerService {
         if self.forwarder.peers.liveness.write_wait() >= HUNG_REFUSES_AFTER {
             return Err(Status::unavailable("its disk does not respond"));
         }
+        let arrivals = request
+            .metadata()
+            .contains_key(ARRIVALS)
+            .then(|| arrivals_of(&request));
         let fence = self.fences.of(from.node_id, from.storage_id);
         let requests = (
             request.into_inner(),
@@ -254,7 +266,22 @@ impl proto::peer_service_server::PeerService for PeerService {
             Ok(result) => Ok(convert::appended_to_proto(&result)),
             Err(fatal) => Err(stopped(fatal)),
         });
-        Ok(Response::new(Box::pin(answers)))
+        let Some(arrivals) = arrivals else {
+            return Ok(Response::new(Box::pin(answers)));
+        };
+        let liveness = Arc::clone(&self.forwarder.peers.liveness);
+        let lease = self.succession.lease();
+        let report = move || {
+            // On a full link, the heartbeats may be late too.
+            liveness.await_leader_for(lease);
+            Ok(proto::AppendResponse {
+                result: Some(proto::append_response::Result::Arriving(true)),
+                conflict_hint: Vec::new(),
+            })
+        };
+        Ok(Response::new(Box::pin(
+            arrivals.reported_in(answers, report),
+        )))
     }
 
     async fn vote(
@@ -268,6 +295,12 @@ impl proto::peer_service_server::PeerService for PeerService {
         let fence = self.fences.of(from.node_id, from.storage_id);
         fence.has(request.vote.leader_id, 0);
         let answer = self.raft.vote(request).await.map_err(stopped)?;
+        if answer.vote_granted {
+            self.forwarder
+                .peers
+                .liveness
+                .election_begins(answer.vote.leader_id);
+        }
         Ok(Response::new(convert::vote_response_to_proto(&answer)))
     }
 
@@ -285,7 +318,8 @@ impl proto::peer_service_server::PeerService for PeerService {
         let request = convert::vote_request(request, self.own_vote())?;
         check_vote(from, &request.vote)?;
         self.succession.asked_by(from.node_id, request.last_log_id);
-        let answer = self.raft.pre_vote(request).await.map_err(stopped)?;
+        let mut answer = self.raft.pre_vote(request).await.map_err(stopped)?;
+        answer.vote_granted &= !self.forwarder.peers.liveness.awaits_leader();
         let proto::VoteResponse {
             vote,
             granted,
@@ -313,11 +347,20 @@ impl proto::peer_service_server::PeerService for PeerService {
                 .check(self.identity.node_id());
             may_lead.map_err(Status::failed_precondition)?;
         }
-        let answer = self
-            .raft
-            .handle_transfer_leader(request)
-            .await
-            .map_err(stopped)?;
+        let liveness = &self.forwarder.peers.liveness;
+        liveness.transfer_begins(&request);
+        // openraft waits only for one election time-out until the successor has stored the leader's entries.
+        let answer = loop {
+            match self
+                .raft
+                .handle_transfer_leader(request.clone())
+                .await
+                .map_err(stopped)?
+            {
+                Err(TransferLeaderError::LogNotFlushed { .. }) if liveness.awaits_leader() => {}
+                answer => break answer,
+            }
+        };
         Ok(Response::new(convert::transferred_to_proto(&answer)))
     }
 
@@ -337,8 +380,11 @@ impl proto::peer_service_server::PeerService for PeerService {
                 );
             }
         };
+        let arrivals = arrivals_of(&request);
         let answers = self.receive(from, request.into_inner()).await;
         let answers = ReceiverStream::new(answers.inspect_err(&report)?);
+        let answers =
+            arrivals.reported_in(answers, || Ok(proto::InstallSnapshotResponse::default()));
         Ok(Response::new(Box::pin(answers.inspect_err(report))))
     }
 

@@ -1,6 +1,7 @@
 //! Sends a probe to another node.
 
-use super::calls::{Peers, Purpose, within};
+use super::calls::{Peers, Purpose};
+use super::deadlines::Call;
 use super::handshake::{NodeName, addressed};
 use super::liveness::{LARGE_BYTES, LARGE_PROBE_EVERY, SMALL_PROBE_EVERY};
 use bytes::Bytes;
@@ -26,9 +27,19 @@ pub(crate) async fn probe(
     member: &Member,
     is_large: bool,
 ) -> Result<Option<ProbeResponse>, Status> {
-    let (purpose, limit, padding) = match is_large {
-        true => (Purpose::LargeProbe, LARGE_PROBE_EVERY, &PADDING[..]),
-        false => (Purpose::Heartbeat, SMALL_PROBE_EVERY, &[][..]),
+    let (purpose, call, base, padding) = match is_large {
+        true => (
+            Purpose::LargeProbe,
+            Call::LargeProbe,
+            LARGE_PROBE_EVERY,
+            &PADDING[..],
+        ),
+        false => (
+            Purpose::Heartbeat,
+            Call::SmallProbe,
+            SMALL_PROBE_EVERY,
+            &[][..],
+        ),
     };
     let to = NodeName {
         node_id,
@@ -37,7 +48,8 @@ pub(crate) async fn probe(
     let padding = Bytes::from_static(padding);
     let request = addressed(ProbeRequest { padding }, &peers.identity, to)?;
     let mut client = peers.client(node_id, &member.peer, purpose)?;
-    match within(limit, client.probe(request)).await {
+    let deadline = peers.deadlines.of(node_id, call, base);
+    match deadline.run(client.probe(request)).await {
         Ok(response) => Ok(Some(response.into_inner())),
         Err(status) if status.code() == Code::Unimplemented => Ok(None),
         Err(status) => Err(status),

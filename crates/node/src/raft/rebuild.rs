@@ -1,7 +1,8 @@
 //! Gives a node the record of its rebuild.
 
-use super::calls::{CALL_TIMEOUT, Peers, Purpose, within};
+use super::calls::{CALL_TIMEOUT, Peers, Purpose};
 use super::convert;
+use super::deadlines::within;
 use super::handle::Raft;
 use super::handshake::{NodeName, addressed, membership};
 use crate::identity::markers::RebuildRecord;

@@ -1,6 +1,7 @@
 //! Asks the other nodes, at the start, which log position they remember of this one: see `fence.rs`.
 
-use super::calls::{Peers, Purpose, within};
+use super::calls::{Peers, Purpose};
+use super::deadlines::within;
 use super::fence::LogPosition;
 use super::handshake::{NodeName, addressed};
 use futures_util::future::join_all;

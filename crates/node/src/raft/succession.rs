@@ -99,7 +99,7 @@ impl Succession {
     }
 
     /// Time after a leader's last request in which a node votes for no other.
-    fn lease(&self) -> Duration {
+    pub(super) fn lease(&self) -> Duration {
         Duration::from_millis(self.raft.config().election_timeout_max)
     }
 }

@@ -4,10 +4,12 @@ use super::resource_exchange::{every, members};
 use crate::context::Context;
 use crate::log_throttle::LogThrottle;
 use crate::raft::{LARGE_PROBE_EVERY, Observation, SMALL_PROBE_EVERY, probe};
-use futures_util::future::{join_all, join4};
+use futures_util::future::join4;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::async_runtime::WatchReceiver;
-use ordo_storage::LogId;
+use ordo_storage::{LogId, Member};
 use ordo_wire::v1::ClusterProblemKind as Kind;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -67,31 +69,65 @@ fn observation(context: &Context) -> Observation {
         others: others.map(|(id, _)| (*id, index(stored(id)))).collect(),
         last_log_id,
         committed_index: index(metrics.local_committed),
+        committed_term: metrics.local_committed.map_or(0, |id| id.leader_id.term),
         applied_index: (!is_installing).then(|| index(metrics.last_applied)),
         writes: context.cluster.log.write_latency(),
         faults,
     }
 }
 
+/// Keeps one probe to each node on its way at most, so that a slow node delays no other.
 async fn send_probes(context: &Context, are_large: bool) {
-    let (peers, liveness) = (&context.peers, &context.peers.liveness);
-    let mut ticks = every(match are_large {
-        true => LARGE_PROBE_EVERY,
-        false => SMALL_PROBE_EVERY,
-    });
+    let interval = if are_large {
+        LARGE_PROBE_EVERY
+    } else {
+        SMALL_PROBE_EVERY
+    };
+    let mut ticks = every(interval);
+    let mut probes = FuturesUnordered::new();
+    let mut busy = BTreeSet::from([context.config.node_id]);
     loop {
-        ticks.tick().await;
-        let mut others = members(&context.raft);
-        others.remove(&context.config.node_id);
-        others.retain(|node_id, _| !are_large || liveness.needs_large_probe(*node_id));
-        let probes = others.iter().map(|(node_id, member)| async move {
-            let response = probe(peers, *node_id, member, are_large).await;
-            match are_large {
-                true => liveness.sent_large(*node_id, response.is_ok()),
-                false => liveness.probed(*node_id, response.ok()),
-            }
-        });
-        join_all(probes).await;
+        tokio::select! {
+            biased;
+            Some(node_id) = probes.next() => { busy.remove(&node_id); }
+            _ = ticks.tick() => for (node_id, member) in members(&context.raft) {
+                let is_needed = !are_large || context.peers.liveness.needs_large_probe(node_id);
+                if is_needed && busy.insert(node_id) {
+                    probes.push(send_probe(context, node_id, member, are_large, interval));
+                }
+            },
+        }
+    }
+}
+
+/// Counts a failure for each `interval` without a response, which a late response makes good. Returns `node_id`.
+async fn send_probe(
+    context: &Context,
+    node_id: u64,
+    member: Member,
+    is_large: bool,
+    interval: Duration,
+) -> u64 {
+    let liveness = &context.peers.liveness;
+    let began = Instant::now();
+    let mut call = std::pin::pin!(probe(&context.peers, node_id, &member, is_large));
+    loop {
+        let result = tokio::select! {
+            biased;
+            result = &mut call => Some(result),
+            // Started after the call, whose deadline then comes first and counts only once.
+            () = async { tokio::time::sleep(interval).await } => None,
+        };
+        let has_ended = result.is_some();
+        let response = result.and_then(Result::ok);
+        if is_large {
+            liveness.sent_large(node_id, response.is_some());
+        } else {
+            liveness.probed(node_id, response, began.elapsed());
+        }
+        if has_ended {
+            return node_id;
+        }
     }
 }
 

@@ -6,11 +6,12 @@ use crate::config::{Config, Port};
 use crate::context::Context;
 use crate::error::ServeError;
 use crate::limits::{PEER_MESSAGE_BYTES_MAX, PROGRESS_BYTES};
-use crate::raft::{HandOver, KEEP_ALIVE, KEEP_ALIVE_TIMEOUT, PeerService, WINDOW_BYTES};
+use crate::raft::{HandOver, PeerService, WINDOW_BYTES};
 use crate::services;
-use crate::transport::net::{ConnectionTracker, Listening};
+use crate::transport::keep_alive::{PING_AFTER, PING_TIMEOUT};
+use crate::transport::net::{Connection, ConnectionTracker, Listening};
 use crate::transport::request_limiter::{self, RequestLimiter};
-use futures_util::FutureExt;
+use futures_util::{FutureExt, TryStreamExt};
 use ordo_storage::log::Log;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -231,12 +232,12 @@ fn serve_peers(
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES)
         .max_concurrent_streams(PEER_CALLS_PER_CONNECTION)
-        .max_frame_size(1024 * 1024)
+        .max_frame_size(HTTP2_FRAME_BYTES_MAX)
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .http2_max_pending_accept_reset_streams(Some(RESETS_MAX))
         .http2_max_local_error_reset_streams(Some(RESETS_OWN_MAX))
-        .http2_keepalive_interval(Some(KEEP_ALIVE))
-        .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
+        .http2_keepalive_interval(Some(PING_AFTER))
+        .http2_keepalive_timeout(Some(PING_TIMEOUT))
         .layer(RequestLimiter::new(
             PEER_CALLS,
             PEER_PARTIAL_BYTES,
@@ -245,6 +246,7 @@ fn serve_peers(
         .add_service(service);
     let security = context.security.port(Port::Peer);
     let (incoming, open) = listening.bounded(PEER_CONNECTIONS, HTTP2_HELLO_BYTES, security);
+    let incoming = incoming.map_ok(Connection::kept_alive);
     let closed = closing.clone().cancelled_owned();
     tasks.spawn(async move {
         ended(

@@ -3,6 +3,7 @@
 pub use ordo_tls::Io;
 
 use super::insecure_clients::TrackedClient;
+use super::keep_alive::{Arrivals, KeptAlive};
 use super::security::PortSecurity;
 use crate::log_throttle::LogThrottle;
 use crate::metrics::OpenStream;
@@ -274,6 +275,8 @@ pub struct Remote {
     pub address: Option<SocketAddr>,
     /// The calls on the connection.
     pub activity: Arc<Activity>,
+    /// Counted only on the peer port.
+    pub(crate) arrivals: Arrivals,
     tracked: Option<Arc<TrackedClient>>,
 }
 
@@ -297,6 +300,7 @@ impl Remote {
             tracked: clients.map(|clients| Arc::new(clients.track(ip, !session.is_tls))),
             session,
             address,
+            arrivals: Arrivals::default(),
             activity: Arc::new(Activity(Mutex::new(Calls {
                 open: 0,
                 idle_since: Instant::now(),
@@ -347,6 +351,12 @@ impl Connected for Connection {
 }
 
 impl Connection {
+    /// Makes it a connection from another node, which is never silent.
+    pub(crate) fn kept_alive(mut self) -> Self {
+        self.io = Box::new(KeptAlive::new(self.io, self.remote.arrivals.clone()));
+        self
+    }
+
     /// The connection's peer.
     #[must_use]
     pub const fn remote(&self) -> &Remote {

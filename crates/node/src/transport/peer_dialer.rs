@@ -12,8 +12,6 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout};
 
-/// Time for a handshake. It is below a channel's limit for connecting, so that a stall is reported as one.
-const HANDSHAKE_WITHIN: Duration = Duration::from_millis(1_800);
 /// Time for which a failure is reported. Members are dialed about once a second, which renews or clears it.
 const REPORTED_FOR: Duration = Duration::from_secs(30);
 
@@ -79,24 +77,31 @@ impl PeerDialer {
 
     /// Connects to the node with this number at `address`. In mode optional it uses plaintext if the other node does
     /// not speak TLS, but never after a certificate was refused.
-    pub(crate) async fn dial(&self, node_id: u64, address: &str) -> io::Result<Box<dyn Io>> {
+    pub(crate) async fn dial(
+        &self,
+        node_id: u64,
+        address: &str,
+        handshake_within: Duration,
+    ) -> io::Result<Box<dyn Io>> {
         let dialed = self.plain.dial(address).await;
         let Some(connector) = &self.connector else {
             return dialed;
         };
         let may_use_plaintext = self.tls.peer.mode == Mode::Optional;
         let dialed = match dialed {
-            Ok(io) => match handshake(connector, io, &self.tls.name_of(node_id)).await {
-                Ok(io) => Ok(io),
-                Err(HandshakeError {
-                    cause: Cause::Plaintext | Cause::Closed,
-                    ..
-                }) if may_use_plaintext => self.plain.dial(address).await,
-                Err(error) => {
-                    self.failed(node_id, address, error.clone().into());
-                    return Err(error.into());
+            Ok(io) => {
+                match handshake(connector, io, &self.tls.name_of(node_id), handshake_within).await {
+                    Ok(io) => Ok(io),
+                    Err(HandshakeError {
+                        cause: Cause::Plaintext | Cause::Closed,
+                        ..
+                    }) if may_use_plaintext => self.plain.dial(address).await,
+                    Err(error) => {
+                        self.failed(node_id, address, error.clone().into());
+                        return Err(error.into());
+                    }
                 }
-            },
+            }
             unreachable => unreachable,
         };
         self.forget(node_id);
@@ -114,10 +119,11 @@ impl PeerDialer {
         let dialed = timeout(TRIAL_STEP_WITHIN, self.plain.dial(address)).await;
         let dialed = dialed.unwrap_or_else(|elapsed| Err(elapsed.into()));
         let io = dialed.map_err(|error| DialError::Unreachable(error.kind()))?;
-        let tried = match handshake(connector, io, &self.tls.name_of(node_id)).await {
-            Ok(io) => accepted(io).await,
-            Err(error) => Err(error),
-        };
+        let tried =
+            match handshake(connector, io, &self.tls.name_of(node_id), TRIAL_STEP_WITHIN).await {
+                Ok(io) => accepted(io).await,
+                Err(error) => Err(error),
+            };
         match tried {
             Err(HandshakeError {
                 cause: Cause::Plaintext | Cause::Closed,
@@ -178,13 +184,14 @@ async fn handshake(
     connector: &Connector,
     io: Box<dyn Io>,
     name: &str,
+    within: Duration,
 ) -> Result<Box<dyn Io>, HandshakeError> {
-    let connected = timeout(HANDSHAKE_WITHIN, connector.connect(io, name)).await;
+    let connected = timeout(within, connector.connect(io, name)).await;
     let (io, certificate) = connected.map_err(|_| HandshakeError {
         cause: Cause::Timeout,
         text: format!(
             "the other end did not complete it within {} ms",
-            HANDSHAKE_WITHIN.as_millis()
+            within.as_millis()
         ),
     })??;
     match certificate.has_name(name) {

@@ -17,6 +17,8 @@ pub struct WriteLatency {
     pub slow_for: Duration,
     /// The time since the start of the last write that has ended.
     pub last_age: Option<Duration>,
+    /// The duration of that write.
+    pub last: Duration,
 }
 
 #[derive(Default)]
@@ -31,6 +33,7 @@ struct Times {
     current: Option<Instant>,
     first_slow: Option<Instant>,
     last: Option<Instant>,
+    last_took: Duration,
 }
 
 impl Stopwatch {
@@ -47,6 +50,7 @@ impl Stopwatch {
         let took = began.elapsed();
         times.first_slow = (took >= SLOW).then(|| times.first_slow.unwrap_or(began));
         times.last = Some(began);
+        times.last_took = took;
         drop(times);
         if let Some(observe) = self.observer.get() {
             observe(took);
@@ -62,6 +66,7 @@ impl Stopwatch {
             current,
             slow_for: slow_for.unwrap_or_default(),
             last_age: age(times.last),
+            last: times.last_took,
         }
     }
 }

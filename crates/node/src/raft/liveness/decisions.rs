@@ -143,6 +143,7 @@ impl State {
             can_lead: self.can_lead(),
             is_backing_off: self.backoff().is_some(),
             cannot_commit: self.stalled_commits().is_some(),
+            write_ms: self.own.writes.last.as_millis() as u64,
         }
     }
 

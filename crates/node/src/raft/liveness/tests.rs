@@ -54,13 +54,17 @@ impl Nodes {
                     writes: WriteLatency {
                         current,
                         slow_for: current,
-                        last_age: None,
+                        ..WriteLatency::default()
                     },
                     ..Observation::default()
                 });
                 for to in others {
                     let is_up = !self.down.contains(&to);
-                    node.probed(to, is_up.then(|| Some(self.nodes[&to].report())));
+                    node.probed(
+                        to,
+                        is_up.then(|| Some(self.nodes[&to].report())),
+                        Duration::ZERO,
+                    );
                     node.sent_large(to, is_up && !self.lossy.contains(&(*id, to)));
                 }
             }
@@ -138,4 +142,30 @@ async fn a_candidacy_is_delayed_longer_each_time_but_never_barred() {
         advance(SECOND).await;
         assert!(!node.delays_candidacy(SECOND));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn elections_are_spaced_further_until_one_succeeds() {
+    let node = Liveness::new(1);
+    let seconds_after = async |term| {
+        let began = Instant::now();
+        node.election_begins(LeaderId::new(term, 2));
+        node.election_begins(LeaderId::new(term, 3));
+        while node.awaits_leader() {
+            advance(SECOND).await;
+        }
+        began.elapsed().as_secs()
+    };
+    for (term, seconds) in (1..).zip([0, 1, 2, 4, 8, 12, 12]) {
+        assert_eq!(seconds_after(term).await, seconds);
+    }
+    node.election_begins(LeaderId::new(8, 2));
+    let mut seen = Observation {
+        committed_term: 8,
+        ..Observation::default()
+    };
+    seen.writes.last = SECOND / 4;
+    node.observe(seen);
+    assert!(!node.awaits_leader());
+    assert_eq!(seconds_after(9).await, 4);
 }

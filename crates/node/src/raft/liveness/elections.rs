@@ -1,0 +1,79 @@
+//! Spaces out elections, so that one can finish before the next begins.
+//!
+//! An election takes four saved votes in a row, of two syncs each, and openraft's timer does not stop for them. So a
+//! node that has stood or voted neither asks for a Pre-Vote nor grants one for a while. That time follows the measured
+//! syncs and round trips, and grows with each election that fails. On healthy machines it ends before the timer does.
+//! Real votes are never delayed, so safety does not depend on any of this.
+
+use super::{Link, Liveness, State};
+use openraft::raft::TransferLeaderRequest;
+use openraft::vote::RaftLeaderId;
+use ordo_storage::{LeaderId, TypeConfig};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// What an election may take: each vote may wait for another write, and a new leader whose lease has run out meanwhile
+/// pauses its heartbeats.
+const WRITES: u32 = 16;
+const ROUND_TRIPS: u32 = 6;
+/// The least wait, by the number of elections that have just failed. The last is also the longest wait.
+const WAIT_SECONDS: [u64; 6] = [0, 1, 2, 4, 8, 12];
+
+/// An election whose winner has not committed an entry yet.
+#[derive(Clone, Copy)]
+pub(super) struct Election {
+    term: u64,
+    failed_before: usize,
+}
+
+impl Liveness {
+    /// Notes that this node has stood as `candidate`, or voted for it.
+    pub(crate) fn election_begins(&self, candidate: LeaderId) {
+        let mut state = self.lock();
+        let last = WAIT_SECONDS.len() - 1;
+        let failed_before = state.election.map_or(0, |open| {
+            last.min(open.failed_before + usize::from(candidate.term > open.term))
+        });
+        state.election = Some(Election {
+            term: candidate.term,
+            failed_before,
+        });
+        let link = state.links.get(&candidate.node_id);
+        let write_ms = link.and_then(Link::report).map_or(0, |it| it.write_ms);
+        let write = Duration::from_millis(write_ms).max(state.own.writes.last);
+        let round_trip = link.map_or(Duration::ZERO, Link::round_trip);
+        let [least, most] = [failed_before, last].map(|it| Duration::from_secs(WAIT_SECONDS[it]));
+        drop(state);
+        self.await_leader_for((WRITES * write + ROUND_TRIPS * round_trip).clamp(least, most));
+    }
+
+    /// Notes that the leader, which may be this node, asks a successor to stand for election.
+    pub(crate) fn transfer_begins(&self, request: &TransferLeaderRequest<TypeConfig>) {
+        let from = *request.from_leader();
+        self.lock().transferred = Some(from);
+        self.election_begins(LeaderId::new(
+            from.leader_id.term.saturating_add(1),
+            *request.to_node_id(),
+        ));
+    }
+
+    /// Keeps this node from supporting a new election for at least this time.
+    pub(crate) fn await_leader_for(&self, time: Duration) {
+        let until = &mut self.lock().awaits_leader_until;
+        *until = (*until).max(Some(Instant::now() + time));
+    }
+
+    /// Returns true while this node supports no new election.
+    pub(crate) fn awaits_leader(&self) -> bool {
+        self.lock().awaits_leader_until > Some(Instant::now())
+    }
+}
+
+impl State {
+    /// Ends the wait once an election has succeeded.
+    pub(super) fn committed_in(&mut self, term: u64) {
+        if self.election.take_if(|open| open.term <= term).is_some() {
+            self.awaits_leader_until = None;
+        }
+    }
+}

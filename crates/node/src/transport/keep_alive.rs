@@ -1,0 +1,201 @@
+//! Tells a dead connection between nodes from a slow one, by the bytes that arrive on it.
+//!
+//! HTTP/2's keep-alive cannot: on a narrow link its ping waits behind megabytes of entries. So pings only keep an idle
+//! connection from being silent, and a node that receives a long request reports that to the sender.
+
+use futures_util::{Stream, StreamExt, stream};
+use ordo_tls::Io;
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Instant, Sleep, sleep, timeout};
+
+/// Silence on a connection after which it is pinged.
+pub(crate) const PING_AFTER: Duration = Duration::from_secs(1);
+/// Time for the response to a ping on a connection that is not silent: a full window at 500 kbit/s.
+pub(crate) const PING_TIMEOUT: Duration = Duration::from_secs(300);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// Checks in a row without a byte after which a connection is dead. This limits how long a node lags behind on a
+/// connection that a partition has left half open.
+const SILENT_CHECKS_MAX: u32 = 4;
+/// Time without a response after which a receiver reports that bytes arrive, and their least number: more than pings have.
+const REPORT_AFTER: Duration = Duration::from_millis(250);
+const REPORTED_BYTES_MIN: u64 = 1_024;
+
+/// The number of bytes that have arrived on a connection. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Arrivals(Arc<AtomicU64>);
+
+impl Arrivals {
+    fn bytes(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    /// Adds a `report` to `responses` whenever there has been none for a while, although bytes have arrived.
+    pub(crate) fn reported_in<T>(
+        self,
+        responses: impl Stream<Item = T>,
+        report: impl Fn() -> T,
+    ) -> impl Stream<Item = T> {
+        stream::unfold(
+            (self, Box::pin(responses), report),
+            |(arrivals, mut responses, report)| async move {
+                let response = loop {
+                    let before = arrivals.bytes();
+                    match timeout(REPORT_AFTER, responses.next()).await {
+                        Ok(response) => break response?,
+                        Err(_) if arrivals.bytes() - before >= REPORTED_BYTES_MIN => {
+                            break report();
+                        }
+                        Err(_) => {}
+                    }
+                };
+                Some((response, (arrivals, responses, report)))
+            },
+        )
+    }
+}
+
+/// A connection that fails when nothing arrives on it for some seconds.
+pub(crate) struct KeptAlive {
+    io: Box<dyn Io>,
+    arrivals: Arrivals,
+    check: Pin<Box<Sleep>>,
+    silent_checks: u32,
+    /// What the checks have read, a little each second until [`PING_TIMEOUT`]. HTTP/2 stops reading while it cannot write
+    /// the response to a ping.
+    read_ahead: Vec<u8>,
+}
+
+impl KeptAlive {
+    pub(crate) fn new(io: Box<dyn Io>, arrivals: Arrivals) -> Self {
+        Self {
+            io,
+            arrivals,
+            check: Box::pin(sleep(CHECK_EVERY)),
+            silent_checks: 0,
+            read_ahead: Vec::new(),
+        }
+    }
+
+    fn read(&mut self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.io).poll_read(cx, buffer))?;
+        let bytes = (buffer.filled().len() - before) as u64;
+        if bytes > 0 {
+            self.arrivals.0.fetch_add(bytes, Ordering::Relaxed);
+            self.silent_checks = 0;
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Passes on the result of an operation, unless that has to wait on a dead connection.
+    fn unless_dead<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        result: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        if result.is_ready() {
+            return result;
+        }
+        // The first check after a byte comes before a whole interval has passed.
+        while self.silent_checks <= SILENT_CHECKS_MAX {
+            ready!(self.check.as_mut().poll(cx));
+            self.check.as_mut().reset(Instant::now() + CHECK_EVERY);
+            self.silent_checks += 1;
+            let mut bytes = [0; 1_024];
+            let mut buffer = ReadBuf::new(&mut bytes);
+            if self.read(cx, &mut buffer)?.is_ready() {
+                self.read_ahead.extend_from_slice(buffer.filled());
+                cx.waker().wake_by_ref();
+            }
+        }
+        let text = format!(
+            "nothing has arrived for {:?}",
+            SILENT_CHECKS_MAX * CHECK_EVERY
+        );
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, text)))
+    }
+}
+
+impl AsyncRead for KeptAlive {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.read_ahead.is_empty() {
+            let read = self.read(cx, buffer);
+            return self.unless_dead(cx, read);
+        }
+        let bytes = self.read_ahead.len().min(buffer.remaining());
+        buffer.put_slice(self.read_ahead.drain(..bytes).as_slice());
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for KeptAlive {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        data: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let wrote = Pin::new(&mut self.io).poll_write(cx, data);
+        self.unless_dead(cx, wrote)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let wrote = Pin::new(&mut self.io).poll_write_vectored(cx, slices);
+        self.unless_dead(cx, wrote)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.io.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = Pin::new(&mut self.io).poll_flush(cx);
+        self.unless_dead(cx, flushed)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let closed = Pin::new(&mut self.io).poll_shutdown(cx);
+        self.unless_dead(cx, closed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    #[tokio::test(start_paused = true)]
+    async fn a_blocked_write_lasts_as_long_as_bytes_arrive_and_loses_none() {
+        let (near, mut far) = duplex(16);
+        let mut near = KeptAlive::new(Box::new(near), Arrivals::default());
+        let began = Instant::now();
+        let trickle = async {
+            for byte in 0..10 {
+                sleep(Duration::from_secs(3)).await;
+                far.write_u8(byte).await.expect("it is open");
+            }
+        };
+        let (written, ()) = tokio::join!(near.write_all(&[0; 17]), trickle);
+        assert_eq!(
+            written.map_err(|it| it.kind()),
+            Err(io::ErrorKind::TimedOut)
+        );
+        assert!((34..=36).contains(&began.elapsed().as_secs()));
+        let mut read = Vec::new();
+        assert!(near.read_to_end(&mut read).await.is_err());
+        assert_eq!(read, Vec::from_iter(0..10));
+    }
+}
