@@ -63,6 +63,14 @@ groups:
           summary: "The cluster tolerates only {{ $value }} more failures. `ordo status` says why."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#too-few-voters
 
+      - alert: OrdoElectionsAtRisk
+        expr: ordo_raft_elections_at_risk == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The disk or the links of {{ $labels.instance }} are so slow that an election may fail."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#elections-are-at-risk
+
       - alert: OrdoFileDamaged
         expr: ordo_storage_damaged == 1
         for: 1m

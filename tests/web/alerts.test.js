@@ -28,6 +28,7 @@ const CASES = {
     ["ordo_log_sync_seconds_sum", "0+1x30", "0+30x30"],
   ],
   OrdoToleratesFewerFailures: [["ordo_tolerated_failures", "1x30", "0x30"]],
+  OrdoElectionsAtRisk: [flag("ordo_raft_elections_at_risk")],
   OrdoFileDamaged: [flag("ordo_storage_damaged")],
   OrdoErasureOverdue: [flag("ordo_erasure_overdue")],
   OrdoNodeBehind: [['ordo_raft_applied_index{instance="b"}', "0+1000x30", "1000x30"]],

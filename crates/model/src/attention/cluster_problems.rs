@@ -75,6 +75,11 @@ const fn describe(kind: Kind) -> (Severity, &'static str, &'static str) {
             "a node's disk hangs or is very slow",
             "a-disk-hangs",
         ),
+        Kind::ElectionsAtRisk => (
+            Warning,
+            "disks or links are so slow that an election may fail",
+            "elections-are-at-risk",
+        ),
         Kind::CommitsStalled => (Critical, "the leader cannot commit", "nothing-is-committed"),
         Kind::StorageDamaged => (Warning, "a node has a damaged file", "a-file-is-damaged"),
         Kind::BackupRetention => (
@@ -145,6 +150,7 @@ pub(super) fn of(status: &Status) -> Vec<Problem> {
 const fn advice(kind: Kind) -> &'static str {
     match kind {
         Kind::StorageStalled => "Repair the node's storage, or replace the node.",
+        Kind::ElectionsAtRisk => "Repair the disk or the link before you restart a node.",
         Kind::CommitsStalled => "Repair the disk or the link. Commits then resume automatically.",
         Kind::StorageDamaged => "Do not restart any node before this one has been rebuilt.",
         Kind::HistoryForked => {

@@ -13,6 +13,7 @@ pub(crate) struct LivenessMetrics {
     pub(crate) sync_seconds: Histogram,
     pub(crate) sync_wait_seconds: Gauge<f64, AtomicU64>,
     pub(crate) step_downs: Counter,
+    pub(crate) elections_at_risk: Gauge,
     pub(crate) tolerated_failures: Gauge,
     pub(crate) tolerated_failures_expected: Gauge,
     pub(crate) storage_damaged: Gauge,
@@ -26,6 +27,7 @@ impl Default for LivenessMetrics {
             sync_seconds: Histogram::new(exponential_buckets(0.000_25, 2.0, 16)),
             sync_wait_seconds: Gauge::default(),
             step_downs: Counter::default(),
+            elections_at_risk: Gauge::default(),
             tolerated_failures: Gauge::default(),
             tolerated_failures_expected: Gauge::default(),
             storage_damaged: Gauge::default(),
@@ -45,6 +47,11 @@ impl LivenessMetrics {
             "raft_step_downs",
             "Number of times that this node gave up leadership because of its disk or its links",
             self.step_downs.clone(),
+        );
+        r.register(
+            "raft_elections_at_risk",
+            "1 if this voter's syncs or round trips are near the limit up to which elections are supported, otherwise 0",
+            self.elections_at_risk.clone(),
         );
         r.register(
             "log_sync_seconds",

@@ -53,6 +53,8 @@ pub(crate) struct Liveness {
 pub(crate) struct Observation {
     pub(crate) vote: Option<Vote>,
     pub(crate) leads: bool,
+    /// The length of a leader's lease.
+    pub(crate) lease: Duration,
     /// Two sets while the voters change.
     pub(crate) voters: Vec<BTreeSet<u64>>,
     /// The other members, each with the last index that it has stored for this leader.
@@ -75,6 +77,8 @@ struct State {
     commits: Stall,
     apply: Stall,
     flushes: Stall,
+    /// The duration of the last write to the log, at each observation.
+    writes: Recent,
     /// This leader's last log indexes, from one that is [`STALLED_AFTER`] old on.
     appended: VecDeque<(Instant, u64)>,
     /// When this node last gave way, and how often it had done so shortly before.
@@ -184,6 +188,7 @@ impl Liveness {
         if seen.leads && seen.vote != state.transferred {
             self.led();
         }
+        state.writes.add(seen.writes.last);
         state.committed_in(seen.committed_term);
         state.own = seen;
     }

@@ -116,11 +116,10 @@ impl Pages {
             .commit_wait_seconds
             .set(liveness.commit_wait().as_secs_f64());
         gauges.sync_wait_seconds.set(writes.current.as_secs_f64());
-        let is_damaged = liveness
-            .report()
-            .faults()
-            .any(|it| it == Kind::StorageDamaged);
-        gauges.storage_damaged.set(i64::from(is_damaged));
+        let problems = liveness.problems();
+        let has = |kind| i64::from(problems.iter().any(|it| it.kind() == kind));
+        gauges.storage_damaged.set(has(Kind::StorageDamaged));
+        gauges.elections_at_risk.set(has(Kind::ElectionsAtRisk));
         let status = context.cluster.describe(true, None);
         let voters = match status.leader_confirmed {
             true => tolerance::assess(&status, &tolerance::Answers::new(), None, None),

@@ -65,6 +65,7 @@ fn observation(context: &Context) -> Observation {
     Observation {
         vote: Some(metrics.vote),
         leads: metrics.state.is_leader(),
+        lease: Duration::from_millis(context.config.raft.election_ms_max),
         voters: members.get_joint_config().clone(),
         others: others.map(|(id, _)| (*id, index(stored(id)))).collect(),
         last_log_id,

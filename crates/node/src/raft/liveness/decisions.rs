@@ -103,7 +103,10 @@ impl Liveness {
             ))
         });
         let problems = [commits, stalled, damage].into_iter().flatten();
-        problems.chain(lossy).collect()
+        let risks = state
+            .election_risks()
+            .map(|it| Kind::ElectionsAtRisk.problem(it));
+        problems.chain(lossy).chain(risks).collect()
     }
 
     /// The node that should lead instead of this one, if this one has a fault and that one has shown that it would do
@@ -194,7 +197,7 @@ impl State {
             && self.is_quorum(true, would_store)
     }
 
-    fn stalled_storage(&self) -> Option<String> {
+    pub(super) fn stalled_storage(&self) -> Option<String> {
         let node_id = self.node_id;
         let (what, duration) = match self.disk() {
             DiskState::Hung => ("has not completed a write", self.own.writes.current),

@@ -19,6 +19,11 @@ const ROUND_TRIPS: u32 = 6;
 /// The least wait, by the number of elections that have just failed. The last is also the longest wait.
 const WAIT_SECONDS: [u64; 6] = [0, 1, 2, 4, 8, 12];
 
+/// The longest sync with which elections are tested.
+const SYNC_MAX: Duration = Duration::from_millis(500);
+/// The lease is renewed by one heartbeat at a time, so it must last for two round trips, and has room for this many.
+const ROUND_TRIPS_IN_LEASE: u32 = 4;
+
 /// An election whose winner has not committed an entry yet.
 #[derive(Clone, Copy)]
 pub(super) struct Election {
@@ -70,6 +75,41 @@ impl Liveness {
 }
 
 impl State {
+    /// Says which of this voter's measurements have reached four fifths of what elections are tested with.
+    pub(super) fn election_risks(&self) -> impl Iterator<Item = String> {
+        let own = self.node_id;
+        let near = |what: String, measured: Duration, limit: Duration| {
+            (measured * 5 >= limit * 4).then(|| {
+                format!(
+                    "{what} {} ms; elections are supported up to {} ms",
+                    measured.as_millis(),
+                    limit.as_millis()
+                )
+            })
+        };
+        let votes = |node_id: u64| self.own.voters.iter().any(|it| it.contains(&node_id));
+        let others = self
+            .links
+            .iter()
+            .filter(move |(node_id, _)| votes(own) && votes(**node_id));
+        let disk = near(
+            format!("a sync on node {own} takes"),
+            self.writes.median(),
+            SYNC_MAX,
+        );
+        let disk =
+            disk.filter(|_| others.clone().next().is_some() && self.stalled_storage().is_none());
+        disk.into_iter()
+            .chain(others.filter_map(move |(node_id, link)| {
+                let what = format!("a round trip from node {own} to node {node_id} takes");
+                near(
+                    what,
+                    link.round_trip(),
+                    self.own.lease / ROUND_TRIPS_IN_LEASE,
+                )
+            }))
+    }
+
     /// Ends the wait once an election has succeeded.
     pub(super) fn committed_in(&mut self, term: u64) {
         if self.election.take_if(|open| open.term <= term).is_some() {

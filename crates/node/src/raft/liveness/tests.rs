@@ -17,6 +17,8 @@ struct Nodes {
     down: Vec<u64>,
     /// Links that lose large packets.
     lossy: Vec<(u64, u64)>,
+    sync: Duration,
+    round_trip: Duration,
 }
 
 impl Nodes {
@@ -29,6 +31,8 @@ impl Nodes {
             hung: BTreeMap::new(),
             down: Vec::new(),
             lossy: Vec::new(),
+            sync: Duration::ZERO,
+            round_trip: Duration::ZERO,
         }
     }
 
@@ -51,10 +55,12 @@ impl Nodes {
                     others: others.clone().map(|it| (it, self.stored)).collect(),
                     last_log_id: Some(LogId::new(LeaderId::new(1, 1), last)),
                     committed_index: 10,
+                    lease: Duration::from_millis(600),
                     writes: WriteLatency {
                         current,
                         slow_for: current,
-                        ..WriteLatency::default()
+                        last_age: None,
+                        last: self.sync,
                     },
                     ..Observation::default()
                 });
@@ -63,7 +69,7 @@ impl Nodes {
                     node.probed(
                         to,
                         is_up.then(|| Some(self.nodes[&to].report())),
-                        Duration::ZERO,
+                        self.round_trip,
                     );
                     node.sent_large(to, is_up && !self.lossy.contains(&(*id, to)));
                 }
@@ -168,4 +174,34 @@ async fn elections_are_spaced_further_until_one_succeeds() {
     node.observe(seen);
     assert!(!node.awaits_leader());
     assert_eq!(seconds_after(9).await, 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lasting_slowness_is_reported_before_the_supported_range_ends() {
+    let mut nodes = Nodes::new();
+    for (sync_ms, round_trip_ms, seconds, expected) in [
+        (399, 119, 20, None),
+        (900, 900, 5, None),
+        (
+            400,
+            0,
+            20,
+            Some("a sync on node 1 takes 400 ms; elections are supported up to 500 ms"),
+        ),
+        (
+            0,
+            120,
+            20,
+            Some(
+                "a round trip from node 1 to node 2 takes 120 ms; elections are supported up to 150 ms",
+            ),
+        ),
+        (0, 0, 6, None),
+    ] {
+        nodes.sync = Duration::from_millis(sync_ms);
+        nodes.round_trip = Duration::from_millis(round_trip_ms);
+        assert_eq!(nodes.after(seconds).await, None);
+        let problems = nodes.nodes[&1].problems();
+        assert_eq!(problems.first().map(|it| it.text.as_str()), expected);
+    }
 }
