@@ -9,8 +9,8 @@ use tracing_subscriber::fmt;
 use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
 
 use crate::args::{Global, LogFormat};
-use crate::escape;
 use crate::exit::UsageError;
+use crate::{escape, stderr};
 
 /// Starts logging. `default` is the filter if the caller named none.
 pub fn init(global: &Global, default: &str) -> Result<()> {
@@ -24,12 +24,12 @@ pub fn init(global: &Global, default: &str) -> Result<()> {
     let logs = fmt().with_env_filter(filter);
     match global.log_format {
         LogFormat::Text => logs
-            .with_writer(io::stderr)
+            .with_writer(|| Lines(LogFormat::Text))
             .with_ansi(io::stderr().is_terminal())
             .fmt_fields(EscapedFields)
             .init(),
         LogFormat::Json => logs
-            .with_writer(|| EscapedJson)
+            .with_writer(|| Lines(LogFormat::Json))
             .json()
             .flatten_event(true)
             .init(),
@@ -52,16 +52,21 @@ impl<'a> FormatFields<'a> for EscapedFields {
     }
 }
 
-/// Standard error, for whole lines of JSON.
-struct EscapedJson;
+/// Standard error, for whole lines.
+struct Lines(LogFormat);
 
-impl Write for EscapedJson {
+impl Write for Lines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        io::stderr().write_all(escape::json(&String::from_utf8_lossy(line)).as_bytes())?;
+        match self.0 {
+            LogFormat::Text => stderr::write(line),
+            LogFormat::Json => {
+                stderr::write(escape::json(&String::from_utf8_lossy(line)).as_bytes())
+            }
+        }
         Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
+        Ok(())
     }
 }

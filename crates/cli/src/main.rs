@@ -5,6 +5,7 @@ mod commands;
 mod input;
 mod logs;
 mod staged_file;
+mod stderr;
 mod supervisor;
 mod views;
 
@@ -36,23 +37,26 @@ fn main() -> ExitCode {
     let is_check = matches!(&cli.command, Command::Status(args) if args.check);
     let output = cli.global.output;
     let global = cli.global.clone();
-    match run(cli) {
+    let code = match run(cli) {
         Ok(code) => code,
         Err(error) if is_check => commands::status::check_failed(&error),
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             let status = exit_status(&error);
-            match output {
+            let text = match output {
                 OutputFormat::Table => {
                     let connection = global.connection().ok();
                     let text = format!("ordo: {error:#}{}", hint(&error, connection.as_ref()));
-                    eprintln!("{}", escape::lines(&text));
+                    format!("{}\n", escape::lines(&text))
                 }
-                OutputFormat::Json => eprintln!("{}", escape::json(&views::error(&error, status))),
-            }
+                OutputFormat::Json => format!("{}\n", escape::json(&views::error(&error, status))),
+            };
+            stderr::write(text.as_bytes());
             ExitCode::from(status)
         }
-    }
+    };
+    stderr::drain();
+    code
 }
 
 /// Prints the help, or an error in the command line, which may quote an argument.
@@ -76,6 +80,9 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Command::Dev(_) => "warn,openraft=error,h2=error",
         _ => "error",
     };
+    if serves || matches!(cli.command, Command::Gateway(_) | Command::Web(_)) {
+        stderr::unblock().context("starting the thread for log lines")?;
+    }
     logs::init(&cli.global, default)?;
     let few_threads = serves || matches!(cli.command, Command::Bench(_));
     let runtime = runtime(few_threads).context("starting the runtime")?;

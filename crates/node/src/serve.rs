@@ -112,8 +112,18 @@ pub async fn serve(config: Config, shutdown: impl Future<Output = ()>) -> Result
 
 /// Ends the process when any thread panics: a node that lost a thread is not the node that the others count on.
 pub fn abort_on_panic() {
+    const PANIC_REPORTED_WITHIN: Duration = Duration::from_secs(5);
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
+        // Standard error may be blocked.
+        let _ = std::thread::Builder::new().spawn(|| {
+            #[allow(
+                clippy::disallowed_methods,
+                reason = "the runtime may be what is blocked"
+            )]
+            std::thread::sleep(PANIC_REPORTED_WITHIN);
+            std::process::abort();
+        });
         report(panic);
         eprintln!("ordo: a thread panicked; the process ends, so that another node can take over");
         std::process::abort();

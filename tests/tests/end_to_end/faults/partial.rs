@@ -7,6 +7,8 @@ use ordo_tests::proxy::{End, Net, Way};
 use ordo_tests::shim::{compile, preload};
 use ordo_tests::{Nodes, PATIENCE, STABLE_LEADER, eventually};
 use std::fs;
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::net::unix::pipe;
 
 /// Waits until `ordo LINE` has this exit status and says all of these `parts`.
 async fn says(nodes: &Nodes, line: &str, status: i32, parts: &[&str]) {
@@ -145,4 +147,46 @@ async fn tls_files_that_only_the_configuration_names_are_tried_with_the_other_no
         &["the new files do not work with node 1"],
     )
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_serves_and_stops_while_nobody_reads_its_standard_error() {
+    let mut nodes = Nodes::configure(1, "").unwrap();
+    let fifo = nodes.directory().join("stderr");
+    assert!(
+        std::process::Command::new("mkfifo")
+            .arg(&fifo)
+            .status()
+            .unwrap()
+            .success()
+    );
+    let reader = pipe::OpenOptions::new()
+        .read_write(true)
+        .open_receiver(&fifo)
+        .unwrap();
+    let redirected = [
+        "sh",
+        "-c",
+        r#"exec "$@" --log trace 2>"$0""#,
+        fifo.to_str().unwrap(),
+    ];
+    nodes.nodes[0].inside = redirected.map(String::from).into();
+    nodes.form().await.unwrap();
+    let cluster = nodes.cluster().unwrap();
+    nodes.succeeds("interface create lab --held").await;
+    send_singly(&cluster, 1, 100).await.unwrap();
+
+    let mut lines = BufReader::new(reader).lines();
+    let reported = async {
+        while !lines
+            .next_line()
+            .await
+            .unwrap()
+            .unwrap()
+            .contains("log lines were dropped")
+        {}
+    };
+    tokio::time::timeout(PATIENCE, reported).await.unwrap();
+    send_singly(&cluster, 101, 120).await.unwrap();
+    assert!(nodes.nodes[0].stop().await.unwrap().success());
 }
