@@ -241,6 +241,8 @@ fn timing(rng: &mut StdRng) -> RaftTiming {
         compare_interval_ms: 0,
         // Derived, because another draw would change the rest of every run.
         batch_delay_ms: [0, 5, 20, 20][election_ms_min as usize % 4],
+        // Only node 1 has it, which is also the first leader.
+        avoid_leadership: election_ms_min % 5 == 0,
     }
 }
 
@@ -282,7 +284,10 @@ fn machines(
         SimHost::new(
             node_id,
             root,
-            timing.clone(),
+            RaftTiming {
+                avoid_leadership: timing.avoid_leadership && node_id == 1,
+                ..timing.clone()
+            },
             known.cloned().collect(),
             rng.random(),
             notes.clone(),

@@ -296,6 +296,13 @@ impl Membership {
                         "the disk of node {node_id} hangs or is very slow"
                     )));
                 }
+                if self.peers.liveness.avoids_leadership(node_id)
+                    && !self.config.raft.avoid_leadership
+                {
+                    return Err(refused(format!(
+                        "node {node_id} has raft.avoid_leadership, and would hand leadership back"
+                    )));
+                }
                 if let Some(lacks) = self.resources.lacks(node_id) {
                     return Err(refused(format!("node {node_id} lacks capacity: {lacks}")));
                 }

@@ -31,7 +31,9 @@ pub(crate) use forward::Forwarder;
 pub use handle::Raft;
 pub(crate) use handshake::NodeName;
 pub(crate) use levels::{Unsupported, check_level};
-pub(crate) use liveness::{LARGE_PROBE_EVERY, Observation, SMALL_PROBE_EVERY, is_storing};
+pub(crate) use liveness::{
+    LARGE_PROBE_EVERY, Observation, SMALL_PROBE_EVERY, is_flawless, is_storing,
+};
 pub(crate) use network::PeerNetwork;
 pub(crate) use peer_service::{HandOver, PeerService};
 pub(crate) use probe::probe;
@@ -58,7 +60,12 @@ pub(crate) fn settings(node_id: u64, timing: &RaftTiming, archives: bool) -> Arc
     let config = openraft::Config {
         cluster_name: "ordo".to_owned(),
         heartbeat_interval: timing.heartbeat_ms,
-        election_timeout_min: timing.election_ms_min,
+        // A node that avoids leadership is the last whose timer fires.
+        election_timeout_min: if timing.avoid_leadership {
+            timing.election_ms_max - 1
+        } else {
+            timing.election_ms_min
+        },
         election_timeout_max: timing.election_ms_max,
         max_payload_entries: PAYLOAD_ENTRIES_MAX,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(timing.snapshot_entries - sooner),

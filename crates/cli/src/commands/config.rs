@@ -89,6 +89,7 @@ struct Raft {
     keep_entries: u64,
     compare_interval_ms: u64,
     batch_delay_ms: u64,
+    avoid_leadership: bool,
 }
 
 #[derive(Serialize)]
@@ -137,6 +138,7 @@ impl From<Config> for Checked {
                 keep_entries: raft.keep_entries,
                 compare_interval_ms: raft.compare_interval_ms,
                 batch_delay_ms: raft.batch_delay_ms,
+                avoid_leadership: raft.avoid_leadership,
             },
             storage: Storage {
                 erase_within_ms: config.storage.erase_within_ms,

@@ -128,6 +128,8 @@ pub struct RaftTiming {
     /// Time for which a leader gathers entries for a follower that the quorum does not need, in milliseconds; 0 if every
     /// follower gets each entry at once.
     pub batch_delay_ms: u64,
+    /// This voter hands leadership to a healthy one without this setting, and leads only if there is none.
+    pub avoid_leadership: bool,
 }
 
 /// How long the files keep what the state has dropped.
@@ -204,6 +206,7 @@ impl Default for RaftTiming {
             keep_entries: 5_000,
             compare_interval_ms: 3_600_000,
             batch_delay_ms: 20,
+            avoid_leadership: false,
         }
     }
 }

@@ -133,6 +133,7 @@ fn raft(mut table: Table<'_>) -> RaftTiming {
     let keep_entries = table.number("keep_entries", 0..=100_000_000);
     let compare_interval_ms = table.duration("compare_interval_ms", 0..=30 * 24 * 3_600_000);
     let batch_delay_ms = table.duration("batch_delay_ms", 0..=100);
+    let avoid_leadership = table.get("avoid_leadership", "true or false");
     table.finish();
     let default = RaftTiming::default();
     RaftTiming {
@@ -144,6 +145,7 @@ fn raft(mut table: Table<'_>) -> RaftTiming {
         keep_entries: keep_entries.unwrap_or(default.keep_entries),
         compare_interval_ms: compare_interval_ms.unwrap_or(default.compare_interval_ms),
         batch_delay_ms: batch_delay_ms.unwrap_or(default.batch_delay_ms),
+        avoid_leadership: avoid_leadership.unwrap_or(default.avoid_leadership),
     }
 }
 

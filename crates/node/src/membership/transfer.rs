@@ -1,7 +1,7 @@
 //! Transfer of leadership from one node to another.
 
 use super::{ANSWER_WITHIN, CHANGE_WITHIN, Membership, matched, refused};
-use crate::raft::is_storing;
+use crate::raft::{is_flawless, is_storing};
 use openraft::async_runtime::WatchReceiver;
 use openraft::{Instant as _, RaftMetrics, ReadPolicy};
 use ordo_storage::TypeConfig;
@@ -55,9 +55,12 @@ impl Membership {
         voters.retain(|voter| self.peers.divergence.diverged_index(*voter).is_none());
         voters.retain(|voter| self.is_storing(*voter));
         let alive = self.answering(|alive| !voters.is_disjoint(alive)).await;
+        let liveness = &self.peers.liveness;
         let rank = |voter: &u64| {
             (
                 self.resources.lacks(*voter).is_none(),
+                liveness.report_of(*voter).as_ref().is_none_or(is_flawless),
+                !liveness.avoids_leadership(*voter),
                 self.is_fit_to_lead(*voter),
                 matched(metrics, *voter),
             )
@@ -73,7 +76,7 @@ impl Membership {
                 let leader = changes.borrow_watched().current_leader;
                 // If this node's disk hangs, it cannot save the new vote, and only the others know the leader.
                 let leader = leader.filter(|leader| *leader != own);
-                match leader.or_else(|| self.peers.liveness.later_leader(metrics.vote)) {
+                match leader.or_else(|| liveness.later_leader(metrics.vote)) {
                     Some(leader) if leader != own => return Some(leader),
                     _ => {}
                 }
@@ -100,7 +103,7 @@ impl Membership {
     /// Returns false if a node has reported something for which it may soon give way.
     pub(super) fn is_fit_to_lead(&self, node_id: u64) -> bool {
         let report = self.peers.liveness.report_of(node_id);
-        report.is_none_or(|it| it.can_lead && it.faults.is_empty() && !it.is_backing_off)
+        report.is_none_or(|it| it.can_lead && is_flawless(&it))
     }
 
     /// Returns true if a quorum confirms now that this node leads.

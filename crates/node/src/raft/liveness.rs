@@ -9,7 +9,7 @@ mod elections;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use decisions::is_storing;
+pub(crate) use decisions::{is_flawless, is_storing};
 
 use ordo_storage::log::WriteLatency;
 use ordo_storage::{LogId, Vote};
@@ -53,6 +53,7 @@ pub(crate) struct Liveness {
 pub(crate) struct Observation {
     pub(crate) vote: Option<Vote>,
     pub(crate) leads: bool,
+    pub(crate) avoids_leadership: bool,
     /// The length of a leader's lease.
     pub(crate) lease: Duration,
     /// Two sets while the voters change.

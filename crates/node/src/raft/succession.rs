@@ -92,7 +92,9 @@ impl Succession {
     fn place_behind(&self, leader: u64, outranked: Option<u64>) -> Option<u32> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
-        let before = |id: &u64| *id != leader && Some(*id) != outranked && *id < metrics.id;
+        let rank = |id: u64| (self.liveness.avoids_leadership(id), id);
+        let before =
+            |id: &u64| *id != leader && Some(*id) != outranked && rank(*id) < rank(metrics.id);
         let voters = metrics.membership_config.voter_ids();
         let place = voters.filter(before).count();
         (metrics.current_leader == Some(leader)).then(|| u32::try_from(place).unwrap_or(u32::MAX))

@@ -4,7 +4,7 @@ use super::resource_exchange::{every, members};
 use crate::context::Context;
 use crate::log_throttle::LogThrottle;
 use crate::raft::{LARGE_PROBE_EVERY, Observation, SMALL_PROBE_EVERY, probe};
-use futures_util::future::join4;
+use futures_util::future::join5;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use openraft::async_runtime::WatchReceiver;
 use ordo_storage::{LogId, Member};
@@ -18,11 +18,19 @@ use tokio_util::sync::CancellationToken;
 const OBSERVE_EVERY: Duration = Duration::from_millis(500);
 /// Time for which a successor must be better. When a shared fault ends, the nodes do not all notice at once.
 const BETTER_FOR: Duration = Duration::from_secs(3);
+/// Pause after a transfer that only a preference asked for has failed. Each attempt interrupts the clients.
+const PREFERRED_AGAIN_AFTER: Duration = Duration::from_secs(30);
 
 /// Runs until `stop` is canceled.
 pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
     let (small, large) = (send_probes(&context, false), send_probes(&context, true));
-    let all = join4(observe(&context), small, large, give_way(&context));
+    let all = join5(
+        observe(&context),
+        small,
+        large,
+        give_way(&context),
+        avoid_leadership(&context),
+    );
     stop.run_until_cancelled(all).await;
 }
 
@@ -65,6 +73,7 @@ fn observation(context: &Context) -> Observation {
     Observation {
         vote: Some(metrics.vote),
         leads: metrics.state.is_leader(),
+        avoids_leadership: context.config.raft.avoid_leadership,
         lease: Duration::from_millis(context.config.raft.election_ms_max),
         voters: members.get_joint_config().clone(),
         others: others.map(|(id, _)| (*id, index(stored(id)))).collect(),
@@ -132,19 +141,49 @@ async fn send_probe(
     }
 }
 
-async fn give_way(context: &Context) {
-    let (liveness, mut throttle) = (&context.peers.liveness, LogThrottle::default());
+/// Waits until `find` has named a successor for [`BETTER_FOR`].
+async fn lasting<T>(context: &Context, find: impl Fn() -> Option<T>) -> T {
     let mut since: Option<Instant> = None;
     loop {
         context.tick(OBSERVE_EVERY).await;
-        let Some(successor) = liveness.successor().filter(|_| context.rules.gives_way()) else {
-            since = None;
-            continue;
-        };
-        if since.get_or_insert_with(Instant::now).elapsed() < BETTER_FOR {
-            continue;
+        match find() {
+            None => since = None,
+            Some(found) if since.get_or_insert_with(Instant::now).elapsed() >= BETTER_FOR => {
+                return found;
+            }
+            Some(_) => {}
         }
-        since = None;
+    }
+}
+
+async fn avoid_leadership(context: &Context) {
+    if !context.config.raft.avoid_leadership {
+        return;
+    }
+    loop {
+        let node_id = lasting(context, || context.peers.liveness.preferred_leader()).await;
+        match context.cluster.transfer(Some(node_id)).await {
+            Ok(leader) => tracing::info!(
+                "leadership was transferred to node {leader} because of raft.avoid_leadership"
+            ),
+            Err(failure) => {
+                tracing::warn!(
+                    "this node leads despite raft.avoid_leadership: {}",
+                    failure.text
+                );
+                tokio::time::sleep(PREFERRED_AGAIN_AFTER).await;
+            }
+        }
+    }
+}
+
+async fn give_way(context: &Context) {
+    let (liveness, mut throttle) = (&context.peers.liveness, LogThrottle::default());
+    loop {
+        let successor = lasting(context, || {
+            liveness.successor().filter(|_| context.rules.gives_way())
+        })
+        .await;
         liveness.gives_way();
         let reason = successor.reason;
         match context.cluster.give_way(successor.node_id).await {

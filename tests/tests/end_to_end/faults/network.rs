@@ -22,7 +22,10 @@ struct Broken {
 }
 
 async fn with_traffic() -> Broken {
-    let mut nodes = Nodes::configure(3, "").unwrap();
+    with_traffic_on(Nodes::configure(3, "").unwrap()).await
+}
+
+async fn with_traffic_on(mut nodes: Nodes) -> Broken {
     let net = Net::between(&nodes).await.unwrap();
     nodes.form().await.unwrap();
     let cluster = net.cluster().unwrap();
@@ -297,4 +300,57 @@ async fn a_replaced_leader_answers_no_holder_however_long_its_lease_is() {
     while let Ok(Some(response)) = timeout(PATIENCE, holder.responses.message()).await.unwrap() {
         assert_eq!(response.heartbeat, 0, "the first holder would have gone on");
     }
+}
+
+/// The layouts of the manual: two rooms, and a tie-breaker at a third site.
+async fn survives_the_loss_of_any_site(rooms: [&[usize]; 2]) {
+    const TIE_BREAKER: usize = 0;
+    let nodes = Nodes::configure(1 + rooms.concat().len(), "[raft]\n").unwrap();
+    let config = &nodes.nodes[TIE_BREAKER].config;
+    let text = std::fs::read_to_string(config).unwrap();
+    std::fs::write(
+        config,
+        text.replace("[raft]\n", "[raft]\navoid_leadership = true\n"),
+    )
+    .unwrap();
+    let mut broken = with_traffic_on(nodes).await;
+    another_leads(&broken.nodes, &rooms.concat(), 0).await;
+
+    // Only the tie-breaker reaches both rooms.
+    for place in rooms[0] {
+        broken.net.set_peers(*place, rooms[1], Way::Cut, Way::Cut);
+    }
+    broken.traffic.goes_on(50).await;
+    broken.net.heal();
+
+    // Each site returns only when the next is lost, so the second time no node but the tie-breaker has the whole log.
+    let mut down: &[usize] = &[];
+    for (lost, leaders) in [
+        (rooms[0], rooms[1]),
+        (rooms[1], rooms[0]),
+        (&[TIE_BREAKER], &rooms.concat()),
+    ] {
+        broken
+            .traffic
+            .fault(format!("the site of {lost:?} is lost"));
+        for place in lost {
+            broken.nodes.nodes[*place].kill().unwrap();
+        }
+        for place in std::mem::replace(&mut down, lost) {
+            broken.nodes.start(*place).await;
+        }
+        another_leads(&broken.nodes, leaders, 0).await;
+        broken.traffic.goes_on(50).await;
+    }
+    broken.finish().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_voter_in_each_room_and_a_tie_breaker_survive_the_loss_of_any_site() {
+    survives_the_loss_of_any_site([&[1], &[2]]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_voters_in_each_room_and_a_tie_breaker_survive_the_loss_of_any_site() {
+    survives_the_loss_of_any_site([&[1, 2], &[3, 4]]).await;
 }

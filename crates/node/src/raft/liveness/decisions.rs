@@ -24,6 +24,11 @@ pub(crate) fn is_storing(report: &ProbeResponse) -> bool {
     !matches!(report.disk(), DiskState::Slow | DiskState::Hung)
 }
 
+/// Returns true if a node reports no fault, and has not given way recently.
+pub(crate) fn is_flawless(report: &ProbeResponse) -> bool {
+    report.faults.is_empty() && !report.is_backing_off
+}
+
 impl Liveness {
     /// This node's account of itself.
     pub(crate) fn report(&self) -> ProbeResponse {
@@ -109,6 +114,34 @@ impl Liveness {
         problems.chain(lossy).chain(risks).collect()
     }
 
+    /// Returns true if a node is known to have `raft.avoid_leadership`.
+    pub(crate) fn avoids_leadership(&self, node_id: u64) -> bool {
+        self.report_of(node_id)
+            .is_some_and(|it| it.avoids_leadership)
+    }
+
+    /// On a leader, a healthy voter that has caught up and does not avoid leadership. Its `can_lead` does not count: under
+    /// load its log is behind the leader's, which a transfer makes good.
+    pub(crate) fn preferred_leader(&self) -> Option<u64> {
+        let state = self.lock();
+        let (_, due_index) = *state.appended.front()?;
+        let voters = state.own.voters.last().filter(|_| state.own.leads)?;
+        let candidates = voters.iter().filter_map(|node_id| {
+            let link = state.links.get(node_id).filter(|it| !it.is_broken())?;
+            let report = link.report().filter(|it| !it.avoids_leadership)?;
+            let reached = voters
+                .iter()
+                .filter(|it| !report.unreached_node_ids.contains(it))
+                .count();
+            let stored = link.replication.position;
+            let is_healthy = is_flawless(report)
+                && report.disk() == DiskState::Fast
+                && reached > voters.len() / 2;
+            (is_healthy && stored >= due_index).then_some((reached, stored, *node_id))
+        });
+        candidates.max().map(|(.., node_id)| node_id)
+    }
+
     /// The node that should lead instead of this one, if this one has a fault and that one has shown that it would do
     /// better.
     pub(crate) fn successor(&self) -> Option<Successor> {
@@ -122,8 +155,13 @@ impl Liveness {
         let reason = proven.or_else(|| state.suspected_fault())?;
         let candidates = state.links.iter().filter_map(|(node_id, link)| {
             let report = link.report().filter(|it| it.can_lead)?;
-            let is_flawless = report.faults.is_empty() && !report.is_backing_off;
-            let rank = (is_flawless, link.replication.position, *node_id);
+            let is_flawless = is_flawless(report);
+            let rank = (
+                is_flawless,
+                !report.avoids_leadership,
+                link.replication.position,
+                *node_id,
+            );
             (is_flawless || !needs_flawless).then_some(rank)
         });
         let (.., node_id) = candidates.max()?;
@@ -147,6 +185,7 @@ impl State {
             is_backing_off: self.backoff().is_some(),
             cannot_commit: self.stalled_commits().is_some(),
             write_ms: self.own.writes.last.as_millis() as u64,
+            avoids_leadership: self.own.avoids_leadership,
         }
     }
 

@@ -15,6 +15,7 @@ struct Nodes {
     stored: u64,
     hung: BTreeMap<u64, Duration>,
     down: Vec<u64>,
+    tie_breakers: Vec<u64>,
     /// Links that lose large packets.
     lossy: Vec<(u64, u64)>,
     sync: Duration,
@@ -30,6 +31,7 @@ impl Nodes {
             stored: 10,
             hung: BTreeMap::new(),
             down: Vec::new(),
+            tie_breakers: Vec::new(),
             lossy: Vec::new(),
             sync: Duration::ZERO,
             round_trip: Duration::ZERO,
@@ -55,6 +57,7 @@ impl Nodes {
                     others: others.clone().map(|it| (it, self.stored)).collect(),
                     last_log_id: Some(LogId::new(LeaderId::new(1, 1), last)),
                     committed_index: 10,
+                    avoids_leadership: self.tie_breakers.contains(id),
                     lease: Duration::from_millis(600),
                     writes: WriteLatency {
                         current,
@@ -204,4 +207,22 @@ async fn lasting_slowness_is_reported_before_the_supported_range_ends() {
         let problems = nodes.nodes[&1].problems();
         assert_eq!(problems.first().map(|it| it.text.as_str()), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_tie_breaker_hands_over_only_to_a_healthy_node_without_the_setting() {
+    let preferred = async |change: fn(&mut Nodes)| {
+        let mut nodes = Nodes::new();
+        nodes.tie_breakers = vec![1, 3];
+        change(&mut nodes);
+        nodes.after(10).await;
+        nodes.nodes[&1].preferred_leader()
+    };
+    assert_eq!(preferred(|it| it.down.push(3)).await, Some(2));
+    assert_eq!(preferred(|it| it.down.push(2)).await, None);
+    assert_eq!(preferred(|it| it.tie_breakers.push(2)).await, None);
+    assert_eq!(preferred(|it| it.stored = 9).await, None);
+    assert_eq!(preferred(|it| it.hung.extend([(2, SECOND)])).await, None);
+    assert_eq!(preferred(|it| it.lossy = vec![(2, 1), (2, 3)]).await, None);
+    assert_eq!(preferred(|it| it.nodes[&2].gives_way()).await, None);
 }
