@@ -7,6 +7,7 @@ mod findings;
 mod problems;
 mod query;
 mod sessions;
+mod standstills;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ pub(crate) use activity::{Reading, SAMPLE_EVERY};
 pub(crate) use cause::{ProblemId, Reason};
 pub(crate) use problems::{Listed, problems_of, totals_of};
 pub(crate) use query::Query;
+pub(crate) use standstills::{Sampling, Standstills};
 pub(crate) use survey::{Row, Survey};
 
 use std::sync::Arc;
@@ -26,4 +28,6 @@ pub(crate) struct Overview {
     pub(crate) survey: tokio::sync::Mutex<Option<Arc<Survey>>>,
     pub(crate) sessions: sessions::Sessions,
     pub(crate) activity: activity::History,
+    /// The last sample.
+    pub(crate) standstills: tokio::sync::watch::Sender<Arc<Standstills>>,
 }

@@ -45,7 +45,9 @@ pub(super) const fn advice(kind: ProblemKind) -> &'static str {
             "Check the receiver. Delivery is retried automatically."
         }
         ProblemKind::NoConsumer => "Start the consumer or the gateway of this destination.",
-        ProblemKind::DeliveryStuck => "Check the consumer, and restart it if it hangs.",
+        ProblemKind::DeliveryStuck => {
+            "Check the consumer and its network, and restart it if it hangs."
+        }
         ProblemKind::StageSuspended => {
             "Repair what the workers depend on. The stage is retried automatically."
         }

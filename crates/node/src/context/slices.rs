@@ -75,7 +75,10 @@ impl Context {
             return Some(Arc::clone(survey));
         }
         let allowed = self.admission.dead_letter_cap.allowed();
-        let survey = self.ask(move |view| Survey::new(&view, allowed)).await?;
+        let standstills = self.overview.standstills.borrow().clone();
+        let survey = self
+            .ask(move |view| Survey::new(&view, allowed, standstills))
+            .await?;
         let survey = self.visit_interfaces(survey, Survey::add).await?;
         // Without the leader's loops every stage would seem to lack workers.
         self.ask(audited).await??;

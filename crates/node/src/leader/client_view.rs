@@ -9,7 +9,6 @@ use crate::ids::{DestinationKey, MessageRef, SessionId};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 /// A connected worker.
 pub(crate) struct WorkerState {
@@ -96,12 +95,5 @@ impl LeaderView<'_> {
                 in_flight: (granted == Some(it.key)).then(|| queue.in_flight()),
             })
         })
-    }
-
-    /// The time for which a destination has had deliveries in flight without any answer.
-    pub(crate) fn unanswered_for(&self, key: DestinationKey) -> Option<Duration> {
-        let queue = self.loops?.1.queue_of(key)?;
-        let waited = self.now.instant.duration_since(queue.awaited_since);
-        (queue.in_flight() > 0).then_some(waited)
     }
 }

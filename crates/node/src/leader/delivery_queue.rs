@@ -44,8 +44,6 @@ pub(crate) struct DeliveryQueue {
     pub(super) granted_to: Option<Arc<LastSeen>>,
     /// Time at which the holder was last seen, while it has no subscription here.
     pub(super) absent_since: Instant,
-    /// Time of the last answer or grant, or at which a delivery was sent while none was in flight.
-    pub(super) awaited_since: Instant,
     /// A holder that gave the grant back: nobody waits for it to return.
     pub(super) given_back: Option<ConsumerId>,
     /// True while a `Grant` or `GrantEnd` is on its way into the log.
@@ -113,7 +111,6 @@ impl DeliveryQueue {
             last_sent: Default::default(),
             granted_to: None,
             absent_since: now,
-            awaited_since: now,
             given_back: None,
             proposing: false,
             is_changed: false,

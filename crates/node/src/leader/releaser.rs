@@ -166,7 +166,6 @@ impl Releaser {
         let Some(queue) = self.queues.get_mut(&key) else {
             return;
         };
-        queue.awaited_since = now.instant;
         match find(state, key) {
             // An acknowledgement, as nearly always: there is nothing to settle, and the holder's timer runs.
             Some((interface, destination)) if queue.goes_on(interface, destination) => {
@@ -544,9 +543,6 @@ impl Releaser {
                     && interface.sends_to(destination, now.cluster)
                     && interface.quarantined().is_none()
                 {
-                    if queue.in_flight() == 0 {
-                        queue.awaited_since = now.instant;
-                    }
                     queue.pump(interface, destination);
                 }
             }

@@ -23,7 +23,7 @@ pub(crate) struct History(Mutex<VecDeque<(u64, v1::ActivitySample)>>);
 pub(crate) struct Reading {
     pub(crate) at_ms: u64,
     /// The same time by a monotonic clock.
-    steady_ms: u64,
+    pub(crate) steady_ms: u64,
     pub(crate) unreleased: u64,
     pub(crate) backlog: u64,
     dead_letters: u64,

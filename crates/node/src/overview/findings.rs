@@ -1,7 +1,8 @@
 //! Finds what is wrong with one interface. The work depends on its held keys, but not on its messages or dead letters.
 
 use super::cause::{ProblemId, Reason};
-use crate::ids::{DestinationKey, MessageRef};
+use super::standstills::{Head, Standstills};
+use crate::ids::MessageRef;
 use crate::leader::LeaderView;
 use ordo_core::limits::TRIES_MAX;
 use ordo_core::{
@@ -15,8 +16,6 @@ use std::collections::BTreeMap;
 const GRACE_MS: u64 = 5_000;
 /// Time in which a standby bridge has taken a lock.
 const LOCK_VACANT_MS: u64 = 15_000;
-/// Time after which a message in a stage, or an unanswered delivery, counts as stuck.
-const STUCK_AFTER_MS: u64 = 300_000;
 /// Held keys or orders that are examined for the time of the oldest one.
 const EXAMINED_MAX: usize = 100;
 /// Held keys whose failed messages are distinguished from other dead letters: as many as an interface has by default,
@@ -45,6 +44,7 @@ pub(super) struct Finding {
 pub(super) struct Examination<'a> {
     pub(super) interface: &'a Interface,
     pub(super) view: &'a LeaderView<'a>,
+    pub(super) standstills: &'a Standstills,
     /// The cluster's cap halts an interface with more dead letters.
     pub(super) dead_letters_allowed: u64,
     /// Groups of dead letters that get a finding of their own.
@@ -98,6 +98,7 @@ impl Examination<'_> {
             found.extend(self.destination(number, destination));
             found.extend(self.late_rejections(number, destination));
         }
+        self.add_standstills(&mut found);
         found.extend(self.dead_letter_cap());
         found.extend(self.full());
         found.extend(self.refused_sender());
@@ -161,23 +162,43 @@ impl Examination<'_> {
             interface: interface.id,
             sequence,
         };
-        let found = |kind| Finding::new(kind, since_ms, interface.window());
         let stage = interface.stage_name(slot.stage);
-        if !view.is_assigned(message) && view.lacks_workers(stage, &interface.name) {
-            return Some(found(ProblemKind::NoWorkers));
+        (!view.is_assigned(message) && view.lacks_workers(stage, &interface.name))
+            .then(|| Finding::new(ProblemKind::NoWorkers, since_ms, interface.window()))
+    }
+
+    /// Adds the messages that have not moved for long, unless a finding in the same place explains that.
+    fn add_standstills(&self, found: &mut Vec<Finding>) {
+        let interface = self.interface;
+        for (Head { place, sequence }, still_ms) in self.standstills.stuck(interface) {
+            if found
+                .iter()
+                .any(|it| it.place == Some(place) && it.waiting > 0)
+            {
+                continue;
+            }
+            let (kind, waiting, turn) = match place {
+                DeadLetterPlace::Stage(_) => (
+                    ProblemKind::HeadStuck,
+                    interface.window(),
+                    interface.slot(sequence).map_or(0, |slot| slot.turn.0),
+                ),
+                DeadLetterPlace::Destination(number) => {
+                    let destination = &interface.destinations[usize::from(number.0)];
+                    (
+                        ProblemKind::DeliveryStuck,
+                        interface.watermark.0 - destination.checkpoint.0,
+                        destination.turn.0,
+                    )
+                }
+            };
+            let since_ms = self.view.wall_time.0.saturating_sub(still_ms);
+            found.push(Finding {
+                place: Some(place),
+                head: (sequence, turn),
+                ..Finding::new(kind, since_ms, waiting)
+            });
         }
-        if self.ms_since(since_ms) < STUCK_AFTER_MS {
-            return None;
-        }
-        let is_deferred = slot.details.as_deref().is_some_and(|it| it.deferrals > 0);
-        let has_setbacks = slot.attempts > 0 || slot.losses > 0 || is_deferred;
-        // A redriven message has the times of its first run, and the head of a backlog that moves is old too.
-        let is_stuck = match view.holder_of(message) {
-            _ if has_setbacks => true,
-            Some(holder) => holder.worked_on_ms >= STUCK_AFTER_MS,
-            None => slot.origin() == sequence && slot.redrive_of().is_none(),
-        };
-        is_stuck.then(|| found(ProblemKind::HeadStuck))
     }
 
     fn held_head(&self, sequence: Sequence, slot: &Slot) -> Finding {
@@ -303,10 +324,12 @@ impl Examination<'_> {
     ) -> Option<Finding> {
         let (interface, view) = (self.interface, self.view);
         let head = destination.checkpoint.next();
-        let mut due_ms = view.time_ms(interface.slot(head)?.last_progress());
-        if interface.destinations.len() == 1 {
-            due_ms = due_ms.max(view.time_ms(interface.activity.delivered_at));
+        let place = DeadLetterPlace::Destination(number);
+        let due_ms = Head {
+            place,
+            sequence: head,
         }
+        .due_ms(interface, view)?;
         if destination.holder.is_none() && destination.suspended_until <= view.cluster_time() {
             let kind = match interface.destination_name(number).starts_with("shadow-") {
                 true => ProblemKind::ShadowUnread,
@@ -317,17 +340,8 @@ impl Examination<'_> {
         if let Some((kind, since_ms)) = failing_since(&destination.tries, due_ms, view) {
             return Some(Finding::new(kind, since_ms, waiting).because(&destination.reason));
         }
-        if interface.sendable_through(number) < head && !interface.has_work_left {
-            return Some(Finding::new(ProblemKind::DeadLetterCap, due_ms, waiting));
-        }
-        let unanswered = view.unanswered_for(DestinationKey {
-            interface: interface.id,
-            destination: number,
-        })?;
-        let unanswered_ms = u64::try_from(unanswered.as_millis()).ok()?;
-        let since_ms = view.wall_time.0.saturating_sub(unanswered_ms);
-        (unanswered_ms >= STUCK_AFTER_MS)
-            .then(|| Finding::new(ProblemKind::DeliveryStuck, since_ms, waiting))
+        (interface.sendable_through(number) < head && !interface.has_work_left)
+            .then(|| Finding::new(ProblemKind::DeadLetterCap, due_ms, waiting))
     }
 
     fn dead_letter_cap(&self) -> Option<Finding> {

@@ -2,6 +2,7 @@
 
 use super::cause::{ProblemId, severity_of};
 use super::findings::{Examination, Finding};
+use super::standstills::Standstills;
 use crate::fixed_map::FixedMap;
 use crate::leader::LeaderView;
 use crate::metrics::ProblemCount;
@@ -30,6 +31,7 @@ pub(crate) struct Survey {
     audit_number: u64,
     dead_letters_allowed: u64,
     findings: usize,
+    standstills: Arc<Standstills>,
 }
 
 /// One interface.
@@ -52,7 +54,11 @@ pub(crate) struct Row {
 
 impl Survey {
     /// Begins a survey. The cluster's cap halts interfaces with more than `dead_letters_allowed` dead letters.
-    pub(crate) fn new(view: &LeaderView<'_>, dead_letters_allowed: u64) -> Self {
+    pub(crate) fn new(
+        view: &LeaderView<'_>,
+        dead_letters_allowed: u64,
+        standstills: Arc<Standstills>,
+    ) -> Self {
         Self {
             rows: Vec::with_capacity(view.state.interface_count()),
             at_ms: view.wall_time.0,
@@ -60,6 +66,7 @@ impl Survey {
             audit_number: view.state.audit().last,
             dead_letters_allowed,
             findings: 0,
+            standstills,
         }
     }
 
@@ -69,7 +76,13 @@ impl Survey {
             true => DEAD_LETTER_GROUPS_LISTED,
             false => GROUPS_MIN,
         };
-        let row = Row::examine(interface, view, self.dead_letters_allowed, groups_max);
+        let row = Row::examine(
+            interface,
+            view,
+            self.dead_letters_allowed,
+            &self.standstills,
+            groups_max,
+        );
         self.findings += row.findings.len();
         self.rows.push(row);
     }
@@ -115,11 +128,13 @@ impl Row {
         interface: &Interface,
         view: &LeaderView<'_>,
         dead_letters_allowed: u64,
+        standstills: &Standstills,
     ) -> Self {
         let mut row = Self::examine(
             interface,
             view,
             dead_letters_allowed,
+            standstills,
             DEAD_LETTER_GROUPS_LISTED,
         );
         row.identify();
@@ -130,12 +145,14 @@ impl Row {
         interface: &Interface,
         view: &LeaderView<'_>,
         dead_letters_allowed: u64,
+        standstills: &Standstills,
         groups_max: usize,
     ) -> Self {
         let examination = Examination {
             interface,
             view,
             dead_letters_allowed,
+            standstills,
             groups_max,
         };
         let oldest = interface.slot(interface.finished_through().next());

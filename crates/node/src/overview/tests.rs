@@ -58,7 +58,7 @@ fn unavailable(after_ms: u64, reason: &str) -> AnswerKind {
 
 fn survey(cluster: &TestState) -> Survey {
     let view = cluster.view();
-    let mut survey = Survey::new(&view, u64::MAX);
+    let mut survey = Survey::new(&view, u64::MAX, Arc::default());
     for interface in cluster.state.interfaces_by_name("") {
         survey.add(interface, &view);
     }

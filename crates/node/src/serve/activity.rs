@@ -1,8 +1,8 @@
-//! Samples the cluster's activity, on every node.
+//! Samples the cluster's activity and the messages that stand still, on every node.
 
 use crate::context::Context;
 use crate::leader::LeaderView;
-use crate::overview::{Reading, SAMPLE_EVERY};
+use crate::overview::{Reading, SAMPLE_EVERY, Sampling, Standstills};
 use openraft::async_runtime::WatchReceiver;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +22,7 @@ pub(super) async fn run(context: Arc<Context>, closing: CancellationToken) {
 async fn sample(context: &Context) -> Option<()> {
     let (mut earlier, mut applied_before): (Option<Reading>, _) = (None, None);
     let began = Instant::now();
+    let mut sampled_ms = 0;
     loop {
         let read = move |view: LeaderView<'_>| {
             let lag_ms = view.wall_time.0.saturating_sub(view.state.wall_time().0);
@@ -37,11 +38,21 @@ async fn sample(context: &Context) -> Option<()> {
             tokio::time::sleep(RECHECK).await;
             continue;
         }
-        let reading = context.visit_interfaces(reading, |sums, interface, _| {
-            sums.unreleased += interface.window();
-            sums.backlog += interface.backlog();
-        });
-        let reading = reading.await?;
+        let standstills = &context.overview.standstills;
+        let sampling = Sampling {
+            earlier: standstills.borrow().clone(),
+            elapsed_ms: reading.steady_ms - std::mem::replace(&mut sampled_ms, reading.steady_ms),
+            has_watched: earlier.is_some(),
+            sample: Standstills::default(),
+        };
+        let visited =
+            context.visit_interfaces((reading, sampling), |(sums, sampling), interface, view| {
+                sums.unreleased += interface.window();
+                sums.backlog += interface.backlog();
+                sampling.add(interface, view);
+            });
+        let (reading, sampling) = visited.await?;
+        standstills.send_replace(Arc::new(sampling.sample));
         if let Some(earlier) = earlier.replace(reading) {
             context.overview.activity.add(&earlier, &reading);
         }

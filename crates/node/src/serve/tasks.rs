@@ -46,10 +46,10 @@ pub(super) fn spawn(
     // A simulation does not depend on this machine's disk.
     if context.store.driver() == Driver::Threads {
         tasks.spawn(write_backpressure::watch(Arc::clone(context), closing.clone()).map(Ok));
-        tasks.spawn(activity::run(Arc::clone(context), closing.clone()).map(Ok));
         tasks.spawn(checks::run(Arc::clone(context), closing.clone()).map(Ok));
         tasks.spawn(scrub::run(Arc::clone(context), closing.clone()).map(Ok));
     }
+    tasks.spawn(activity::run(Arc::clone(context), closing.clone()).map(Ok));
     tasks.spawn(liveness::run(Arc::clone(context), closing.clone()).map(Ok));
     watch_resources(context, log, measure, closing, tasks);
     tasks.spawn(compact::watch(Arc::clone(context), log.clone(), closing.clone()).map(Ok));

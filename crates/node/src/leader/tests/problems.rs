@@ -2,14 +2,13 @@
 
 use super::*;
 use crate::leader::LeaderView;
-use crate::overview::{Row, problems_of};
-use ordo_core::{NoStore, QuarantineInterface};
+use crate::overview::{Row, Sampling, Standstills, problems_of};
+use ordo_core::{HoldDelivery, NoStore, QuarantineInterface};
 use ordo_wire::v1::ProblemKind;
 
 impl World {
-    /// The kinds of the first interface's problems.
-    pub(super) fn problems(&self) -> Vec<ProblemKind> {
-        let view = LeaderView {
+    fn view(&self) -> LeaderView<'_> {
+        LeaderView {
             state: &self.state,
             applied_index: self.index,
             wall_time: WallTime(self.now.cluster.0),
@@ -18,27 +17,63 @@ impl World {
             store: &NoStore,
             admission: None,
             loops: Some((&self.dispatcher, &self.releaser)),
+        }
+    }
+
+    /// The kinds of the first interface's problems.
+    pub(super) fn problems(&self) -> Vec<ProblemKind> {
+        self.problems_with(&Standstills::default())
+    }
+
+    /// The same after some time, and a new sample that follows the `last` one.
+    fn problems_after(
+        &mut self,
+        elapsed_ms: u64,
+        last: &mut Option<Standstills>,
+    ) -> Vec<ProblemKind> {
+        self.linger(elapsed_ms);
+        let mut sampling = Sampling {
+            has_watched: last.is_some(),
+            earlier: last.take().unwrap_or_default().into(),
+            elapsed_ms,
+            sample: Standstills::default(),
         };
-        let (listed, _) = problems_of([&Row::of(self.interface(), &view, u64::MAX)], None, 10);
+        sampling.add(self.interface(), &self.view());
+        self.problems_with(last.insert(sampling.sample))
+    }
+
+    fn problems_with(&self, standstills: &Standstills) -> Vec<ProblemKind> {
+        let row = Row::of(self.interface(), &self.view(), u64::MAX, standstills);
+        let (listed, _) = problems_of([&row], None, 10);
         listed.iter().map(|it| it.problem.kind()).collect()
     }
 }
 
 #[test]
-fn an_old_head_is_stuck_only_once_a_worker_has_had_it_for_long() {
+fn neither_a_new_leader_nor_a_new_worker_hides_a_stuck_message() {
     let mut world = World::new(&[stages(&["parse"])]);
+    let sample = &mut None;
     world.ingest(1, 10);
+    assert_eq!(world.problems_after(0, sample), []);
     world.pass(600_000);
-    assert_eq!(world.problems(), [ProblemKind::NoWorkers]);
+    assert_eq!(
+        world.problems_after(600_000, sample),
+        [ProblemKind::NoWorkers]
+    );
     world.change_leader();
     assert!(!world.problems().contains(&ProblemKind::NoWorkers));
     world.pass(200);
     let mut worker = world.join(1, &["parse"], 1);
     assert_eq!(worker.sequences(), [1]);
-    world.linger(299_999);
-    assert!(world.problems().is_empty());
-    world.linger(1);
-    assert_eq!(world.problems(), [ProblemKind::HeadStuck]);
+    assert_eq!(world.problems_after(0, sample), [ProblemKind::HeadStuck]);
+
+    // A node that has just started only waits to see whether it moves.
+    let restarted = &mut None;
+    assert_eq!(world.problems_after(0, restarted), []);
+    assert_eq!(
+        world.problems_after(15_000, restarted),
+        [ProblemKind::HeadStuck]
+    );
 
     world.apply(vec![Command::QuarantineInterface(QuarantineInterface {
         interface: interface_id(1),
@@ -48,17 +83,45 @@ fn an_old_head_is_stuck_only_once_a_worker_has_had_it_for_long() {
 }
 
 #[test]
-fn a_delivery_is_stuck_by_the_time_since_the_last_answer() {
+fn only_progress_resets_the_time_of_a_delivery_and_a_hold_stops_it() {
     let mut world = World::new(&[stages(&[])]);
+    let sample = &mut None;
     let mut consumer = world.subscribe("a", 1, 0);
     world.linger(600_000);
     let sequence = world.ingest(1, 10);
     world.ingest(1, 10);
     assert_eq!(consumer.sequences(), [1, 2]);
-    assert!(world.problems().is_empty());
-    world.linger(300_000);
-    assert_eq!(world.problems(), [ProblemKind::DeliveryStuck]);
+    assert_eq!(world.problems_after(0, sample), []);
+    assert_eq!(world.problems_after(299_999, sample), []);
+    world.change_leader();
+    let _reconnected = world.subscribe("a", 1, 0);
+    assert_eq!(
+        world.problems_after(1, sample),
+        [ProblemKind::DeliveryStuck]
+    );
     world.answer(world.destination().epoch, sequence.0, AnswerKind::Ack);
-    world.linger(299_999);
-    assert!(world.problems().is_empty());
+    assert_eq!(world.problems_after(0, sample), []);
+    assert_eq!(world.problems_after(299_999, sample), []);
+
+    let interface = interface_id(1);
+    world.apply(vec![Command::HoldDelivery(HoldDelivery {
+        interface,
+        destination: None,
+        reason: String::new(),
+    })]);
+    assert_eq!(
+        world.problems_after(600_000, sample),
+        [ProblemKind::OperatorHold]
+    );
+    world.apply(vec![Command::EndDeliveryHold(ordo_core::EndDeliveryHold {
+        interface,
+        destination: None,
+        turn: None,
+        reason: None,
+    })]);
+    assert_eq!(world.problems_after(0, sample), []);
+    assert_eq!(
+        world.problems_after(1, sample),
+        [ProblemKind::DeliveryStuck]
+    );
 }

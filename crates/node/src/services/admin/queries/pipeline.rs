@@ -30,13 +30,20 @@ impl Reader {
         self.confirm().await?;
         let (context, wanted) = (&self.context, name.to_owned());
         let allowed = context.admission.dead_letter_cap.allowed();
+        let standstills = context.overview.standstills.borrow().clone();
         let counted = context.in_slices(None::<Counting>, move |counting, view, slice| {
             let Some(interface) = view.state.interface_named(&wanted) else {
                 *counting = None;
                 return true;
             };
             counting
-                .get_or_insert_with(|| Counting::new(interface, view, allowed))
+                .get_or_insert_with(|| {
+                    Counting::new(
+                        interface,
+                        view,
+                        Row::of(interface, view, allowed, &standstills),
+                    )
+                })
                 .count_some(interface, view, slice)
         });
         let counted = counted.await.ok_or_else(|| stopped(context))?;
@@ -51,7 +58,7 @@ impl Reader {
 }
 
 impl Counting {
-    fn new(interface: &Interface, view: &LeaderView<'_>, dead_letters_allowed: u64) -> Self {
+    fn new(interface: &Interface, view: &LeaderView<'_>, row: Row) -> Self {
         let proto = interface_to_proto(interface, view);
         let stages = (0..=u8::MAX).zip(&interface.config.stages);
         let stages = stages.map(|(number, stage)| v1::StagePipeline {
@@ -81,7 +88,7 @@ impl Counting {
         };
         Self {
             response,
-            row: Row::of(interface, view, dead_letters_allowed),
+            row,
             after: watermark,
             through: watermark + interface.window().min(COUNTED_MAX),
         }
