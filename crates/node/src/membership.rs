@@ -2,6 +2,7 @@
 
 mod cluster_status;
 mod initialize;
+mod quorum_check;
 mod raise;
 mod rebuild;
 mod transfer;
@@ -20,6 +21,7 @@ use ordo_storage::log::Log;
 use ordo_storage::{MachineHandle, Member, TypeConfig};
 use ordo_tls::{Cause, HandshakeError};
 use ordo_wire::status::Failure;
+use ordo_wire::tolerance::{Answers, Change};
 use ordo_wire::v1::Reason;
 use rand::rngs::StdRng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -226,11 +228,7 @@ impl Membership {
         {
             return Err(refused(replaced(node_id, &member)));
         }
-        if metrics
-            .membership_config
-            .voter_ids()
-            .any(|voter| voter == node_id)
-        {
+        if votes(&metrics, node_id) {
             self.agreed(&metrics).await?;
             return Err(refused(format!("node {node_id} votes already")));
         }
@@ -248,6 +246,8 @@ impl Membership {
                 "node {node_id} has not caught up: it has {has} of {last} log entries"
             )));
         }
+        self.check_quorum(Change::Promote(node_id), &Answers::new())
+            .await?;
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([node_id])))
             .await
     }
@@ -258,7 +258,8 @@ impl Membership {
         let metrics = self.settled().await?;
         if node_id == self.own_id() {
             // The next leader does it: whoever called is sent there.
-            self.goes_on_without(&metrics, node_id).await?;
+            self.check_quorum(Change::Remove(node_id), &Answers::new())
+                .await?;
             drop(alone);
             let leader = self.transfer(None).await?;
             return Err(not_leader(&self.metrics(), Some(leader)));
@@ -463,43 +464,18 @@ impl Membership {
         metrics: &RaftMetrics<TypeConfig>,
         node_id: u64,
     ) -> Result<(), Failure> {
-        let out = BTreeSet::from([node_id]);
-        match self.goes_on_without(metrics, node_id).await? {
-            Had::Vote => self.change(ChangeMembers::RemoveVoters(out)).await,
-            Had::NoVote => self.change(ChangeMembers::RemoveNodes(out)).await,
-        }
-    }
-
-    /// Says if the node votes. Refuses where it does and the cluster would have no quorum without it.
-    async fn goes_on_without(
-        &self,
-        metrics: &RaftMetrics<TypeConfig>,
-        node_id: u64,
-    ) -> Result<Had, Failure> {
-        let membership = &metrics.membership_config;
-        if membership.get_node(&node_id).is_none() {
+        if metrics.membership_config.get_node(&node_id).is_none() {
             self.agreed(metrics).await?;
             return Err(unknown(node_id));
         }
-        let mut voters: BTreeSet<u64> = membership.voter_ids().collect();
-        if !voters.remove(&node_id) {
-            return Ok(Had::NoVote);
+        self.check_quorum(Change::Remove(node_id), &Answers::new())
+            .await?;
+        let out = BTreeSet::from([node_id]);
+        if votes(metrics, node_id) {
+            self.change(ChangeMembers::RemoveVoters(out)).await
+        } else {
+            self.change(ChangeMembers::RemoveNodes(out)).await
         }
-        if voters.is_empty() {
-            return Err(refused(format!("node {node_id} is the only voter")));
-        }
-        let needed = voters.len() / 2 + 1;
-        let own = usize::from(node_id != self.own_id());
-        let count = |alive: &BTreeSet<u64>| voters.intersection(alive).count() + own;
-        let alive = count(&self.answering(|alive| count(alive) >= needed).await);
-        if alive < needed {
-            return Err(refused(format!(
-                "without node {node_id} the cluster would lose its quorum: of its other {} voters, {alive} answer and \
-                 {needed} are needed",
-                voters.len()
-            )));
-        }
-        Ok(Had::Vote)
     }
 
     /// Finishes changes that an earlier leader did not live to finish, whenever this node leads, until `stop` is
@@ -610,10 +586,9 @@ fn matched(metrics: &RaftMetrics<TypeConfig>, node_id: u64) -> Option<u64> {
     Some(progress.index)
 }
 
-/// Role of a node before its removal.
-enum Had {
-    Vote,
-    NoVote,
+fn votes(metrics: &RaftMetrics<TypeConfig>, node_id: u64) -> bool {
+    let mut voters = metrics.membership_config.voter_ids();
+    voters.any(|voter| voter == node_id)
 }
 
 /// Advice about a member whose data directory is not the one in the membership.

@@ -1,8 +1,11 @@
-//! Decides which voters count, and so how many failures a cluster tolerates.
+//! Decides which voters count, and so how many failures a cluster tolerates and which changes it survives.
 //!
-//! `ordo status`, `ordo cluster can-stop`, the console and the leader's metrics all use [`assess`]. The leader's status
-//! is enough for it, since that passes on what the other nodes report. Their own answers are newer, and add what
-//! earlier versions report only about themselves.
+//! `ordo status`, `ordo cluster can-stop`, the console, the leader's metrics and its changes of the membership all use
+//! [`assess`]. The leader's status is enough for it, since that passes on what the other nodes report. Their own answers
+//! are newer, and add what earlier versions report only about themselves.
+
+#[cfg(test)]
+mod tests;
 
 use crate::v1::{ClusterProblemKind as Kind, GetClusterStatusResponse as Status, Node, NodeRole};
 use ordo_core::FeatureLevel;
@@ -26,6 +29,30 @@ pub struct Proof {
     pub age_ms: u64,
 }
 
+/// What is to happen to a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// It is away for a while, as for a restart or a rebuild. The quorum keeps its size.
+    Stop(u64),
+    /// It leaves the membership, or is replaced by a learner.
+    Remove(u64),
+    /// A learner becomes a voter.
+    Promote(u64),
+}
+
+/// Why the cluster would not go on after a [`Change`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// The remaining voters are no quorum, however healthy they are.
+    TooFewVoters,
+    /// Too few of them are healthy.
+    TooFewHealthy,
+    /// The present voters, which have to commit a change of the membership too, have no quorum.
+    NoQuorumNow,
+    /// The learner does not store the leader's entries.
+    LearnerBehind,
+}
+
 /// Which voters count.
 #[derive(Clone, Debug, Default)]
 pub struct Assessment {
@@ -37,6 +64,8 @@ pub struct Assessment {
     pub flaws: Vec<Flaw>,
     /// The number of failures that the cluster is set up to tolerate.
     pub expected: usize,
+    /// Why the change must not be made; `None` if it may, or if none was given.
+    pub obstacle: Option<Obstacle>,
 }
 
 /// Why a member does not count.
@@ -67,7 +96,7 @@ impl Assessment {
     /// The number of voters in a quorum.
     #[must_use]
     pub const fn quorum(&self) -> usize {
-        self.voters / 2 + 1
+        quorum_of(self.voters)
     }
 
     /// The number of healthy voters that may fail without stopping the cluster.
@@ -77,24 +106,102 @@ impl Assessment {
     }
 }
 
-/// Examines all members but the one that is to be `without`.
+/// Examines the members as they would be after a change, or else as they are.
 #[must_use]
 pub fn assess(
     leader: &Status,
     answers: &Answers<'_>,
-    without: Option<u64>,
+    change: Option<Change>,
     proof: Option<Proof>,
 ) -> Assessment {
-    let votes = |node: &Node| node.role() != NodeRole::Learner;
-    let voters = leader.nodes.iter().filter(|it| votes(it)).count();
+    let mut after = examine(leader, answers, change, proof);
+    after.obstacle = change.and_then(|change| obstacle(leader, answers, change, proof, &after));
+    after
+}
+
+/// A change needs a healthy quorum afterward. The exception is a repair, which removes an unhealthy voter or promotes a
+/// healthy learner: it needs only a quorum that stores entries. Otherwise a cluster whose nodes are all low on disk
+/// space could not replace any of them.
+fn obstacle(
+    leader: &Status,
+    answers: &Answers<'_>,
+    change: Change,
+    proof: Option<Proof>,
+    after: &Assessment,
+) -> Option<Obstacle> {
+    let (Change::Stop(node_id) | Change::Remove(node_id) | Change::Promote(node_id)) = change;
+    let voters = |change| leader.nodes.iter().filter(move |it| votes(it, change));
+    let stores = |node: &Node, proof| {
+        Member {
+            node,
+            own: None,
+            proof,
+        }
+        .stores_entries(leader)
+    };
+    let commits = |change| {
+        let storing = voters(change).filter(|it| stores(it, proof));
+        storing.count() >= quorum_of(voters(change).count())
+    };
+    let remaining = voters(Some(change)).filter(|it| stays(it, Some(change)));
+    if remaining.count() < after.quorum() {
+        return Some(Obstacle::TooFewVoters);
+    }
+    let is_healthy = after.healthy.len() >= after.quorum();
+    let is_repair = match (change, entry(leader, node_id)) {
+        (Change::Stop(_), _) | (_, None) => {
+            return (!is_healthy).then_some(Obstacle::TooFewHealthy);
+        }
+        (Change::Remove(_), Some(node)) if !votes(node, None) => return None,
+        // Without the proof, which a healthy voter may only be the last to give.
+        (Change::Remove(_), Some(node)) => {
+            let before = examine(leader, answers, None, None);
+            !before.healthy.contains(&node_id) || !stores(node, None)
+        }
+        (Change::Promote(_), Some(node)) if !stores(node, proof) => {
+            return Some(Obstacle::LearnerBehind);
+        }
+        (Change::Promote(_), Some(_)) => after.healthy.contains(&node_id),
+    };
+    if !(commits(Some(change)) && (is_healthy || is_repair)) {
+        return Some(Obstacle::TooFewHealthy);
+    }
+    (!commits(None)).then_some(Obstacle::NoQuorumNow)
+}
+
+const fn quorum_of(voters: usize) -> usize {
+    voters / 2 + 1
+}
+
+/// Returns true if a member is a voter after the change.
+fn votes(node: &Node, change: Option<Change>) -> bool {
+    match change {
+        Some(Change::Remove(node_id)) if node_id == node.node_id => false,
+        Some(Change::Promote(node_id)) if node_id == node.node_id => true,
+        _ => node.role() != NodeRole::Learner,
+    }
+}
+
+/// Returns true if a member still takes part after the change.
+fn stays(node: &Node, change: Option<Change>) -> bool {
+    !matches!(change, Some(Change::Stop(id) | Change::Remove(id)) if id == node.node_id)
+}
+
+fn examine(
+    leader: &Status,
+    answers: &Answers<'_>,
+    change: Option<Change>,
+    proof: Option<Proof>,
+) -> Assessment {
+    let voters = leader.nodes.iter().filter(|it| votes(it, change)).count();
     let (mut healthy, mut flaws) = (Vec::new(), Vec::new());
-    for node in leader.nodes.iter().filter(|it| Some(it.node_id) != without) {
+    for node in leader.nodes.iter().filter(|it| stays(it, change)) {
         let node_id = node.node_id;
         let own = answers.get(&node_id).cloned().transpose();
         let member = own.map(|own| Member { node, own, proof });
         let member = member.map_err(|why| (Cause::Absent, why));
         match member.and_then(|it| it.check(leader).map(|()| it)) {
-            Ok(member) => healthy.extend(votes(node).then_some(member)),
+            Ok(member) => healthy.extend(votes(node, change).then_some(member)),
             Err((cause, why)) => flaws.push(Flaw {
                 node_id,
                 cause,
@@ -112,6 +219,7 @@ pub fn assess(
         healthy: healthy.iter().map(|it| it.node.node_id).collect(),
         flaws,
         expected: expected(leader, voters),
+        obstacle: None,
     }
 }
 
@@ -145,14 +253,28 @@ impl Member<'_> {
         if let Some((kind, why)) = self.fault() {
             return Err((Cause::Fault(kind), why));
         }
+        self.check_progress(leader)
+    }
+
+    /// Returns true if it helps this leader to commit, as a node that has diverged or lacks capacity still does.
+    fn stores_entries(&self, leader: &Status) -> bool {
+        let is_stalled = self.itself().faults().any(|it| it == Kind::StorageStalled);
+        !is_stalled && !self.is_unreached(leader) && self.check_progress(leader).is_ok()
+    }
+
+    fn is_unreached(&self, leader: &Status) -> bool {
+        let leader = entry(leader, leader.node_id);
+        leader.is_some_and(|it| it.unreached_node_ids.contains(&self.node.node_id))
+    }
+
+    fn check_progress(&self, leader: &Status) -> Result<(), (Cause, String)> {
         let (node, behind) = (self.node, |why| Err((Cause::Behind, why)));
-        let mut leaders_links = entry(leader, leader.node_id).into_iter();
         let is_silent = match self.proof {
             Some(proof) => is_silent(leader, node.node_id, proof),
             None => node.silent_ms > Some(SILENT_MS_MAX),
         };
         // Where the leader's links are at fault, `worst_connected` finds that.
-        let is_unreached = leaders_links.any(|it| it.unreached_node_ids.contains(&node.node_id));
+        let is_unreached = self.is_unreached(leader);
         if node.node_id != leader.node_id && is_silent && (self.proof.is_some() || !is_unreached) {
             return Err((Cause::Link, "does not respond to the leader".to_owned()));
         }

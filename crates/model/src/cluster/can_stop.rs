@@ -9,7 +9,7 @@ use std::time::Duration;
 use ordo_client::proto::{ClusterProblemKind as Kind, GetClusterStatusResponse, NodeRole};
 use ordo_client::{Admin, CallError};
 use ordo_format::escape::one_line;
-use ordo_wire::tolerance::{Proof, assess, entry};
+use ordo_wire::tolerance::{Change, Obstacle, Proof, assess, entry};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -129,7 +129,7 @@ fn judge(status: &Status, answers: &Answers, node_id: u64, proof: Proof) -> CanS
         let why = "this needs the role viewer on all interfaces";
         return refuse(StopVerdict::Hidden, why);
     }
-    let assessed = assess(leader, &own, Some(node_id), Some(proof));
+    let assessed = assess(leader, &own, Some(Change::Stop(node_id)), Some(proof));
     let votes = |id| entry(leader, id).is_some_and(|it| it.role() != NodeRole::Learner);
     let (voters, quorum, healthy) = (assessed.voters, assessed.quorum(), assessed.healthy);
     let flaws = assessed.flaws.iter().filter(|it| votes(it.node_id));
@@ -141,14 +141,14 @@ fn judge(status: &Status, answers: &Answers, node_id: u64, proof: Proof) -> CanS
     let (verdict, why) = if is_changing {
         let why = "a change of the membership is in progress";
         (StopVerdict::NotNow, why.to_owned())
-    } else if voters - usize::from(votes(node_id)) < quorum {
+    } else if assessed.obstacle == Some(Obstacle::TooFewVoters) {
         let why = match voters {
             1 => "it is the only voter",
             _ => "a quorum needs both of the two voters",
         };
         let why = format!("{why}, so the cluster does not work while it is down");
         (StopVerdict::TooFewVoters, why)
-    } else if healthy.len() < quorum {
+    } else if assessed.obstacle.is_some() {
         let why = format!(
             "a quorum needs {quorum} healthy voters, and without it the cluster has {}",
             healthy.len()

@@ -9,7 +9,7 @@
 
 use super::{
     CAUGHT_UP_ENTRIES, CHANGE_WITHIN, Membership, matched, not_leader, refused, replaced, slow,
-    unknown, unreachable,
+    unknown, unreachable, votes,
 };
 use crate::config::PeerConfig;
 use crate::identity::markers::RebuildRecord;
@@ -18,6 +18,7 @@ use futures_util::future::join_all;
 use openraft::{ChangeMembers, RaftMetrics};
 use ordo_storage::TypeConfig;
 use ordo_wire::status::Failure;
+use ordo_wire::tolerance::{Answers, Change};
 use ordo_wire::v1::{ClusterProblemKind, RebuildNodeRequest, RebuildNodeResponse, RebuildStep};
 use std::collections::BTreeSet;
 use tokio::time::timeout;
@@ -86,7 +87,8 @@ impl Membership {
         };
         if node_id == self.own_id() {
             // The next leader does it: whoever called is sent there.
-            self.goes_on_without(&metrics, node_id).await?;
+            self.check_quorum(Change::Stop(node_id), &Answers::new())
+                .await?;
             drop(alone);
             let leader = self.transfer(None).await?;
             return Err(not_leader(&self.metrics(), Some(leader)));
@@ -164,43 +166,23 @@ impl Membership {
         })
     }
 
-    /// Refuses unless the healthy voters other than `node_id`, this leader among them, are a majority of all voters.
+    /// Refuses unless the healthy voters other than `node_id` that agree with this leader are a majority of all voters.
     async fn check_other_copies(&self, metrics: &Metrics, node_id: u64) -> Result<(), Failure> {
-        let responding = self.ask_members(metrics).await;
+        self.ask_members(metrics).await;
         let divergence = &self.peers.divergence;
         divergence.check(self.own_id()).map_err(refused)?;
-        let last = metrics.last_log_index.unwrap_or(0);
-        let flaw = |voter: u64| match voter {
-            _ if self.resources.lacks(voter).is_some() => Some("lacks capacity"),
-            _ if !self.is_storing(voter) => Some("has a disk that hangs or is very slow"),
-            _ if self.is_damaged(voter) => Some("has a damaged file"),
-            _ if voter == self.own_id() => None,
-            _ if !responding.contains(&voter) => Some("does not respond"),
-            _ if divergence.diverged_index(voter).is_some() => Some("has diverged"),
-            _ if divergence.differs(voter) => Some("differs from the leader"),
-            _ if matched(metrics, voter).unwrap_or(0) + CAUGHT_UP_ENTRIES < last => {
-                Some("has not caught up")
-            }
-            _ => None,
-        };
-        let voters: Vec<u64> = metrics.membership_config.voter_ids().collect();
-        let (mut healthy, mut flaws) = (0, String::new());
-        for voter in voters.iter().filter(|voter| **voter != node_id) {
-            match flaw(*voter) {
-                None => healthy += 1,
-                Some(flaw) => flaws.push_str(&format!("; node {voter} {flaw}")),
-            }
+        let voters = metrics.membership_config.voter_ids();
+        let differing: Answers<'_> = voters
+            .filter(|voter| *voter != self.own_id() && divergence.differs(*voter))
+            .map(|voter| (voter, Err("differs from the leader".to_owned())))
+            .collect();
+        let after = self.check_quorum(Change::Stop(node_id), &differing).await?;
+        if after.healthy.len() == 1 && divergence.differs(node_id) {
+            return Err(refused(format!(
+                "node {node_id} keeps its data: it differs from the only voter, and either may have the good copy"
+            )));
         }
-        // If a single voter and a learner differ, either may have the good copy.
-        let least = 1 + usize::from(divergence.differs(node_id));
-        let needed = least.max(voters.len() / 2 + 1);
-        match healthy >= needed {
-            true => Ok(()),
-            false => Err(refused(format!(
-                "node {node_id} keeps its data, because it may be needed: a rebuild takes {needed} other healthy \
-                 voters, and the cluster has {healthy}{flaws}"
-            ))),
-        }
+        Ok(())
     }
 
     fn is_damaged(&self, node_id: u64) -> bool {
@@ -211,18 +193,14 @@ impl Membership {
         })
     }
 
-    /// Refreshes what is known about the other members' states. Returns those that respond.
-    async fn ask_members(&self, metrics: &Metrics) -> BTreeSet<u64> {
+    /// Refreshes what is known about the other members' states.
+    async fn ask_members(&self, metrics: &Metrics) {
         let members = metrics.membership_config.nodes();
         let others = members.filter(|(node_id, _)| **node_id != self.own_id());
-        let answers = others.map(|(node_id, member)| async move {
-            let answer = ask_resources(&self.peers, *node_id, member).await;
-            answer.is_ok().then_some(*node_id)
-        });
-        let responding = join_all(answers).await.into_iter().flatten().collect();
+        join_all(others.map(|(node_id, member)| ask_resources(&self.peers, *node_id, member)))
+            .await;
         let membership = metrics.membership_config.membership();
         self.peers.divergence.compare(membership);
-        responding
     }
 
     /// Step 4.
@@ -253,9 +231,4 @@ impl Membership {
         let promoted = self.promote(node.node_id).await;
         promoted.map_err(|failure| failure.retry_after(super::REACH_AGAIN))
     }
-}
-
-fn votes(metrics: &Metrics, node_id: u64) -> bool {
-    let mut voters = metrics.membership_config.voter_ids();
-    voters.any(|voter| voter == node_id)
 }

@@ -105,6 +105,27 @@ async fn a_fourth_node_is_added_promoted_and_one_is_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn with_one_of_three_voters_dead_only_that_one_is_removed_and_then_two_shrink_to_one() {
+    let mut nodes = Nodes::three().await.unwrap();
+    create(&nodes.cluster().unwrap(), "lab", &[]).await;
+    let leader = nodes.leader().await;
+    let [healthy, dead] = [1, 2].map(|step| (leader + step) % 3);
+    let remove = |place: usize| format!("cluster remove {}", place + 1);
+    nodes.nodes[dead].kill().unwrap();
+    let (status, said) = nodes.run(&remove(healthy)).await;
+    let cause = format!("node {} does not respond", dead + 1);
+    assert!(status == 4 && said.contains(&cause), "{status}: {said}");
+    send(&nodes, 1, 5).await;
+
+    nodes.succeeds(&remove(dead)).await;
+    nodes.succeeds(&remove(leader)).await;
+    nodes.nodes[leader].kill().unwrap();
+    let (status, said) = nodes.run(&remove(healthy)).await;
+    assert!(status == 4 && said.contains("the only voter"), "{said}");
+    send(&nodes, 6, 10).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_lost_its_data_stays_out_until_an_operator_takes_it_in_again() {
     let mut nodes = Nodes::three().await.unwrap();
     create(&nodes.cluster().unwrap(), "lab", &[]).await;
