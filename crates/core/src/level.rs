@@ -22,10 +22,12 @@ impl FeatureLevel {
     pub const V4: Self = Self(4);
     /// Version 0.4.
     pub const V5: Self = Self(5);
+    /// Version 0.5.
+    pub const V6: Self = Self(6);
     /// The level of a cluster that has never been raised.
     pub const BASE: Self = Self::V2;
     /// The highest level that this version supports.
-    pub const LATEST: Self = Self::V5;
+    pub const LATEST: Self = Self::V6;
 }
 
 impl Default for FeatureLevel {
