@@ -78,6 +78,11 @@ pub fn shorten_receivers_ahead(held: &mut Vec<proto::Held>, prefix: &str) -> Opt
             "To run the suggested `received` for {related} receivers at once:\n  ordo delivery received {} --ahead",
             Selection::Prefix(prefix).arguments()
         ));
+    } else if related == 0 && count > 1 {
+        lines.push(format!(
+            "To run `resume` for all {count} receivers at once:\n  ordo delivery resume {} --ahead",
+            Selection::Prefix(prefix).arguments()
+        ));
     }
     Some(lines.join("\n"))
 }

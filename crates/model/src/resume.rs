@@ -29,6 +29,8 @@ pub struct ResumeSelection {
     pub problem_id: String,
     /// The name of the destination.
     pub destination: String,
+    /// Selects the position holds instead of the other holds and suspensions. It has no effect with a problem.
+    pub position_holds: bool,
 }
 
 /// Why no plan could be made.
@@ -56,6 +58,9 @@ pub struct ResumePlan {
     pub ahead: u64,
     /// Number of selected destinations that have an operator hold, which stays.
     pub operator_holds: u64,
+    /// True if the deliveries are under position holds, which the plan ends.
+    #[serde(skip)]
+    pub ends_position_holds: bool,
 }
 
 /// A destination that is suspended or held.
@@ -118,13 +123,14 @@ pub async fn plan(admin: &Admin, selection: &ResumeSelection) -> Result<ResumePl
     let (prefix, id) = (&selection.prefix, &selection.problem_id);
     if id.is_empty() {
         let interfaces = selected(admin, prefix, selection.names.as_ref()).await?;
-        return ResumePlan::of(interfaces, &selection.destination).map(ResumePlan::identified);
+        return ResumePlan::of(interfaces, &selection.destination, selection.position_holds)
+            .map(ResumePlan::identified);
     }
     let Some((problem, interfaces)) = query::of_problem(admin, id, prefix).await? else {
         return Err(PlanError::NotFound(query::no_such_problem(id)));
     };
     check(&problem, &selection.destination)?;
-    let mut plan = ResumePlan::of(interfaces, &problem.destination)?;
+    let mut plan = ResumePlan::of(interfaces, &problem.destination, false)?;
     // A destination that has gone from retrying to held since the survey needs another decision.
     let is_about_holds = problem.kind() == ProblemKind::DestinationHeld;
     plan.deliveries.retain(|it| it.held == is_about_holds);
@@ -181,19 +187,24 @@ pub(crate) fn check_destination(
 
 impl ResumePlan {
     /// The plan for one destination of the interfaces, or for all of them if the name is empty.
-    fn of(interfaces: Vec<proto::Interface>, destination: &str) -> Result<Self, PlanError> {
-        let (mut plan, mut is_known) = (
-            Self::default(),
-            destination.is_empty() || interfaces.is_empty(),
-        );
+    fn of(
+        interfaces: Vec<proto::Interface>,
+        destination: &str,
+        ends_position_holds: bool,
+    ) -> Result<Self, PlanError> {
+        let mut plan = Self {
+            ends_position_holds,
+            ..Self::default()
+        };
+        let mut is_known = destination.is_empty() || interfaces.is_empty();
         for interface in interfaces {
             let instance = instance::of(&interface);
             let states = interface.destinations.into_iter();
             for state in states.filter(|it| destination.is_empty() || it.name == destination) {
                 is_known = true;
                 plan.operator_holds += u64::from(state.operator_hold.is_some());
-                if state.ahead.is_some() {
-                    plan.ahead += 1;
+                if state.ahead.is_some() != ends_position_holds {
+                    plan.ahead += u64::from(state.ahead.is_some());
                 } else if state.held || state.suspended_ms > 0 {
                     plan.deliveries.push(BlockedDelivery {
                         interface: interface.name.clone(),
@@ -224,10 +235,29 @@ impl ResumePlan {
     }
 
     /// Resumes each delivery that is still at its turn. It goes on after a refusal, and stops if the cluster does not
-    /// answer. Operator holds, and that of a receiver that is ahead, never end.
+    /// answer. Operator holds never end, and position holds only in a plan for them.
     pub async fn run(&self, admin: &Admin) -> ResumeOutcome {
-        self.run_with(|place| resume(admin, &self.deliveries[place]))
+        self.run_with(|place| self.resume(admin, &self.deliveries[place]))
             .await
+    }
+
+    async fn resume(&self, admin: &Admin, delivery: &BlockedDelivery) -> Result<u32, CallError> {
+        let BlockedDelivery {
+            interface,
+            destination,
+            turn,
+            ..
+        } = delivery;
+        let admin = admin.clone().for_instance(interface, &delivery.instance);
+        if self.ends_position_holds {
+            admin
+                .resume_delivery(interface, destination, Some(*turn))
+                .await
+        } else {
+            admin
+                .resume_delivery_unless_ahead(interface, destination, *turn)
+                .await
+        }
     }
 
     async fn run_with<F: Future<Output = Result<u32, CallError>>>(
@@ -244,14 +274,6 @@ impl ResumePlan {
         outcome.unfinished = calls::run(self.deliveries.len(), CALLS_MAX, resume, record).await;
         outcome
     }
-}
-
-async fn resume(admin: &Admin, delivery: &BlockedDelivery) -> Result<u32, CallError> {
-    let (interface, destination) = (&delivery.interface, &delivery.destination);
-    let admin = admin.clone().for_instance(interface, &delivery.instance);
-    admin
-        .resume_delivery_unless_ahead(interface, destination, delivery.turn)
-        .await
 }
 
 impl ResumeOutcome {
@@ -370,7 +392,7 @@ mod tests {
             ..Default::default()
         };
         let planned = |destination| {
-            let plan = ResumePlan::of(vec![interface.clone()], destination).ok()?;
+            let plan = ResumePlan::of(vec![interface.clone()], destination, false).ok()?;
             assert!(plan.deliveries.iter().all(|it| it.turn == 7));
             let names: Vec<_> = plan
                 .deliveries
@@ -383,6 +405,9 @@ mod tests {
         assert_eq!(planned("down"), Some(("down".to_owned(), 0)));
         assert_eq!(planned("fine"), Some((String::new(), 0)));
         assert_eq!(planned("typo"), None);
+        let position_holds = ResumePlan::of(vec![interface], "", true).unwrap_or_default();
+        let names = position_holds.deliveries.iter().map(|it| &it.destination);
+        assert!(names.eq(["ahead"]));
     }
 
     #[tokio::test]

@@ -129,6 +129,7 @@ async fn resume_all(caller: Caller, body: ResumeDeliveries) -> BulkAnswer<Delive
         names: None,
         problem_id: values::condition("problem", body.problem)?,
         destination: values::condition("destination", body.destination)?,
+        position_holds: false,
     };
     let admin = caller.admin();
     bulk::require_operator(&admin).await?;

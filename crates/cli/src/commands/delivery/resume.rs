@@ -24,8 +24,8 @@ use crate::views::Interface;
 #[command(
     group(ArgGroup::new("interfaces").required(true).multiple(true).args(["interface", "prefix", "names_from", "all", "problem"])),
     after_help = "With several interfaces, the command resumes each suspended or held destination only if it \
-                  is still at the turn that was read, and leaves operator holds and receivers that are ahead alone. \
-                  If one fails, the others are still resumed."
+                  is still at the turn that was read, and by default leaves operator holds and receivers that are \
+                  ahead alone. If one fails, the others are still resumed."
 )]
 pub struct Args {
     /// The interface's name.
@@ -59,6 +59,10 @@ pub struct Args {
     /// With one interface: leave its operator hold, and end only another hold or a suspension.
     #[arg(long, conflicts_with_all = ["operator_holds", "reason"])]
     keep_operator_hold: bool,
+    /// With several interfaces: end the position holds after a restore, and nothing else. Their receivers get everything
+    /// after the checkpoint, including what they already have.
+    #[arg(long, conflicts_with_all = ["interface", "problem", "operator_holds", "reason"])]
+    ahead: bool,
     /// With several interfaces: list what would be resumed, without changing anything.
     #[arg(long)]
     dry_run: bool,
@@ -104,6 +108,7 @@ pub async fn run(admin: &Admin, output: Output, mut args: Args) -> Result<()> {
         names: args.names.names_from,
         problem_id: args.problem.unwrap_or_default(),
         destination: args.destination.unwrap_or_default(),
+        position_holds: args.ahead,
     };
     let plan = resume::plan(admin, &selection).await.map_err(plan_error)?;
     args.plan.check(&plan.plan_id)?;
@@ -131,6 +136,9 @@ pub async fn run(admin: &Admin, output: Output, mut args: Args) -> Result<()> {
         return Ok(());
     }
     let outcome = plan.run(admin).await;
+    if args.ahead && outcome.selected == 0 {
+        return output.done("no receiver is ahead", &outcome);
+    }
     let printed = output.done(&outcome.sentence(), &outcome);
     let failures = outcome.failures.iter();
     let failures = failures.map(|it| {
