@@ -28,9 +28,9 @@ pub struct RestorePoint {
     pub previous: Incarnation,
     /// The id of the cluster that it continued.
     pub previous_cluster: Uuid,
-    /// The last log entry that both histories share.
+    /// The last log entry that both histories share; 0 if the previous incarnation has forked.
     pub log_index: u64,
-    /// The number of the last audit row that both histories share.
+    /// The number of the last audit row that both histories share; 0 after a fork too.
     pub audit_number: u64,
     /// The wall time of the last log entry that was kept.
     pub restored_to: WallTime,

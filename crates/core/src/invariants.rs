@@ -235,7 +235,8 @@ invariants![
             };
             i.branches().iter().chain([&current]).is_sorted_by(|a, b| {
                 a.incarnation < b.incarnation
-                    && a.watermark <= a.last_sequence.min(b.watermark)
+                    && a.watermark <= a.last_sequence.min(i.watermark)
+                    && (a.watermark <= b.watermark || i.has_forked(b.incarnation))
                     && a.last_sequence <= b.last_sequence
             })
         }),

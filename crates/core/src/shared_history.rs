@@ -32,6 +32,22 @@ pub struct SharedInterface {
 }
 
 impl SharedInterface {
+    /// What all histories of the interface's incarnation share. Nobody knows where they parted, so all that the
+    /// incarnation has accepted or edited is treated like a tail.
+    pub(crate) fn before_fork(interface: &Interface) -> Self {
+        let inherited = |(origin, edits): (&Sequence, &u16)| {
+            let mut later = interface.later_edits.get(origin).into_iter().flatten();
+            let own = later.find(|(_, incarnation)| *incarnation == interface.incarnation);
+            (*origin, own.map_or(*edits, |(first, _)| first - 1))
+        };
+        let previous = interface.branches().last();
+        Self {
+            watermark: Sequence::ZERO,
+            last_sequence: previous.map_or(Sequence::ZERO, |it| it.last_sequence),
+            edits: interface.edits.iter().map(inherited).collect(),
+        }
+    }
+
     fn of(interface: &Interface) -> Self {
         if !interface.has_had_messages() {
             // The tail may lower its first sequence, and none of the messages after that is shared.

@@ -131,7 +131,8 @@ pub struct Ahead {
     pub lost: u64,
     /// The receiver has the cluster's messages through this sequence.
     pub through_sequence: u64,
-    /// True if the position belongs to another restore, so that the counts are unknown.
+    /// True if the position belongs to another restore, or to nodes that were reverted or cloned,
+    /// so that the counts are unknown.
     pub unrelated: bool,
 }
 
@@ -157,7 +158,7 @@ impl Ahead {
         );
         if self.unrelated {
             return format!(
-                "{at}, which was another restore: check at the receiver which messages it has"
+                "{at}, which was another restore, or was reverted or cloned: check at the receiver which messages it has"
             );
         }
         let kept = match self.kept {

@@ -75,12 +75,14 @@ pub async fn restore(
     cluster.warn(archive::absent(&inventory, &plan, config.backup.is_some()));
     cluster.warn(clock_warning);
     cluster.reached_ms = plan.manifest.reached_ms(&plan.segments, now_ms);
+    let fork = watch.until_stopped(reader.directory().last_fork());
     let origin = Origin {
         cluster_id: reader.directory().id(),
         voted_term: 0,
         backup: Some(plan.manifest.id.clone()),
         committed_index: None,
         shared: None,
+        has_forked: fork.await??.is_some(),
     };
     let building = directory.begin(RESTORING)?;
     let mut replica = cluster.open_replica(&building)?;

@@ -670,19 +670,33 @@ fn restores() -> impl Strategy<Value = Command> {
         },
     );
     let shared = prop::option::of(shared);
-    let restore = (any::<(u32, u64, u64)>(), uuid(), shared, ".{0,8}", ".{0,8}").prop_map(
-        |((incarnation, log_index, restored_to), previous_cluster, shared, actor, why)| {
-            Command::Restore(Restore {
-                incarnation: Incarnation(incarnation),
+    let restore = (
+        any::<(u32, u64, u64, Vec<u32>)>(),
+        uuid(),
+        shared,
+        ".{0,8}",
+        ".{0,8}",
+    )
+        .prop_map(
+            |(
+                (incarnation, log_index, restored_to, forked),
                 previous_cluster,
-                log_index,
-                restored_to: WallTime(restored_to),
                 shared,
                 actor,
                 why,
-            })
-        },
-    );
+            )| {
+                Command::Restore(Restore {
+                    incarnation: Incarnation(incarnation),
+                    previous_cluster,
+                    log_index,
+                    restored_to: WallTime(restored_to),
+                    shared,
+                    forked: forked.into_iter().map(Incarnation).collect(),
+                    actor,
+                    why,
+                })
+            },
+        );
     let interfaces = prop::collection::vec(interface(), 0..4);
     let release = (interfaces, any::<[bool; 2]>()).prop_map(|(interfaces, [ingest, delivery])| {
         Command::ReleaseInterfaces(ReleaseInterfaces {

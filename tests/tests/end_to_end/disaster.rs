@@ -7,6 +7,7 @@ mod earlier_clients;
 mod lost_quorum;
 mod measurements;
 mod receivers;
+mod revert;
 
 use crate::support::shell::Shell;
 use ordo_client::Message;

@@ -63,6 +63,10 @@ pub struct Target {
     /// The node's address for other nodes, if the configuration has no peers.
     #[arg(long, value_name = "ADDR")]
     peer: Option<String>,
+    /// The old cluster's nodes were reverted or cloned: trust none of its positions and cursors. Implied if the
+    /// repository has several histories of the cluster.
+    #[arg(long)]
+    forked: bool,
     /// Also write the whole loss report to this file, as JSON. It is always saved in the data directory.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
@@ -125,6 +129,7 @@ impl Target {
             actor: global.actor.clone(),
             why: global.why.clone(),
             serve_command: format!("ordo serve{}", flags.collect::<String>()),
+            forked: self.forked,
             watch: watch.clone(),
             ..Options::default()
         }

@@ -39,7 +39,7 @@ impl CommandContext<'_> {
 
 impl InterfaceContext<'_> {
     /// Takes a position of an earlier incarnation as an acknowledgment up to that incarnation's branch point, and holds
-    /// the destination if it is beyond.
+    /// the destination if it is beyond. One of a forked incarnation may be from either history, and acknowledges nothing.
     pub(super) fn present_earlier_position(
         &mut self,
         number: DestinationNumber,
@@ -48,6 +48,7 @@ impl InterfaceContext<'_> {
     ) {
         let mut branches = self.interface.branches().iter().copied();
         let branch = branches.find(|branch| branch.incarnation == incarnation);
+        let branch = branch.filter(|_| !self.interface.has_forked(incarnation));
         let counted = branch.map_or(Sequence::ZERO, |branch| {
             self.rules.old_position_counts(branch.watermark, sequence)
         });
@@ -140,7 +141,11 @@ impl InterfaceContext<'_> {
         checkpoint != before
     }
 
-    fn change_receiver(&mut self, number: DestinationNumber, change: impl FnOnce(&mut Receiver)) {
+    pub(super) fn change_receiver(
+        &mut self,
+        number: DestinationNumber,
+        change: impl FnOnce(&mut Receiver),
+    ) {
         self.destination(number)
             .change_details(|details| change(&mut details.extension.receiver));
         self.destination_changed(number);

@@ -3,6 +3,9 @@
 //! Clients may have seen a later history than the one that was restored. So each interface records its branch point and
 //! raises its epochs (guarantee 20), and the holds let an operator reconcile senders and receivers before traffic
 //! resumes.
+//!
+//! Nodes that were reverted or cloned give one incarnation several histories. A position, cursor or idempotency key
+//! names only the incarnation, so after such a fork none of them is trusted, whichever history is restored.
 
 use super::{CommandContext, InterfaceContext};
 use crate::audit::AuditRow;
@@ -21,6 +24,9 @@ use crate::state::State;
 impl CommandContext<'_> {
     pub(super) fn restore(&mut self, command: &Restore) -> Result<Reply, Refusal> {
         self.check_level(FeatureLevel::V3, "a restore")?;
+        if !command.forked.is_empty() {
+            self.check_level(FeatureLevel::V6, "a restore after a revert or clone")?;
+        }
         let (given, current) = (command.incarnation, self.state.incarnation());
         if given <= current {
             return Err(Refusal::OldIncarnation { given, current });
@@ -31,8 +37,16 @@ impl CommandContext<'_> {
         let ids: Vec<InterfaceId> = self.state.interfaces().map(|it| it.id).collect();
         let shared = command.shared.as_deref();
         for id in &ids {
-            let before_tail = shared.and_then(|it| it.interfaces.get(id));
-            self.any_interface(*id)?.branch(given, before_tail);
+            let mut context = self.any_interface(*id)?;
+            if command.forked.contains(&current) {
+                let before_fork = SharedInterface::before_fork(context.interface);
+                context.branch(given, Some(&before_fork));
+            } else {
+                context.branch(given, shared.and_then(|it| it.interfaces.get(id)));
+            }
+            for incarnation in &command.forked {
+                context.mark_forked(*incarnation);
+            }
         }
         let state = &mut *self.state;
         state.restores.push(RestorePoint {
@@ -44,6 +58,12 @@ impl CommandContext<'_> {
             restored_to: command.restored_to,
             at: state.clock.wall_time,
         });
+        for restore in &mut state.restores {
+            if command.forked.contains(&restore.previous) {
+                restore.log_index = 0;
+                restore.audit_number = 0;
+            }
+        }
         let row = Row::Restores(state.restores.clone());
         state.mutations.push(Mutation::Put(Key::Restores, row));
         // The new cluster's terms need not be above those of the old one.
@@ -152,6 +172,26 @@ impl InterfaceContext<'_> {
         }
         if let Some(shared) = before_tail {
             self.adopt_edits(shared);
+        }
+    }
+
+    /// Stops trusting the positions of an earlier incarnation, including those that hold a destination now.
+    fn mark_forked(&mut self, incarnation: Incarnation) {
+        let mut branches = self.interface.branches().iter();
+        let place = branches.position(|it| it.incarnation == incarnation);
+        let Some(place) = place.filter(|_| !self.interface.has_forked(incarnation)) else {
+            return;
+        };
+        self.change_restored(|restored| {
+            restored.forked.push(incarnation);
+            restored.branches[place].watermark = Sequence::ZERO;
+        });
+        for number in (0..self.interface.destinations.len()).map(destination_number) {
+            let ahead = self.destination(number).ahead().copied();
+            if let Some(mut ahead) = ahead.filter(|it| it.incarnation == incarnation) {
+                ahead.branch = None;
+                self.change_receiver(number, |receiver| receiver.ahead = Some(ahead));
+            }
         }
     }
 

@@ -23,6 +23,9 @@ pub struct Restore {
     pub restored_to: WallTime,
     /// Where the histories branch, if that is before `log_index`: the later entries may never have been committed.
     pub shared: Option<Box<SharedHistory>>,
+    /// The incarnations that had several histories, because their nodes were reverted or cloned: the one that ends, or
+    /// its ancestors. Since feature level 6.
+    pub forked: Vec<Incarnation>,
     /// Who restores, for the audit row.
     pub actor: String,
     /// Why, for the audit row.

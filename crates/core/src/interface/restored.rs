@@ -24,6 +24,10 @@ pub struct Restored {
     pub known_messages: u64,
     /// Sequences of the lost history that surviving sessions name as received; one for each of the last few sessions.
     pub received_before: Vec<(ProducerSession, Sequence)>,
+    /// The earlier incarnations that had several histories. Their positions say nothing about this one. Since feature
+    /// level 6, and stored as the row's extension.
+    #[serde(skip)]
+    pub forked: Vec<Incarnation>,
 }
 
 /// Where an interface stood when a restore ended one of its incarnations.
@@ -53,7 +57,7 @@ pub struct ReceiverAhead {
     pub incarnation: Incarnation,
     /// The position's sequence.
     pub sequence: Sequence,
-    /// Where that incarnation ended; `None` if it is not an ancestor, and so nothing is known about it.
+    /// Where that incarnation ended; `None` if it has forked or is not an ancestor, so that the position says nothing.
     pub branch: Option<Branch>,
     /// True once an operator has ended the hold.
     pub is_decided: bool,
@@ -117,6 +121,12 @@ impl Interface {
     #[must_use]
     pub fn branches(&self) -> &[Branch] {
         self.restored.as_ref().map_or(&[], |it| &it.branches)
+    }
+
+    /// True if an earlier incarnation is known to have had several histories.
+    pub(crate) fn has_forked(&self, incarnation: Incarnation) -> bool {
+        let restored = self.restored.as_deref();
+        restored.is_some_and(|it| it.forked.contains(&incarnation))
     }
 
     /// True from a restore until an operator lets it accept new messages and orders.
@@ -197,7 +207,8 @@ impl Interface {
         let mut branches = self.branches().iter();
         let branch = branches.rfind(|branch| branch.incarnation.first_epoch() <= epoch);
         epoch < self.incarnation.first_epoch()
-            && branch.is_some_and(|branch| sequence > branch.last_sequence)
+            && branch
+                .is_some_and(|it| sequence > it.last_sequence || self.has_forked(it.incarnation))
     }
 
     /// The restore after which senders may still resend.

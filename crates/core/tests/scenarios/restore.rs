@@ -259,6 +259,60 @@ fn each_earlier_incarnation_has_its_own_branch_point_and_a_stranger_has_none() {
 }
 
 #[test]
+fn a_position_of_a_forked_incarnation_acknowledges_nothing_even_after_another_restore() {
+    for later in ["", "restore 4 -> done", "restore 4 forked=2 -> done"] {
+        let scenario = restored(&format!(
+            "restore 3 forked=2         -> done
+             {later}
+             restore 5                  -> done
+             grant his position=2 incarnation=2  -> epoch 83886081 after 1
+             counts his                 -> delivered 1 skipped 0 attempts 0 until decided
+             grant his position=2 incarnation=1  -> epoch 83886082 after 2
+             grant his position=3 incarnation=3  -> epoch 83886083 after 3"
+        ));
+        assert_eq!(ahead(&scenario).map(|it| it.branch), Some(None));
+    }
+}
+
+#[test]
+fn a_fork_that_only_a_later_restore_knows_of_counts_from_then_on() {
+    restored(
+        "restore 3 forked=1         -> done
+         grant his position=3       -> epoch 50331649 after 1",
+    );
+    let scenario = restored(
+        "grant his position=5       -> epoch 33554433 after 3
+         restore 3 forked=1         -> done",
+    );
+    assert_eq!(ahead(&scenario).map(|it| it.kept()), Some(0));
+    let restores = scenario.bench.state.restores().iter();
+    assert!(restores.map(|it| it.log_index > 0).eq([false, true]));
+}
+
+#[test]
+fn what_a_forked_incarnation_accepted_or_edited_gets_new_idempotency_keys() {
+    let scenario = play(
+        "raise                      -> done
+         interface lab stages=check to=his on_failure=halt -> version 1
+         ingest a                   -> 1
+         reject 1 check             -> done
+         resolve 1 edit             -> turn 3 released 0
+         restore 2                  -> done
+         ingest b                   -> 2
+         reject 1 check             -> done
+         resolve 1 edit             -> turn 5 released 0
+         restore 3 forked=2         -> done
+         restore 4 forked=2         -> done",
+    );
+    let bodies = [(1, 0), (1, 1), (1, 2), (2, 0)];
+    let bodies = bodies.map(|(origin, edits)| BodyId::of(Sequence(origin)).edited(edits));
+    assert_eq!(
+        bodies.map(|it| scenario.interface().incarnation_of(it).0),
+        [1, 1, 3, 3]
+    );
+}
+
+#[test]
 fn rules_can_move_the_branch_point() {
     #[derive(Debug)]
     struct Trusting;

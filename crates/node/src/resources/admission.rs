@@ -754,6 +754,7 @@ pub(crate) mod tests {
             log_index: 1,
             restored_to: WallTime(0),
             shared: None,
+            forked: Vec::new(),
             actor: String::new(),
             why: String::new(),
         }));

@@ -14,8 +14,8 @@ use crate::serve::Seams;
 use ordo_backup::{Claim, Repository};
 use ordo_core::limits::{ACTOR_BYTES_MAX, RESTORES_MAX};
 use ordo_core::{
-    Command, FeatureLevel, Incarnation, Production, RaiseLevel, Restore, Rules, RunPosition,
-    SharedHistory, WallTime,
+    Command, FeatureLevel, Incarnation, Production, RaiseLevel, Restore, RestorePoint, Rules,
+    RunPosition, SharedHistory, WallTime,
 };
 use ordo_storage::log::{Log, LogOptions, PurgePoint};
 use ordo_storage::{
@@ -32,6 +32,8 @@ use uuid::Uuid;
 
 /// Time that the repository has for reading and writing claims.
 const CLAIM_WITHIN: Duration = Duration::from_secs(15);
+/// Time that it has to say which of the earlier clusters have forked.
+const FORKS_WITHIN: Duration = Duration::from_secs(15);
 /// Incarnations that are tried while other restores claim the same ones.
 const CLAIMS_MAX: usize = 16;
 /// Longest wait for the end of the new incarnation's second, in milliseconds. A longer one means that a clock is wrong.
@@ -48,6 +50,8 @@ pub struct Options {
     pub serve_command: String,
     /// Lets a recovery use a node that has diverged, or whose data a rebuild was about to delete.
     pub allow_diverged: bool,
+    /// The old cluster's nodes were reverted or cloned, even if the repository does not show it.
+    pub forked: bool,
     /// The rules of apply. Only simulations have others than those of [`Production`].
     pub rules: &'static dyn Rules,
     /// Progress and cancellation.
@@ -61,6 +65,7 @@ impl Default for Options {
             why: String::new(),
             serve_command: "ordo serve".to_owned(),
             allow_diverged: false,
+            forked: false,
             rules: &Production,
             watch: Watch::default(),
         }
@@ -78,6 +83,8 @@ pub(super) struct Origin {
     pub(super) committed_index: Option<u64>,
     /// Where the state stood at that index, if later entries were applied.
     pub(super) shared: Option<SharedHistory>,
+    /// True if the repository has several histories of the cluster.
+    pub(super) has_forked: bool,
 }
 
 /// The new cluster's state is complete, and in a snapshot.
@@ -185,13 +192,20 @@ impl<'a> NewCluster<'a> {
         let old = replica.applied();
         let old = old.ok_or_else(|| RestoreError::storage("the state contains no log entry"))?;
         let restored_to = replica.last_time().await?;
-        let (old_incarnation, known, cluster_time) = replica
+        let (old_incarnation, restores, cluster_time) = replica
             .query(|view| {
-                let known = view.state.restores().iter().map(|it| it.incarnation);
-                let known: Vec<_> = known.collect();
-                (view.state.incarnation(), known, view.state.cluster_time())
+                let restores = view.state.restores().to_vec();
+                (
+                    view.state.incarnation(),
+                    restores,
+                    view.state.cluster_time(),
+                )
             })
             .await?;
+        let has_forked = origin.has_forked || self.options.forked;
+        let mut forked = self.forked_ancestors(&restores, repository).await?;
+        forked.extend(has_forked.then_some(old_incarnation));
+        let known = restores.iter().map(|it| it.incarnation).collect();
         let incarnation = self.choose(known, origin.cluster_id, repository).await?;
 
         let (now, node_id) = (self.now(), self.config.node_id);
@@ -203,6 +217,7 @@ impl<'a> NewCluster<'a> {
             log_index: old.index,
             restored_to,
             shared: origin.shared.map(Box::new),
+            forked,
             actor: self.options.actor.clone(),
             why: self.options.why.clone(),
         };
@@ -246,6 +261,7 @@ impl<'a> NewCluster<'a> {
                 self.reached_ms.map_or(now, |ms| now.min(WallTime(ms))),
             ),
             committed_index: origin.committed_index,
+            forked: has_forked,
             consequences: Vec::new(),
             warnings: Vec::new(),
             next_steps: Vec::new(),
@@ -260,6 +276,36 @@ impl<'a> NewCluster<'a> {
             },
             incarnation,
         })
+    }
+
+    /// The earlier incarnations of which the repository has several histories. The restore that ended one may not have
+    /// known that.
+    async fn forked_ancestors(
+        &mut self,
+        restores: &[RestorePoint],
+        repository: Option<&Repository>,
+    ) -> Result<Vec<Incarnation>, RestoreError> {
+        let mut forked = Vec::new();
+        let Some(repository) = repository else {
+            return Ok(forked);
+        };
+        let asked = timeout(FORKS_WITHIN, async {
+            for restore in restores.iter().rev() {
+                let directory = repository.cluster(restore.previous_cluster);
+                forked.extend(directory.last_fork().await?.map(|_| restore.previous));
+            }
+            Ok::<_, ordo_backup::Error>(())
+        });
+        let why = match self.options.watch.until_stopped(asked).await? {
+            Ok(Ok(())) => return Ok(forked),
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("no response within {} s", FORKS_WITHIN.as_secs()),
+        };
+        self.warn([format!(
+            "cannot tell from {repository} whether nodes from before an earlier restore were reverted or cloned \
+             ({why}); if they were, check the receivers that have got nothing since that restore"
+        )]);
+        Ok(forked)
     }
 
     /// The new cluster's first entries, from `index` on: `commands`, and a membership of this node alone.

@@ -30,6 +30,8 @@ pub struct Recovery<'a> {
     stopped: Opened,
     dialer: Arc<PeerDialer>,
     repository: Option<Repository>,
+    /// True if the repository has several histories of the cluster.
+    has_forked: bool,
     /// Warnings about the node and the repository, which are not checked again.
     own_warnings: Vec<String>,
     warnings: Vec<String>,
@@ -86,6 +88,7 @@ impl<'a> Recovery<'a> {
             stopped,
             dialer,
             repository: None,
+            has_forked: false,
             own_warnings: Vec::from_iter(distrust),
             warnings: Vec::new(),
             directory,
@@ -105,7 +108,8 @@ impl<'a> Recovery<'a> {
         let unknown = |why: &dyn Display| {
             format!(
                 "cannot tell whether {location} has more than this node ({why}); if `ordo backup list` shows log \
-                 entries after {last}, `ordo restore` loses less"
+                 entries after {last}, `ordo restore` loses less. If the nodes were reverted or cloned, the recovery \
+                 needs --forked"
             )
         };
         let simulated = cluster.seams.repository.take();
@@ -119,7 +123,11 @@ impl<'a> Recovery<'a> {
             }
         };
         let directory = repository.cluster(node.cluster_id);
-        let asked = async { last_index_in(&directory.find_history(None).await?, last).await };
+        let asked = async {
+            let newest = directory.find_history(None).await?;
+            self.has_forked = newest.history() > 1;
+            last_index_in(&newest, last).await
+        };
         let asked = timeout(COMPARE_WITHIN, asked);
         let warning = match cluster.options.watch.until_stopped(asked).await? {
             Ok(Ok(end)) => end.filter(|end| *end > last).map(|end| {
@@ -132,6 +140,12 @@ impl<'a> Recovery<'a> {
             Err(_) => Some(unknown(&format!("no response within {} s", COMPARE_WITHIN.as_secs()))),
         };
         self.own_warnings.extend(warning);
+        if self.has_forked {
+            self.own_warnings.push(format!(
+                "the nodes were reverted or cloned, so {location} has several histories; a recovery keeps only this \
+                 node's, and `ordo restore --history` can restore another"
+            ));
+        }
         self.repository = Some(repository);
         Ok(())
     }
@@ -189,6 +203,7 @@ impl<'a> Recovery<'a> {
             mut cluster,
             stopped: Opened { node, storage, .. },
             repository,
+            has_forked,
             warnings,
             mut directory,
             ..
@@ -201,6 +216,7 @@ impl<'a> Recovery<'a> {
             backup: None,
             committed_index: Some(node.committed_index),
             shared: None,
+            has_forked,
         };
         watch.enter(Phase::Loading)?;
         let building = directory.begin(RECOVERING)?;

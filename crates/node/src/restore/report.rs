@@ -46,6 +46,9 @@ pub struct LossReport {
     pub resend_from_ms: u64,
     /// In a recovery, the last entry that was known to be committed. Later ones are committed now.
     pub committed_index: Option<u64>,
+    /// True if the old cluster's nodes were reverted or cloned, so that none of its positions and cursors counts.
+    #[serde(default)]
+    pub forked: bool,
     /// What follows from the restore, in sentences.
     pub consequences: Vec<String>,
     /// What went wrong or needs checking, in sentences.
@@ -74,9 +77,10 @@ pub struct InterfaceLoss {
     /// Its last sequence.
     pub last_sequence: u64,
     /// The last sequence that certainly stood for the same message in the old cluster. It is below `last_sequence` if a
-    /// recovery has kept messages that were not known to be committed.
+    /// recovery has kept messages that were not known to be committed, or if the old cluster has forked.
     pub shared_sequence: u64,
-    /// Its release watermark at the last entry known to be committed. Receivers' positions up to it are honored.
+    /// Its release watermark at the last entry known to be committed. Receivers' positions up to it are honored. It
+    /// is 0 if the old cluster has forked.
     pub branch_point: u64,
     /// The id of the last message that a producer sent; `None` if there is none, or if its record has expired.
     pub last_message_id: Option<Uuid>,
@@ -125,7 +129,7 @@ impl LossReport {
     pub(super) fn explained(self, config: &Config, serve_command: &str) -> Self {
         Self {
             consequences: self.consequences(),
-            next_steps: next_steps(config, serve_command, self.incarnation),
+            next_steps: next_steps(config, serve_command, &self),
             ..self
         }
     }
@@ -142,6 +146,14 @@ impl LossReport {
                  acknowledged."
             ),
         }];
+        if self.forked {
+            sentences.push(
+                "The old cluster's nodes were reverted or cloned, so its sequences may each have stood for several \
+                 messages. Its positions acknowledge nothing and begin a position hold, its cursors are refused, and \
+                 its messages have new idempotency keys. Senders must also resend all that they sent to another history."
+                    .to_owned(),
+            );
+        }
         if let Some(committed) = self.committed_index.filter(|committed| *committed < last) {
             sentences.push(format!(
                 "Log entries {} to {last} were not known to be committed, and are committed now. Messages and changes \
@@ -193,7 +205,7 @@ pub(super) fn resend_from_ms(restored_to: WallTime, now: WallTime) -> u64 {
     restored_to.min(now).0.saturating_sub(RESEND_MARGIN_MS)
 }
 
-fn next_steps(config: &Config, serve_command: &str, incarnation: u64) -> Vec<NextStep> {
+fn next_steps(config: &Config, serve_command: &str, report: &LossReport) -> Vec<NextStep> {
     let step = |purpose: &str, command: &str| NextStep {
         purpose: purpose.to_owned(),
         command: command.to_owned(),
@@ -202,7 +214,7 @@ fn next_steps(config: &Config, serve_command: &str, incarnation: u64) -> Vec<Nex
         step("Start this node", serve_command),
         step(
             "Keep the following commands away from old nodes that have come back",
-            &format!("export ORDO_MIN_INCARNATION={incarnation}"),
+            &format!("export ORDO_MIN_INCARNATION={}", report.incarnation),
         ),
     ];
     let others = config.peers.iter();
@@ -230,10 +242,17 @@ fn next_steps(config: &Config, serve_command: &str, incarnation: u64) -> Vec<Nex
             "Stop the senders, so that new messages do not overtake lost ones; release ingest, and have them resend",
             "ordo interface release --all --ingest",
         ),
-        step(
-            "For every receiver that is ahead, mark what the cluster still has as received",
-            "ordo delivery received --all --ahead",
-        ),
+        if report.forked {
+            step(
+                "End the position holds; those receivers get everything after their checkpoints",
+                "ordo delivery resume --all --ahead",
+            )
+        } else {
+            step(
+                "For every receiver that is ahead, mark what the cluster still has as received",
+                "ordo delivery received --all --ahead",
+            )
+        },
         step(
             "For each MLLP receiver, which presents no position, name the last message that it has",
             "ordo delivery received INTERFACE --control-id ID",

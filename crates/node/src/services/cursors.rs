@@ -16,7 +16,9 @@ pub(super) fn check<P: Copy + Ord, T: Display>(
     shared: impl Fn(Option<&RestorePoint>) -> P,
     text: impl Fn(Incarnation, P) -> T,
 ) -> Result<(), Failure> {
-    let (current, restore) = (state.incarnation(), state.restore_after(given));
+    let current = state.incarnation();
+    // Nothing is shared with an incarnation that has forked.
+    let restore = state.restore_after(given).filter(|it| it.log_index > 0);
     let (cursor, shared) = (text(given, place), shared(restore));
     if given > current {
         let text = format!(
@@ -36,8 +38,8 @@ pub(super) fn check<P: Copy + Ord, T: Display>(
             text(given, shared)
         ),
         None => format!(
-            "the cursor {cursor} is from another restore, which this cluster does not descend from; to read again all \
-             that is kept, continue from the cursor {next}"
+            "the cursor {cursor} is from another restore, or from nodes that were reverted or cloned; to read again \
+             all that is kept, continue from the cursor {next}"
         ),
     };
     Err(Failure::new(Reason::Restored, text))

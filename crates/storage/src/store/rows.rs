@@ -6,7 +6,7 @@
 //!
 //! What feature level 3 added to a kind is an *extension*: it follows the other fields, under the next version, only where
 //! it is not the default. So until the level is raised every row has the bytes that version 0.1 writes.
-//! The fields of levels 4 and 5 follow the same rule.
+//! The fields of later levels follow the same rule.
 //!
 //! A payload is stored as it was ingested. A payload that a stage wrote is followed by that stage's number + 1 (one
 //! byte) and [`MARK`]; an ingested payload that happens to end in the mark is followed by 0 and the mark.
@@ -14,7 +14,7 @@
 use ordo_core::{
     BlockAbsence, ConfigRow, CountersRow, DeadLetter, Destination, DestinationDetails,
     DestinationExtension, DestinationReplies, DestinationSet, Details, Key, PayloadRow, Receiver,
-    Record, Row, Sequence, Settlement, Slot, TimeOrder, Unlisted, Variant, WallTime,
+    Record, Restored, Row, Sequence, Settlement, Slot, TimeOrder, Unlisted, Variant, WallTime,
 };
 use ordo_wire::convert::{interface_config_from_entry, interface_config_to_proto};
 use ordo_wire::v1;
@@ -87,7 +87,7 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
         Row::OutcomesIndexedAfter(row) => encode_fields(row, out),
         Row::Config(row) => encode_config(row, out),
         Row::Restores(row) => encode_fields(row, out),
-        Row::Restored(row) => encode_fields(row, out),
+        Row::Restored(row) => encode_extended(row, &[], &row.forked, out),
         Row::LaterEdits(row) => encode_fields(row, out),
         Row::Quarantine(row) => encode_fields(row, out),
         Row::Counters(row) => encode_counters(row, out),
@@ -145,7 +145,11 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
         Key::OutcomesIndexedAfter => Row::OutcomesIndexedAfter(decode_fields(bytes)?),
         Key::Config(..) => Row::Config(Box::new(decode_config(bytes)?)),
         Key::Restores => Row::Restores(decode_fields(bytes)?),
-        Key::Restored(..) => Row::Restored(decode_fields(bytes)?),
+        Key::Restored(..) => Row::Restored(Box::new(decode_extended(
+            bytes,
+            &[],
+            |row: &mut Restored, forked| row.forked = forked,
+        )?)),
         Key::LaterEdits(..) => Row::LaterEdits(decode_fields(bytes)?),
         Key::Quarantine(..) => Row::Quarantine(decode_fields(bytes)?),
         Key::Counters(..) => Row::Counters(Box::new(decode_counters(bytes)?)),

@@ -31,6 +31,7 @@
 //!                                               interface .. held first= keep=header,.. chained=stage,..
 //! complete SEQUENCE STAGE .. then complete|retry|.. SEQUENCE STAGE [took=..] ..    lose|timeout .. chain      at level 4
 //! raise to=LEVEL | end_hold .. reason=.. | interface .. pending | ingest .. digest=as_sent|any_order      for level 5
+//! restore .. forked=INCARNATION      for level 6
 //! headers SEQUENCE | kept SEQUENCE
 //! watch [all] (since the last time) | find id=a|id_of=SEQUENCE|key=..|header=k:v|origin=SEQUENCE|outcome=failed
 //! ```
@@ -413,6 +414,7 @@ impl Scenario {
                 log_index: self.bench.index,
                 restored_to: self.bench.state.wall_time(),
                 shared: None,
+                forked: Vec::from_iter(words.value_number("forked").map(Incarnation)),
                 actor: "operator".to_owned(),
                 why: String::new(),
             }),

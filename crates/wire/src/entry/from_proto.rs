@@ -130,6 +130,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 log_index: c.log_index,
                 restored_to: WallTime(c.restored_to_ms),
                 shared: c.shared.as_ref().map(shared_history).transpose()?,
+                forked: c.forked_incarnations.into_iter().map(Incarnation).collect(),
                 actor: c.actor,
                 why: c.why,
             }),

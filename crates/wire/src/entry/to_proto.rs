@@ -120,6 +120,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             log_index: c.log_index,
             restored_to_ms: c.restored_to.0,
             shared: c.shared.as_deref().map(shared_history),
+            forked_incarnations: c.forked.iter().map(|it| it.0).collect(),
             actor: c.actor.clone(),
             why: c.why.clone(),
         }),

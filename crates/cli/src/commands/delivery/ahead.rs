@@ -24,7 +24,7 @@ struct Counts {
     plan_id: String,
     ahead: u64,
     marked: u64,
-    /// Left alone, because their positions are from another restore.
+    /// Left alone, because their positions may be from another history.
     unrelated: u64,
     /// Not known to be marked, because a call failed.
     unfinished: u64,
@@ -145,8 +145,9 @@ impl Counts {
         ensure!(
             self.unrelated == 0,
             Conflict(format!(
-                "still held: {} whose position is from another restore, so the cluster cannot tell which messages it \
-                 has; see `ordo held`, check at the receiver, and give the sequence with --through",
+                "still held: {} whose position is from another restore, a revert or a clone, so the cluster cannot tell \
+                 which messages it has; see `ordo held`, check at the receiver, and give the sequence with --through, \
+                 or send everything after the checkpoint with `ordo delivery resume`",
                 counted(self.unrelated, "receiver")
             ))
         );

@@ -45,8 +45,8 @@ pub struct Args {
     #[arg(long, value_name = "ID", value_parser = args::not_blank)]
     control_id: Option<String>,
     /// For every receiver that is ahead, at any destination, use the sequence that `ordo held` suggests: the last
-    /// message that it saw and the cluster still has. A receiver whose position is from another restore keeps its
-    /// position hold, and
+    /// message that it saw and the cluster still has. A receiver whose position is from another restore, a revert or a
+    /// clone keeps its position hold, and
     /// the exit status is then 4.
     #[arg(long, conflicts_with = "destination")]
     ahead: bool,

@@ -18,6 +18,7 @@ fn restore(world: &mut World) {
         log_index: world.index,
         restored_to: world.state.wall_time(),
         shared: None,
+        forked: Vec::new(),
         actor: String::new(),
         why: String::new(),
     };

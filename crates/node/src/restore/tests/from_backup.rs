@@ -1,4 +1,5 @@
 use super::*;
+use crate::config::BackupConfig;
 use crate::identity::{IDENTITY, Identity, IdentityError, RESTORING};
 use crate::restore::{
     InterfaceLoss, LossReport, Options, ProducerLoss, RestoreError, Source, Verification, Watch,
@@ -393,4 +394,33 @@ async fn a_node_needs_addresses_at_which_it_can_be_reached() {
     let config = Config::local(1, site.root.path().join("new"));
     let error = site.restore(&config, Until::End).await.unwrap_err();
     assert!(error.to_string().contains("[[peers]]"), "{error}");
+}
+
+#[tokio::test]
+async fn a_fork_counts_for_a_backup_of_an_earlier_level_and_for_an_ancestor() {
+    let site = Site::new(&[4..=5]).await;
+    let mut config = site.config("unaware");
+    let unaware = site.restore(&config, Until::End).await.unwrap();
+    assert_eq!(
+        (unaware.forked, unaware.interfaces[0].branch_point),
+        (false, 1)
+    );
+    let directory = site.reader.directory();
+    directory.fork(NOW_MS, String::new()).await.unwrap();
+    let aware = site
+        .restore(&site.config("aware"), Until::End)
+        .await
+        .unwrap();
+    assert_eq!((aware.forked, aware.interfaces[0].branch_point), (true, 0));
+
+    config.backup = Some(BackupConfig::to_directory(site.root.path().join("backups")));
+    assert!(!from_directory::recover(&config, seams(&[])).await.forked);
+    let replica = Replica::open(&config.data_dir, None, MachineOptions::default()).unwrap();
+    let branch_points = replica
+        .query(|view| {
+            let lab = view.state.interface_named("lab").unwrap();
+            Vec::from_iter(lab.branches().iter().map(|it| it.watermark.0))
+        })
+        .await;
+    assert_eq!(replica.close(branch_points).await.unwrap(), [0, 1]);
 }

@@ -41,7 +41,7 @@ async fn prepare<'a>(
     }
 }
 
-async fn recover(config: &Config, seams: Seams) -> LossReport {
+pub(super) async fn recover(config: &Config, seams: Seams) -> LossReport {
     let options = Options::default();
     let recovery = prepare(config, &options, seams).await.unwrap();
     recovery.run().await.unwrap()

@@ -20,6 +20,7 @@ impl Node {
             log_index,
             restored_to: WallTime(0),
             shared: None,
+            forked: Vec::new(),
             actor: "test".to_owned(),
             why: String::new(),
         });

@@ -797,6 +797,11 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
         resends_until: ClusterTime(8),
         known_messages: 9,
         received_before: vec![(ProducerSession(NonZeroU64::MIN), Sequence(10))],
+        forked: Vec::new(),
+    };
+    let forked = Restored {
+        forked: vec![Incarnation(1)],
+        ..restored.clone()
     };
     let mut destination = Destination::default();
     let extension = &mut destination.details.get_or_insert_default().extension;
@@ -824,6 +829,11 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
             Key::Restored(ID),
             Row::Restored(Box::new(restored)),
             "01 01 010305 01 060107 08 09 01 010a".to_owned(),
+        ),
+        (
+            Key::Restored(ID),
+            Row::Restored(Box::new(forked)),
+            "02 01 010305 01 060107 08 09 01 010a 0101".to_owned(),
         ),
         (
             Key::LaterEdits(ID, Sequence(1)),

@@ -185,7 +185,7 @@ pub(crate) fn ahead_text(destination: &Destination) -> Option<String> {
             "sequences that it saw and the cluster has lost: {}",
             ahead.lost()
         ),
-        None => "that was another restore".to_owned(),
+        None => "that was another restore, or was reverted or cloned".to_owned(),
     };
     Some(format!(
         "its receiver is ahead, at sequence {} of incarnation {} ({seen}); an operator decides with `ordo delivery \
