@@ -33,6 +33,12 @@ const V0_3: Release = Release {
     archived: 206,
     first_backup: "20261229T165818Z",
 };
+const V0_4: Release = Release {
+    commit: "0d3382e3",
+    level: 5,
+    archived: 213,
+    first_backup: "20261231T010724Z",
+};
 
 impl Release {
     fn archive(&self, suffix: &str) -> String {
@@ -291,6 +297,11 @@ async fn the_data_of_765fce11_is_used_and_its_archive_is_continued() {
     use_data_and_continue_archive(&V0_3).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_data_of_0d3382e3_is_used_and_its_archive_is_continued() {
+    use_data_and_continue_archive(&V0_4).await;
+}
+
 async fn use_data_and_continue_archive(release: &Release) {
     let (nodes, from) = with_repository(release);
     let mut nodes = start_with(nodes, &release.archive("")).await;
@@ -313,6 +324,11 @@ async fn the_encrypted_backups_of_05bdb0c_are_restored_whole() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_encrypted_backups_of_765fce11_are_restored_whole() {
     restore_whole(&V0_3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_encrypted_backups_of_0d3382e3_are_restored_whole() {
+    restore_whole(&V0_4).await;
 }
 
 async fn restore_whole(release: &Release) {
@@ -348,6 +364,28 @@ async fn go_on_after(nodes: &Nodes, release: &Release) {
     if release.level >= 4 {
         go_on_after_765fce11(nodes).await;
     }
+    if release.level >= 5 {
+        go_on_after_0d3382e3(nodes).await;
+    }
+}
+
+async fn go_on_after_0d3382e3(nodes: &Nodes) {
+    let rejected = ordo(nodes, "message list a/originals --outcome rejected").await;
+    assert_eq!(rejected[0]["matches"], 1);
+    // Unlike the worker that added a "+" then, this one leaves payloads unchanged.
+    let _worker = worker(&nodes.cluster().unwrap(), &["first-a"]).unwrap();
+    ordo(nodes, "resend a/originals 2 --reprocess --destination lab").await;
+    let to_lab = ordo(nodes, "consume a/originals --destination lab --count 1").await;
+    assert_eq!(contents(&to_lab), [(4, "two")]);
+
+    ordo(nodes, "delivery resume a/pending --reason cutover").await;
+    let shown = nodes.succeeds("interface show a/pending").await;
+    let has = ["cutover", "maintenance", "tester"].map(|part| shown.contains(part));
+    assert_eq!(has, [false, true, true], "{shown}");
+    let file = nodes.directory().join("payload");
+    let produce = format!("produce a/pending --file {}", file.display());
+    ordo(nodes, "interface update a/pending --first-sequence 700").await;
+    assert_eq!(ordo(nodes, &produce).await[0]["sequence"], 700);
 }
 
 async fn go_on_after_765fce11(nodes: &Nodes) {

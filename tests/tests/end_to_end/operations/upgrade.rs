@@ -1,10 +1,10 @@
 //! Clusters of this version and the released ones together. `tests/run long` builds those, and names their programs in
-//! ORDO_TEST_765FCE11, ORDO_TEST_05BDB0C, ORDO_TEST_AA2BA34 and ORDO_TEST_B4ABAAC.
+//! ORDO_TEST_0D3382E3, ORDO_TEST_765FCE11, ORDO_TEST_05BDB0C, ORDO_TEST_AA2BA34 and ORDO_TEST_B4ABAAC.
 
 use ordo_tests::clients::{consume, send, staged};
 use ordo_tests::file_damage::copy_directory;
 use ordo_tests::traffic::Traffic;
-use ordo_tests::{Nodes, eventually, eventually_within, ordo, until, within};
+use ordo_tests::{Nodes, STABLE_LEADER, eventually, eventually_within, ordo, until, within};
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
@@ -26,9 +26,11 @@ enum Version {
     V0_2,
     /// Commit 765fce11.
     V0_3,
+    /// Commit 0d3382e3.
+    V0_4,
     Current,
 }
-use Version::{Aa2ba34, B4abaac, Current, V0_2, V0_3};
+use Version::{Aa2ba34, B4abaac, Current, V0_2, V0_3, V0_4};
 
 impl Version {
     fn program(self) -> PathBuf {
@@ -37,6 +39,7 @@ impl Version {
             Aa2ba34 => "ORDO_TEST_AA2BA34",
             V0_2 => "ORDO_TEST_05BDB0C",
             V0_3 => "ORDO_TEST_765FCE11",
+            V0_4 => "ORDO_TEST_0D3382E3",
             Current => return ordo(),
         };
         let program = std::env::var_os(variable);
@@ -51,6 +54,7 @@ impl Version {
             Aa2ba34 => 2,
             V0_2 => 3,
             V0_3 => 4,
+            V0_4 => 5,
             Current => 6,
         }
     }
@@ -198,6 +202,39 @@ async fn nodes_of_765fce11_are_upgraded_and_rolled_back_under_load_whoever_leads
     upgrade_and_roll_back(&mut nodes, V0_3).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of 0d3382e3"]
+async fn nodes_of_0d3382e3_are_upgraded_and_rolled_back_under_load_whoever_leads() {
+    let mut nodes = cluster_of(&[V0_4; 3], 3, SHORT_LOG).await;
+    upgrade_and_roll_back(&mut nodes, V0_4).await;
+}
+
+/// A transfer that is not understood would still end in an election, but not with its target as the next term's leader.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of 0d3382e3"]
+async fn nodes_of_0d3382e3_and_upgraded_ones_transfer_leadership_and_change_voters_under_load() {
+    for third in [V0_4, Current] {
+        let mut nodes = cluster_of(&[V0_4, Current, third], 3, STABLE_LEADER).await;
+        lead(&mut nodes, 0).await;
+        let cluster = nodes.cluster().unwrap();
+        let traffic = Traffic::start(&cluster, &["lab"], PAUSE).await.unwrap();
+        for (from, to) in [(0, 1), (1, 0), (0, 1)] {
+            traffic.goes_on(50).await;
+            let term = nodes.wait_status(from).await.term;
+            traffic.fault(format!("a transfer to node {}", to + 1));
+            succeeds(&nodes, &format!("cluster transfer --to {}", to + 1)).await;
+            traffic.goes_on(50).await;
+            let status = nodes.wait_status(to).await;
+            assert_eq!((status.leader_id, status.term), (to as u64 + 1, term + 1));
+        }
+        succeeds(&nodes, "cluster rebuild 3 --force").await;
+        traffic.goes_on(50).await;
+        traffic.finish().await.unwrap();
+        all_run(&mut nodes);
+        nodes.agree().await;
+    }
+}
+
 /// Waits until the repository has all that the leader has applied, and no node reports a problem.
 async fn all_is_well(nodes: &mut Nodes) {
     let leader = nodes.leader().await;
@@ -228,6 +265,12 @@ async fn nodes_of_05bdb0c_and_upgraded_ones_share_tls_elections_and_an_encrypted
 #[ignore = "needs the program of 765fce11"]
 async fn nodes_of_765fce11_and_upgraded_ones_share_tls_elections_and_an_encrypted_repository() {
     share_tls_elections_and_a_repository(V0_3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the program of 0d3382e3"]
+async fn nodes_of_0d3382e3_and_upgraded_ones_share_tls_elections_and_an_encrypted_repository() {
+    share_tls_elections_and_a_repository(V0_4).await;
 }
 
 async fn share_tls_elections_and_a_repository(earlier: Version) {
