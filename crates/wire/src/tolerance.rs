@@ -115,7 +115,7 @@ pub fn assess(
     proof: Option<Proof>,
 ) -> Assessment {
     let mut after = examine(leader, answers, change, proof);
-    after.obstacle = change.and_then(|change| obstacle(leader, answers, change, proof, &after));
+    after.obstacle = change.and_then(|change| obstacle(leader, change, proof, &after));
     after
 }
 
@@ -124,21 +124,18 @@ pub fn assess(
 /// space could not replace any of them.
 fn obstacle(
     leader: &Status,
-    answers: &Answers<'_>,
     change: Change,
     proof: Option<Proof>,
     after: &Assessment,
 ) -> Option<Obstacle> {
     let (Change::Stop(node_id) | Change::Remove(node_id) | Change::Promote(node_id)) = change;
     let voters = |change| leader.nodes.iter().filter(move |it| votes(it, change));
-    let stores = |node: &Node, proof| {
-        Member {
-            node,
-            own: None,
-            proof,
-        }
-        .stores_entries(leader)
+    let member = |node, proof| Member {
+        node,
+        own: None,
+        proof,
     };
+    let stores = |node, proof| member(node, proof).stores_entries(leader);
     let commits = |change| {
         let storing = voters(change).filter(|it| stores(it, proof));
         storing.count() >= quorum_of(voters(change).count())
@@ -155,8 +152,7 @@ fn obstacle(
         (Change::Remove(_), Some(node)) if !votes(node, None) => return None,
         // Without the proof, which a healthy voter may only be the last to give.
         (Change::Remove(_), Some(node)) => {
-            let before = examine(leader, answers, None, None);
-            !before.healthy.contains(&node_id) || !stores(node, None)
+            member(node, None).fault().is_some() || !stores(node, None)
         }
         (Change::Promote(_), Some(node)) if !stores(node, proof) => {
             return Some(Obstacle::LearnerBehind);
