@@ -18,6 +18,7 @@ mod isolated;
 mod leader_view;
 mod leases;
 mod loops;
+mod losses;
 mod memory;
 mod now;
 mod outages;

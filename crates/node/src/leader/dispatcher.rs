@@ -7,6 +7,7 @@
 use super::chains;
 use super::deadlines::Deadlines;
 use super::frames::{Assignment, WorkPush, WorkerId};
+use super::losses::RecentLosses;
 use super::memory::release_memory;
 use super::now::Now;
 use super::ready_queues::{Check, Cursor, ReadyQueues};
@@ -42,7 +43,7 @@ pub(crate) struct Lost {
     pub(crate) reason: String,
     /// True if the worker's lease passed, false if it vanished.
     pub(crate) timed_out: bool,
-    /// True if the worker lost its access.
+    /// True if it does not count against the message.
     pub(crate) excused: bool,
     /// True if the assignment had a chain.
     pub(crate) chain: bool,
@@ -79,7 +80,8 @@ pub(crate) struct Dispatcher {
     dirty: Vec<SessionId>,
     /// Workers that get nothing until they hold nothing, and the end of each reservation.
     pub(super) reserved: Vec<(SessionId, ClusterTime)>,
-    losses: Vec<Lost>,
+    pub(super) losses: Vec<Lost>,
+    pub(super) recent_losses: RecentLosses,
     /// Entries looked at so far. Tests compare it with the amount of work there was.
     pub(super) steps: u64,
 }
@@ -105,6 +107,7 @@ impl Dispatcher {
             dirty: Vec::new(),
             reserved: Vec::new(),
             losses: Vec::new(),
+            recent_losses: RecentLosses::default(),
             steps: 0,
         };
         for interface in state.interfaces() {
@@ -371,12 +374,13 @@ impl Dispatcher {
                 true => format!("worker {} lost its access", worker.name),
                 false => format!("worker {} went away", worker.name),
             };
-            for (message, held) in self.held_by(session) {
-                if !held.losing {
-                    self.lose(state, message, held, reason.clone(), false);
-                }
+            let held = self.held_by(session).into_iter();
+            let waits = held
+                .filter_map(|(message, _)| self.lose(state, message, reason.clone(), false, now));
+            match waits.min() {
+                Some(until) => self.deadlines.set(session, until),
+                None => self.forget(session),
             }
-            self.forget(session);
         }
     }
 
@@ -418,36 +422,14 @@ impl Dispatcher {
             if current_turn(state, message) == Some(held.turn) {
                 silent.store(true, Ordering::Relaxed);
             }
-            self.lose(state, message, held, reason, true);
+            if let Some(until) = self.lose(state, message, reason, true, now)
+                && let Some(held) = self.held.get_mut(&message)
+                && let Some(worker) = self.workers.get_mut(&session)
+            {
+                worker.relist(message, held, until);
+            }
         }
         self.look_at_leases(session);
-    }
-
-    fn lose(
-        &mut self,
-        state: &State,
-        message: MessageRef,
-        held: Held,
-        reason: String,
-        timed_out: bool,
-    ) {
-        if current_turn(state, message) != Some(held.turn) {
-            self.free(message);
-            return;
-        }
-        if let Some(held) = self.held.get_mut(&message) {
-            held.losing = true;
-        }
-        let worker = self.workers.get(&held.session);
-        self.losses.push(Lost {
-            message,
-            stage: held.stage,
-            turn: held.turn,
-            reason,
-            timed_out,
-            excused: worker.is_some_and(|worker| worker.excused),
-            chain: held.chain,
-        });
     }
 
     /// Takes the losses that are to be proposed.

@@ -7,6 +7,7 @@ mod chains;
 mod dispatch;
 mod holds;
 mod level_3;
+mod losses;
 mod outages;
 mod problems;
 mod release;
@@ -19,6 +20,7 @@ use super::frames::{
     WorkerHello, WorkerId,
 };
 use super::loops::{command_of, follow_effect};
+use super::losses::{BAD_LINK_MS, LAST_LOSS_WAIT_MS, STALL_NOTICED_MS};
 use super::now::Now;
 use super::releaser::Releaser;
 use crate::ids::{DestinationKey, MessageRef, SessionId, SubscriptionKey};

@@ -10,7 +10,7 @@ use super::leases::Leases;
 use super::now::Now;
 use super::workers::{Held, Worker};
 use crate::ids::{MessageRef, SessionId};
-use ordo_core::{FeatureLevel, Interface, Slot, StageConfig, State, Status};
+use ordo_core::{ClusterTime, FeatureLevel, Interface, Slot, StageConfig, State, Status};
 use ordo_wire::limits::{BATCH_MAX, CREDITS_MAX, RECONNECT_GRACE_MS};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,6 +36,7 @@ impl Dispatcher {
         for stage in &stages {
             self.steps += self.queues[*stage].join(state, &prefix, session);
         }
+        let earlier = before.and_then(|before| self.workers.get(&before));
         let worker = Worker {
             id: hello.worker,
             identity: hello.identity,
@@ -54,6 +55,7 @@ impl Dispatcher {
             listed: false,
             draining: false,
             excused: false,
+            bad_link_until: earlier.map_or(ClusterTime(0), |it| it.bad_link_until),
             silent: hello.silent,
             push: Some(hello.push),
             frame: Vec::new(),
@@ -61,6 +63,7 @@ impl Dispatcher {
             lease_check: None,
         };
         self.workers.insert(session, worker);
+        self.note_missed(state, session, &hello.holds, &left, now);
         if let Some(before) = before {
             self.retire(before);
         }
@@ -112,6 +115,8 @@ impl Dispatcher {
             held = Held {
                 session,
                 losing: false,
+                // Reconnecting renews a lease, but never `work_ms_max`.
+                loss_waits_until: before.work_until.and(before.loss_waits_until),
                 ..*before
             };
         }
@@ -229,9 +234,7 @@ impl Dispatcher {
                     && !held.losing
                     && let Some(worker) = self.workers.get_mut(&session)
                 {
-                    worker.holds.remove(held.listed_at);
-                    held.listed_at = held.lease_until;
-                    worker.holds.add(held.listed_at, hold.message);
+                    worker.relist(hold.message, held, held.lease_until);
                 }
             }
         }
@@ -251,6 +254,8 @@ impl Dispatcher {
                 if current_turn(state, message) == Some(turn) {
                     self.work(state, message, now);
                 }
+            } else if let Some(worker) = self.workers.get(&session) {
+                self.recent_losses.settle(worker.id, message, turn);
             }
         }
     }

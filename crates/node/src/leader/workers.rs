@@ -6,7 +6,7 @@
 use super::frames::{Assignment, RunningStage, WorkPush, WorkerId};
 use super::leases::Leases;
 use super::now::Now;
-use crate::ids::SessionId;
+use crate::ids::{MessageRef, SessionId};
 use ordo_core::{ClusterTime, InterfaceConfig, Slot, StageConfig, StageNumber, Turn};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,6 +44,8 @@ pub(crate) struct Worker {
     pub(crate) draining: bool,
     /// Its access has ended: unless it comes back, its messages are given up without counting a loss.
     pub(crate) excused: bool,
+    /// It has reconnected without an assignment, so its losses until this time are put down to the network.
+    pub(crate) bad_link_until: ClusterTime,
     /// It lost a lease and has sent nothing since: it may be frozen, and gets nothing. Its stream clears this.
     pub(crate) silent: Arc<AtomicBool>,
     /// Channel into its stream; `None` once that has closed.
@@ -74,6 +76,8 @@ pub(crate) struct Held {
     pub(crate) extensions: u32,
     /// True while its loss is being proposed.
     pub(crate) losing: bool,
+    /// The time until which its loss, which would fail the message, waits for the worker to reconnect.
+    pub(crate) loss_waits_until: Option<ClusterTime>,
     /// True if the assignment has a chain.
     pub(crate) chain: bool,
     /// The last stage of the chain that the worker has named as running.
@@ -100,6 +104,7 @@ impl Held {
             work_until: work_until(stage, 0, now.cluster),
             extensions: 0,
             losing: false,
+            loss_waits_until: None,
             chain: false,
             running: None,
         }
@@ -142,6 +147,13 @@ fn work_until(stage: &StageConfig, running_ms: u32, now: ClusterTime) -> Option<
 }
 
 impl Worker {
+    /// Moves the next look at one of its assignments.
+    pub(crate) fn relist(&mut self, message: MessageRef, held: &mut Held, at: ClusterTime) {
+        self.holds.remove(held.listed_at);
+        held.listed_at = at;
+        self.holds.add(at, message);
+    }
+
     /// Number of messages that it can be given now.
     pub(crate) fn capacity(&self) -> usize {
         let idle = self.is_there() && !self.isolated && !self.reserved;

@@ -268,6 +268,7 @@ fn a_worker_alone_is_given_what_it_lost_once_it_sends_a_frame() {
     assert_eq!(worker.sequences(), [1]);
     world.leave(&worker);
     world.pass(1_000);
+    world.pass(LAST_LOSS_WAIT_MS);
     let interface = world.interface();
     assert_eq!(interface.dead_letters.len(), 1, "the third was the last");
 }
@@ -411,6 +412,7 @@ fn a_message_that_keeps_killing_workers_ends_as_a_dead_letter() {
         world.leave(&victim);
         world.pass(1_000);
     }
+    world.pass(LAST_LOSS_WAIT_MS);
     let interface = world.interface();
     assert_eq!(
         (interface.dead_letters.len(), interface.watermark),

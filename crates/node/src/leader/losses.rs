@@ -1,0 +1,173 @@
+//! Decides whether the loss of an assignment counts against its message.
+//!
+//! A worker that a message has crashed, and one whose network drops large packets, look the same at first. The evidence
+//! comes seconds later, if the same process reconnects without the assignment. Waiting for it would delay the recovery
+//! from every crash, so only the loss that would fail a message waits. An earlier one is recorded at once, and is
+//! *refunded* when the evidence comes: the message's next loss is then not counted. Nor are the losses of a process
+//! that has just missed an assignment. A process crashes only once, so this allows no crash loop.
+//!
+//! All of this is in the leader's memory. A new leader knows no refunds, but waits before a failure all the same.
+
+use super::dispatcher::{Dispatcher, Lost, current_turn, staged};
+use super::frames::{HeldAssignment, WorkerId};
+use super::now::Now;
+use super::workers::Held;
+use crate::ids::{MessageRef, SessionId};
+use crate::log_throttle::LogThrottle;
+use ordo_core::{ClusterTime, FeatureLevel, StageNumber, State, Turn};
+use std::collections::{BTreeMap, VecDeque};
+
+/// Time for which the loss that would fail a message waits for its worker to reconnect.
+pub(super) const LAST_LOSS_WAIT_MS: u64 = 10_000;
+/// While its stream is open, it also waits until the assignment is this old. A library's pings take up to 30 s to find
+/// that a connection has stalled.
+pub(super) const STALL_NOTICED_MS: u64 = 35_000;
+/// Time for which the losses of a worker that has missed an assignment are not counted.
+pub(super) const BAD_LINK_MS: u64 = 120_000;
+/// Most losses that are remembered.
+const REMEMBERED_MAX: usize = 65_536;
+
+/// The latest losses of assignments that may never have arrived.
+#[derive(Debug, Default)]
+pub(super) struct RecentLosses {
+    /// Those without evidence yet, each with its stage if it was charged to the message.
+    in_doubt: BTreeMap<WorkerId, BTreeMap<(MessageRef, Turn), Option<StageNumber>>>,
+    /// Those that were charged although they never arrived.
+    refunds: BTreeMap<(MessageRef, Turn), StageNumber>,
+    oldest_first: VecDeque<(WorkerId, MessageRef, Turn)>,
+    full_log: LogThrottle,
+    missed_log: LogThrottle,
+}
+
+impl RecentLosses {
+    fn add(&mut self, message: MessageRef, held: &Held, is_charged: bool) {
+        if self.oldest_first.len() == REMEMBERED_MAX
+            && let Some((worker, message, turn)) = self.oldest_first.pop_front()
+        {
+            self.settle(worker, message, turn);
+            self.refunds.remove(&(message, turn));
+            if self.full_log.may_log() {
+                tracing::info!("only the last {REMEMBERED_MAX} losses can be refunded");
+            }
+        }
+        self.oldest_first
+            .push_back((held.worker, message, held.turn));
+        let of_worker = self.in_doubt.entry(held.worker).or_default();
+        of_worker.insert((message, held.turn), is_charged.then_some(held.stage));
+    }
+
+    /// Lets a loss stand, as when its worker reports late.
+    pub(super) fn settle(&mut self, worker: WorkerId, message: MessageRef, turn: Turn) {
+        if let Some(of_worker) = self.in_doubt.get_mut(&worker) {
+            of_worker.remove(&(message, turn));
+            if of_worker.is_empty() {
+                self.in_doubt.remove(&worker);
+            }
+        }
+    }
+
+    /// Uses up a refund. Returns false if the message has none in this stage.
+    fn take_refund(&mut self, message: MessageRef, held: &Held) -> bool {
+        let mut earlier = self.refunds.range((message, Turn(0))..(message, held.turn));
+        let found = earlier.find_map(|(key, stage)| (*stage == held.stage).then_some(*key));
+        found.and_then(|key| self.refunds.remove(&key)).is_some()
+    }
+}
+
+impl Dispatcher {
+    /// Gives up an assignment, or returns the time until which that has to wait.
+    pub(super) fn lose(
+        &mut self,
+        state: &State,
+        message: MessageRef,
+        mut reason: String,
+        timed_out: bool,
+        now: Now,
+    ) -> Option<ClusterTime> {
+        let held = self.held.get_mut(&message).filter(|held| !held.losing)?;
+        if current_turn(state, message) != Some(held.turn) {
+            self.free(message);
+            return None;
+        }
+        let worker = self.workers.get(&held.session)?;
+        let is_in_doubt = held.extensions == 0 && !worker.excused;
+        let can_excuse = state.level() >= FeatureLevel::V3;
+        let is_last = staged(state, message)
+            .is_some_and(|(_, slot, stage)| u32::from(slot.losses) + 1 >= stage.max_losses);
+        let mut excused = worker.excused;
+        let mut is_charged = !excused && !held.chain;
+        if is_charged && can_excuse && is_in_doubt && now.cluster < worker.bad_link_until {
+            reason += "; not counted, because assignments do not reach this worker";
+            excused = true;
+            is_charged = false;
+        } else if is_charged && can_excuse && self.recent_losses.take_refund(message, held) {
+            reason += "; not counted, in place of an earlier assignment that never arrived";
+            excused = true;
+        } else if is_charged && is_in_doubt && is_last {
+            let mut wait_ms = LAST_LOSS_WAIT_MS;
+            if timed_out {
+                let age_ms = (now.instant - held.since).as_millis() as u64;
+                wait_ms = wait_ms.max(STALL_NOTICED_MS.saturating_sub(age_ms));
+            }
+            let until = now.cluster.after_ms(wait_ms);
+            let until = *held.loss_waits_until.get_or_insert(until);
+            if now.cluster < until {
+                return Some(until);
+            }
+        }
+        held.losing = true;
+        if is_in_doubt {
+            self.recent_losses.add(message, held, is_charged);
+        }
+        self.losses.push(Lost {
+            message,
+            stage: held.stage,
+            turn: held.turn,
+            reason,
+            timed_out,
+            excused,
+            chain: held.chain,
+        });
+        None
+    }
+
+    /// Finds the assignments that never reached a worker: those that it has lost or has `left` on its last stream, and
+    /// that are not among the `holds` of its hello.
+    pub(super) fn note_missed(
+        &mut self,
+        state: &State,
+        session: SessionId,
+        holds: &[HeldAssignment],
+        left: &[(MessageRef, Held)],
+        now: Now,
+    ) {
+        let Some(worker) = self.workers.get_mut(&session) else {
+            return;
+        };
+        let recent = &mut self.recent_losses;
+        let mut missed = recent.in_doubt.remove(&worker.id).unwrap_or_default();
+        for (message, held) in left {
+            if held.extensions == 0 && current_turn(state, *message) == Some(held.turn) {
+                missed.entry((*message, held.turn)).or_default();
+            }
+        }
+        for hold in holds {
+            missed.remove(&(hold.message, hold.turn));
+        }
+        if missed.is_empty() {
+            return;
+        }
+        // One miss is usual when a connection breaks.
+        if now.cluster < worker.bad_link_until && recent.missed_log.may_log() {
+            tracing::warn!(
+                worker = ?worker.name,
+                "assignments do not reach a worker; check whether its network loses large packets (MTU)"
+            );
+        }
+        worker.bad_link_until = now.cluster.after_ms(BAD_LINK_MS);
+        let charged = missed
+            .into_iter()
+            .filter_map(|(key, stage)| Some((key, stage?)));
+        recent.refunds.extend(charged);
+    }
+}
