@@ -2,13 +2,13 @@
 //!
 //! A gateway without a cluster, or with one that has no leader, delays its replies and delivers nothing; people looking
 //! at it must not have to guess why. So it sends a request every second that only a leader confirmed by a quorum
-//! answers.
+//! answers. It then repeats the request with padding, since a network may pass small packets and lose large ones.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use ordo_client::Cluster;
 use ordo_client::proto::ListInterfacesRequest;
+use ordo_client::{Bytes, CallError, Cluster};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -19,6 +19,12 @@ use crate::metrics::Metrics;
 const ASKED_EVERY: Duration = Duration::from_secs(1);
 /// Time limit for one request, which is sent to one node after the other.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(2);
+/// The same for a request with padding, which takes longer on a slow link.
+const PADDED_ANSWERED_WITHIN: Duration = Duration::from_secs(5);
+/// More than a jumbo frame.
+static PADDING: [u8; 10 << 10] = [0; 10 << 10];
+const LARGE_PACKETS_LOST: &str =
+    "it answers small requests but not large ones, so check the network's MTU";
 /// Silence after which a warning is logged: longer than an election takes.
 const UNHEALTHY_AFTER: Duration = Duration::from_secs(5);
 /// Pause between repeated warnings.
@@ -139,21 +145,16 @@ pub(crate) async fn monitor(
     metrics: &Metrics,
     end: &CancellationToken,
 ) {
-    let admin = cluster.admin().timeout(ANSWERED_WITHIN);
     loop {
-        let question = ListInterfacesRequest {
-            limit: 1,
-            ..ListInterfacesRequest::default()
-        };
         let answer = tokio::select! {
             () = end.cancelled() => return,
-            answer = admin.list_interfaces(question) => answer,
+            answer = probe(health, cluster) => answer,
         };
         let change = match answer {
-            Err(error) if health.denials.record(error.refusal(), ASKED_EVERY) => {
+            Err((error, _)) if health.denials.record(error.refusal(), ASKED_EVERY) => {
                 HealthChange::Nothing
             }
-            answer => health.note(answer.map(drop).map_err(|error| error.to_string())),
+            answer => health.note(answer.map_err(|(_, trouble)| trouble)),
         };
         metrics.cluster_reached(health.reached().is_ok());
         let denials = [&health.denials, &health.routed_denials];
@@ -173,6 +174,32 @@ pub(crate) async fn monitor(
             () = sleep(ASKED_EVERY) => {}
         }
     }
+}
+
+/// Sends a small request and a large one. An error comes with its explanation.
+async fn probe(health: &ClusterHealth, cluster: &Cluster) -> Result<(), (CallError, String)> {
+    let ask = async |padding, limit| {
+        let question = ListInterfacesRequest {
+            // No name sorts after this, so the size of the response does not depend on an interface.
+            after: char::MAX.to_string(),
+            limit: 1,
+            padding,
+            ..ListInterfacesRequest::default()
+        };
+        let admin = cluster.admin().timeout(limit);
+        admin.list_interfaces(question).await
+    };
+    if let Err(error) = ask(Bytes::new(), ANSWERED_WITHIN).await {
+        let trouble = error.to_string();
+        return Err((error, trouble));
+    }
+    // The gateway may stop being ready while it waits.
+    LARGE_PACKETS_LOST.clone_into(&mut health.state().trouble);
+    if let Err(error) = ask(Bytes::from_static(&PADDING), PADDED_ANSWERED_WITHIN).await {
+        let trouble = format!("{LARGE_PACKETS_LOST}: {error}");
+        return Err((error, trouble));
+    }
+    Ok(())
 }
 
 #[cfg(test)]

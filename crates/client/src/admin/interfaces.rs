@@ -230,6 +230,7 @@ impl Admin {
                 after,
                 limit: 0,
                 stale_ok: false,
+                ..Default::default()
             };
             let page = self.list_interfaces(request).await?;
             let more = page.more && !page.interfaces.is_empty();

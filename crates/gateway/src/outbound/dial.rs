@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use ordo_tls::{HandshakeError, Io};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::{Instant, timeout_at};
 
 use crate::connection;
 use crate::tls::TlsClient;
@@ -26,7 +26,7 @@ pub(crate) trait Dial {
 /// A receiver's address.
 pub(crate) struct Tcp {
     pub(crate) address: String,
-    /// Time limit for TCP. A handshake has its own.
+    /// Time limit for DNS and TCP. A handshake has its own.
     pub(crate) limit: Duration,
     pub(crate) tls: Option<Arc<TlsClient>>,
 }
@@ -36,7 +36,13 @@ impl Dial for Tcp {
 
     async fn dial(&self) -> Result<Self::Stream, String> {
         let (address, limit) = (&self.address, self.limit);
-        let stream = match timeout(limit, TcpStream::connect(address)).await {
+        let deadline = Instant::now() + limit;
+        let resolved = match timeout_at(deadline, lookup_host(address)).await {
+            Ok(Ok(resolved)) => Vec::from_iter(resolved),
+            Ok(Err(error)) => return Err(format!("no connection to {address}: DNS: {error}")),
+            Err(_) => return Err(format!("no connection to {address}: DNS does not answer")),
+        };
+        let stream = match timeout_at(deadline, TcpStream::connect(&resolved[..])).await {
             Ok(Ok(stream)) => stream,
             Ok(Err(error)) => return Err(format!("no connection to {address}: {error}")),
             Err(_) => return Err(format!("no connection to {address} within {limit:?}")),

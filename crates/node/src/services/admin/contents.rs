@@ -98,7 +98,7 @@ classify! {
     Ownership { interface_id config_version forwarding accepting dedup_messages known }
     GetProducerSequenceResponse { producer_sequence }
     SetProducerSequenceResponse {}
-    ListInterfacesResponse { interfaces more applied_index }
+    ListInterfacesResponse { interfaces more applied_index padding }
     AccountForMessagesResponse { from_sequence through_sequence last_sequence missing_sequence destinations }
     ListAuditRowsResponse {
         rows more anchor_number anchor_hash last_number last_hash filtered through_number retention_days incarnation

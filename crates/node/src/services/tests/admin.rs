@@ -31,6 +31,7 @@ async fn lists_come_in_pages_by_prefix() {
         after: after.into(),
         limit: 2,
         stale_ok: true,
+        ..Default::default()
     };
     let names = |response: &v1::ListInterfacesResponse| {
         response
@@ -87,6 +88,7 @@ async fn a_long_list_is_put_together_of_parts() {
             after: "lab/000".into(),
             limit,
             stale_ok: false,
+            ..Default::default()
         };
         let listed = node.admin.list_interfaces(list).await.unwrap().into_inner();
         let names: Vec<_> = listed

@@ -32,6 +32,7 @@ async fn pages_of_interfaces_and_audit_rows_have_exactly_those_in_scope() {
                 after,
                 limit: 1,
                 stale_ok: false,
+                ..Default::default()
             };
             let page = admin.list_interfaces(request).await.unwrap().into_inner();
             after = page.interfaces[0].name.clone();

@@ -11,6 +11,8 @@ use ordo_wire::v1;
 
 /// Interfaces that one question to the machine thread converts. It takes less than a millisecond.
 const LISTED_AT_ONCE: usize = 200;
+/// Most bytes of padding in a response.
+const PADDING_BYTES_MAX: usize = 16 << 10;
 
 impl Reader {
     /// An interface in the protocol's form.
@@ -42,7 +44,10 @@ impl Reader {
         if !request.stale_ok {
             self.confirm().await?;
         }
-        let mut all = v1::ListInterfacesResponse::default();
+        let mut all = v1::ListInterfacesResponse {
+            padding: vec![0; request.padding.len().min(PADDING_BYTES_MAX)].into(),
+            ..Default::default()
+        };
         let mut after = request.after;
         let mut size = ResponseSize::page();
         loop {
@@ -81,5 +86,6 @@ fn page(
             .collect(),
         more: found.next().is_some(),
         applied_index: view.applied_index,
+        ..Default::default()
     }
 }
