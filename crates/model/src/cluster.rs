@@ -149,6 +149,9 @@ pub struct Own {
     /// The cluster's level as this node has applied it; 0 from version 0.1.
     #[serde(skip)]
     applied_level: u32,
+    /// Its sentences about clients that reach it but not the leader.
+    #[serde(skip)]
+    pub(crate) cut_off_clients: Vec<String>,
 }
 
 /// A node's memory and disk, and their limits.
@@ -449,12 +452,15 @@ impl From<proto::GetClusterStatusResponse> for Own {
             .iter()
             .map(|byte| format!("{byte:02x}"))
             .collect();
+        let problems = wire.typed_problems.into_iter();
+        let cut_off = problems.filter(|it| it.kind() == ClusterProblemKind::ClientsCutOff);
         Self {
             applied_index: wire.applied_index,
             snapshot_index: wire.snapshot_index,
             state_hash: hash,
             version: wire.version,
             applied_level: wire.feature_level,
+            cut_off_clients: cut_off.map(|it| it.text).collect(),
         }
     }
 }

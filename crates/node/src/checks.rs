@@ -1,14 +1,17 @@
 //! Faults that a running node does not notice until it restarts or another node leads: settings and clocks that differ
-//! between the nodes, a configuration with which it would not start, and an erasure that is overdue.
+//! between the nodes, a configuration with which it would not start, and an erasure that is overdue. It also keeps the
+//! reports of clients that cannot reach the leader.
 //!
 //! `serve/checks.rs` reads the files, and `serve/resource_exchange.rs` brings the other nodes' answers.
 
 mod clocks;
+pub(crate) mod cut_off_clients;
 pub(crate) mod settings;
 pub(crate) mod startup;
 
 use crate::limits::RESOURCES_OLD;
 use clocks::Offset;
+use cut_off_clients::CutOffClients;
 use ordo_wire::internal::v1::{GetRoomResponse, SharedSetting};
 use ordo_wire::v1::{ClusterProblem, ClusterProblemKind as Kind};
 use std::collections::BTreeMap;
@@ -19,6 +22,7 @@ use tokio::time::Instant;
 pub(crate) struct Checks {
     node_id: u64,
     state: Mutex<State>,
+    pub(crate) cut_off_clients: CutOffClients,
 }
 
 #[derive(Default)]
@@ -45,6 +49,7 @@ impl Checks {
         Self {
             node_id,
             state: Mutex::default(),
+            cut_off_clients: CutOffClients::default(),
         }
     }
 

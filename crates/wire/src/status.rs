@@ -11,6 +11,8 @@ use tonic_types::{ErrorDetails, StatusExt};
 pub const DOMAIN: &str = "ordo";
 /// The metadata key of `google.rpc.ErrorInfo` for the leader's public address, if it is known.
 pub const LEADER: &str = "leader";
+/// The metadata of a call in which a client names the address of a leader that it was sent to and did not reach.
+pub const UNREACHABLE_LEADER: &str = "ordo-unreachable-leader";
 
 /// The protocol's reason for a refusal of the state machine.
 #[must_use]

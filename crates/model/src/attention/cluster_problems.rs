@@ -97,6 +97,11 @@ const fn describe(kind: Kind) -> (Severity, &'static str, &'static str) {
             "a node keeps dropped contents for longer than configured",
             "erasure-is-overdue",
         ),
+        Kind::ClientsCutOff => (
+            Critical,
+            "some clients cannot reach the leader",
+            "clients-cannot-reach-the-leader",
+        ),
         Kind::Unspecified => (Warning, "the nodes report a problem", "troubleshooting"),
     }
 }
@@ -153,6 +158,9 @@ const fn advice(kind: Kind) -> &'static str {
         Kind::ElectionsAtRisk => "Repair the disk or the link before you restart a node.",
         Kind::CommitsStalled => "Repair the disk or the link. Commits then resume automatically.",
         Kind::StorageDamaged => "Do not restart any node before this one has been rebuilt.",
+        Kind::ClientsCutOff => {
+            "Check the network, the firewall and DNS between these clients and the leader."
+        }
         Kind::HistoryForked => {
             "Stop the senders and any clone, then follow the procedure for reverted machines in the manual."
         }
@@ -205,10 +213,27 @@ fn unreachable_from_here(status: &Status) -> Option<Problem> {
         "Check the node's public address and the network from here. Clients may be affected too."
             .to_owned();
     if status.unreachable_leader_id.is_some() {
-        let transfer = Remedy::new("Move leadership to another node", "ordo cluster transfer");
-        problem.commands.push(transfer);
+        problem.commands.extend(transfers(status));
     }
     Some(problem)
+}
+
+/// A transfer to each healthy voter that this machine and all cut-off clients reach.
+fn transfers(status: &Status) -> impl Iterator<Item = Remedy> {
+    let is_reached = |node: &&Member| {
+        let reported = status.typed_problems.iter();
+        let mut cut_off = reported.filter(|it| it.kind() == Kind::ClientsCutOff);
+        let own = node.own.as_ref();
+        own.is_some_and(|own| cut_off.all(|it| own.cut_off_clients.contains(&it.text)))
+    };
+    let healthy = (status.nodes.iter()).filter(|it| it.is_voter() && it.cause.is_none());
+    healthy.filter(is_reached).map(|node| {
+        let id = node.node_id;
+        Remedy::new(
+            &format!("Move leadership to node {id}, which is reachable"),
+            format!("ordo cluster transfer --to {id}"),
+        )
+    })
 }
 
 /// The cluster would tolerate less than it is set up for even if all its voters were healthy.
@@ -261,6 +286,9 @@ fn problem(
 
 fn commands(kind: Kind, status: &Status) -> Vec<Remedy> {
     let mut commands = vec![Remedy::new("See all nodes", "ordo cluster status")];
+    if kind == Kind::ClientsCutOff {
+        commands.extend(transfers(status));
+    }
     for node in &status.nodes {
         let id = node.node_id;
         let lacks_disk = node.room.is_some_and(|it| {

@@ -301,3 +301,24 @@ fn a_clock_that_is_far_from_the_leaders_is_a_notice_and_a_slow_answer_is_not() {
     let sentence = notice(80_000).map(|it| it.sentence).unwrap_or_default();
     assert!(sentence.starts_with("the leader's clock is 2 min 0 s behind"));
 }
+
+#[test]
+fn a_transfer_is_suggested_only_to_a_healthy_voter_that_all_cut_off_clients_reach() {
+    let suggested = |clients: [&str; 3], change: fn(&mut proto::Node)| {
+        let status = status(3, |answer| {
+            let own = clients[answer.node_id as usize - 1].chars();
+            let kind = proto::ClusterProblemKind::ClientsCutOff;
+            answer.typed_problems = own.map(|it| kind.problem(it)).collect();
+            change(&mut answer.nodes[2]);
+        });
+        let attention = attention(status, Vec::new());
+        assert_eq!(kinds(&attention)[0], "clients_cut_off");
+        assert_eq!(attention.problems[0].details, ["a", "b"]);
+        commands(&attention.problems[0])[1..].join("; ")
+    };
+    let third = ["", "a", "ab"];
+    assert_eq!(suggested(third, |_| {}), "ordo cluster transfer --to 3");
+    assert_eq!(suggested(third, |it| it.set_role(NodeRole::Learner)), "");
+    assert_eq!(suggested(third, |it| it.diverged_index = 1), "");
+    assert_eq!(suggested(["", "a", "b"], |_| {}), "");
+}

@@ -1,6 +1,7 @@
 //! The cluster's status as one node knows it.
 
 use super::{Membership, matched};
+use crate::checks::cut_off_clients::LiveLeader;
 use crate::level::SUPPORTED;
 use crate::raft::bytes_of;
 use crate::resources::cluster::NodeResources;
@@ -30,6 +31,15 @@ impl Membership {
         metrics.state.is_leader() && self.peers.liveness.later_leader(metrics.vote).is_none()
     }
 
+    /// The leader, if it is another node and responds to this one.
+    pub(crate) fn live_leader(&self) -> Option<LiveLeader> {
+        let metrics = self.metrics();
+        let node_id = metrics.current_leader?;
+        let term = metrics.current_term;
+        let responds = self.peers.liveness.silent_for(node_id).is_some();
+        responds.then_some(LiveLeader { node_id, term })
+    }
+
     /// The status without asking anybody. `hash` is that of the state, with its index.
     pub(crate) fn describe(
         &self,
@@ -51,6 +61,8 @@ impl Membership {
         problems.extend(self.peers.divergence.problems());
         problems.extend(self.peers.rebuilding.problem());
         problems.extend(self.peers.checks.problems());
+        let cut_off = &self.peers.checks.cut_off_clients;
+        problems.extend(cut_off.problems(self.live_leader()));
         problems.extend(self.security.problems((self.wall)()));
         problems.extend(self.peers.dialer.problems(self.own_id()));
         let silent_for = |node_id| {

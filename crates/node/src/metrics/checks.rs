@@ -1,7 +1,8 @@
-//! Metrics of the checks of settings, clocks and the configuration file, and of erasures.
+//! Metrics of the checks of settings, clocks and the configuration file, of erasures, and of cut-off clients.
 
 use super::gauge_of;
 use crate::checks::Checks;
+use crate::checks::cut_off_clients::LiveLeader;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -14,13 +15,16 @@ pub(crate) struct CheckMetrics {
     configuration_unusable: Gauge,
     clock_difference_seconds: Gauge<f64, AtomicU64>,
     erasure_overdue: Gauge,
+    clients_cut_off: Gauge,
     /// Like the next, it is updated by the task that erases.
     pub(crate) erased_index: Gauge,
     pub(crate) erasures: Counter,
 }
 
 impl CheckMetrics {
-    pub(crate) fn show(&self, checks: &Checks) {
+    pub(crate) fn show(&self, checks: &Checks, leader: Option<LiveLeader>) {
+        let cut_off = checks.cut_off_clients.list(leader).len() as u64;
+        self.clients_cut_off.set(gauge_of(cut_off));
         let differing = checks.differences().len() as u64;
         self.settings_differing.set(gauge_of(differing));
         self.configuration_unusable
@@ -32,6 +36,11 @@ impl CheckMetrics {
     }
 
     pub(super) fn register(&self, r: &mut Registry) {
+        r.register(
+            "clients_cut_off",
+            "Number of clients, by address and identity, that reach this node but not the leader; at most 1,000",
+            self.clients_cut_off.clone(),
+        );
         r.register(
             "settings_differing",
             "Number of settings that must agree and differ between the nodes that answer this one",

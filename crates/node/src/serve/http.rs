@@ -90,7 +90,9 @@ impl Pages {
         self.look_at_liveness();
         let divergence = &self.context.peers.divergence;
         self.context.metrics.divergence.show(divergence);
-        self.context.metrics.checks.show(&self.context.peers.checks);
+        let checks = &self.context.peers.checks;
+        let leader = self.context.cluster.live_leader();
+        self.context.metrics.checks.show(checks, leader);
         self.context.security.update_metrics((self.context.wall)());
         // With many interfaces the rest takes some milliseconds, for which no stream should wait.
         let (context, log) = (Arc::clone(&self.context), self.log.clone());

@@ -5,14 +5,15 @@ mod rechecked;
 use super::leadership::{lead, not_leader};
 use crate::access::permissions::{Permission, Rpc};
 use crate::access::{Caller, Credential, not_current};
+use crate::checks::cut_off_clients::Client;
 use crate::config::AccessMode;
 use crate::context::Context;
 use crate::transport::net::Remote;
 use futures_util::future::BoxFuture;
-use http::{Request, Response};
+use http::{HeaderValue, Request, Response};
 use http_body_util::BodyExt as _;
 use ordo_core::{AccessChange, ChangeAccess, Command, FeatureLevel, Operate};
-use ordo_wire::status::Failure;
+use ordo_wire::status::{Failure, UNREACHABLE_LEADER};
 use ordo_wire::v1::Reason;
 use rechecked::Rechecked;
 use std::sync::Arc;
@@ -120,11 +121,28 @@ where
             if caller.is_enforced() && !rpc.rechecks_itself() {
                 request = request.map(|body| Body::new(Rechecked::new(body, caller.clone())));
             }
+            let unreachable = request.headers_mut().remove(UNREACHABLE_LEADER);
+            let client = Client {
+                address: address.map(|it| it.to_canonical()),
+                identity: caller.identity().cloned(),
+            };
             request.extensions_mut().insert(caller);
-            Ok(holding(inner.call(request).await?, permit))
+            let response = inner.call(request).await?;
+            if unreachable.is_some_and(|leader| redirects_to(&response, &leader)) {
+                let cut_off = &context.peers.checks.cut_off_clients;
+                cut_off.report(context.cluster.live_leader(), client);
+            }
+            Ok(holding(response, permit))
         };
         Box::pin(call.instrument(span))
     }
+}
+
+/// Returns true if the response sends the client to this address.
+fn redirects_to(response: &Response<Body>, address: &HeaderValue) -> bool {
+    let status = Status::from_header_map(response.headers());
+    let leader = status.and_then(|it| Failure::from_status(&it).leader);
+    leader.is_some_and(|leader| *address == leader)
 }
 
 /// Keeps `permit` until the response is dropped, which is when its call ends.
