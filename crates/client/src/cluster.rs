@@ -13,7 +13,7 @@ use crate::unary::Call;
 use ordo_wire::lease::BootClock;
 use ordo_wire::token::Secret;
 use ordo_wire::unary::Frame;
-use ordo_wire::v1::{GetClusterStatusRequest, GetClusterStatusResponse};
+use ordo_wire::v1::{GetClusterStatusRequest, GetClusterStatusResponse, Reason};
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 use std::any::Any;
@@ -27,8 +27,8 @@ use uuid::Uuid;
 /// Time limit for asking a leader for its members, which happens beside its other calls.
 const LEARN_MAX: Duration = Duration::from_secs(2);
 /// Most addresses remembered, given and learned ones together.
-const ADDRESSES_MAX: usize = 64;
-/// Shortest time between two warnings about failed handshakes.
+pub(crate) const ADDRESSES_MAX: usize = 64;
+/// Shortest time between two warnings about nodes that cannot be used.
 const WARN_EVERY: Duration = Duration::from_secs(30);
 
 /// A cluster of Ordo nodes. Cheap to clone; all clones share what they learn about the leader.
@@ -49,11 +49,15 @@ struct Known {
     /// The given addresses first, then the learned ones.
     addresses: Vec<String>,
     leader: Option<String>,
+    /// The leader that a node has last named.
+    hinted: Option<String>,
+    /// Why the last try there got no response.
+    hinted_failure: Option<String>,
     /// The leader that was last asked for the members.
     asked: Option<String>,
     /// Channels of the calls that share a connection; streams have connections of their own.
     channels: BTreeMap<String, (Fenced, Dialed)>,
-    /// Time of the last warning about a failed handshake.
+    /// Time of the last warning about a node that cannot be used.
     warned_at: Option<Instant>,
     random: StdRng,
 }
@@ -151,6 +155,26 @@ impl Cluster {
         known.learn(address);
     }
 
+    /// Records the end of a try at `address`: a refusal, or `None` for success.
+    pub(crate) fn tried(&self, address: &str, refusal: Option<&Refusal>) {
+        let mut known = self.known();
+        let hint = refusal.and_then(|it| it.leader.clone());
+        if hint.is_some() && hint != known.hinted {
+            known.hinted = hint;
+            known.hinted_failure = None;
+        } else if refusal.is_none() || known.hinted.as_deref() == Some(address) {
+            let unanswered = refusal.filter(|it| it.reason == Reason::Unspecified);
+            known.hinted_failure = unanswered.map(|it| it.text.clone());
+        }
+    }
+
+    /// The address of the leader that this client was sent to and did not reach, and the cause.
+    pub(crate) fn unreachable_leader(&self) -> Option<(String, String)> {
+        let known = self.known();
+        let cause = known.hinted_failure.clone()?;
+        Some((known.hinted.clone()?, cause))
+    }
+
     /// Asks a new leader, in the background, for the other members' addresses: a client that was given one address
     /// survives the loss of that node. If this fails, the next leader is asked.
     pub(crate) fn learn_members(&self, leader: &str) {
@@ -174,6 +198,10 @@ impl Cluster {
                 let mut known = cluster.known();
                 for node in status.nodes {
                     known.learn(&node.public_address);
+                }
+                drop(known);
+                for address in cluster.addresses() {
+                    cluster.shared.dialer.prefetch(&address);
                 }
             }
         });
@@ -228,16 +256,18 @@ impl Cluster {
         if self.token.is_some() {
             self.shared.dialer.check_token(address)?;
         }
-        Ok((dialed.transport(channel, self.token.as_ref()), dialed))
+        let unreachable = self.unreachable_leader().map(|(leader, _)| leader);
+        let transport = dialed.transport(channel, self.token.as_ref(), unreachable);
+        Ok((transport, dialed))
     }
 
-    /// Logs a failed handshake or an old incarnation, which will be retried, unless one was logged recently.
-    pub(crate) fn warn_of_node(&self, refusal: &Refusal) {
+    /// Logs a failure that will be retried, unless one was logged recently.
+    pub(crate) fn warn(&self, what: &str, refusal: &Refusal) {
         let mut known = self.known();
         if known.warned_at.is_none_or(|at| at.elapsed() >= WARN_EVERY) {
             known.warned_at = Some(Instant::now());
             drop(known);
-            tracing::warn!("cannot connect to a node: {}", refusal.text);
+            tracing::warn!("{what}: {}", refusal.text);
         }
     }
 
@@ -349,6 +379,8 @@ impl ClusterBuilder {
         let known = Known {
             addresses: self.addresses,
             leader: None,
+            hinted: None,
+            hinted_failure: None,
             asked: None,
             channels: BTreeMap::new(),
             warned_at: None,

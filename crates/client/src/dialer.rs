@@ -4,20 +4,27 @@ use crate::connector::{CONNECT_WITHIN, Connect, TCP_KEEPALIVE, endpoint};
 use crate::credentials::{Bearer, Credentials, LoadedCredentials, Tls};
 use crate::error::{ConnectError, Handshake, Refusal};
 use crate::fence::{Fence, Fenced};
+use crate::resolver::{RESOLVE_WITHIN, Resolver};
+use futures_util::future::BoxFuture;
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::Name;
 use hyper_util::rt::TokioIo;
 use ordo_tls::{Cause, HANDSHAKE_WITHIN, HandshakeError, Io};
+use ordo_wire::status::UNREACHABLE_LEADER;
 use ordo_wire::v1::Reason;
 use std::error::Error;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
+use tokio::net::TcpStream;
 use tokio::time::timeout;
+use tonic::metadata::AsciiMetadataValue;
+use tonic::service::Interceptor;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status};
 use tower::{BoxError, ServiceExt, service_fn};
 
 /// Time limit for a handshake. A frozen node accepts connections, and a call must have time left for another node.
@@ -26,14 +33,31 @@ const HANDSHAKE_MAX: Duration = Duration::from_secs(3);
 /// reset 256 calls, which would also end the calls of everyone else who uses it.
 const REFUSED_MAX: u32 = 64;
 
-/// A channel that adds the token to every call, and checks the node's incarnation.
-pub(crate) type Transport = InterceptedService<Fenced, Bearer>;
+/// A channel that adds [`CallMetadata`] to every call, and checks the node's incarnation.
+pub(crate) type Transport = InterceptedService<Fenced, CallMetadata>;
+
+/// The client's token, and the leader that it does not reach.
+#[derive(Clone)]
+pub(crate) struct CallMetadata {
+    bearer: Bearer,
+    unreachable_leader: Option<AsciiMetadataValue>,
+}
+
+impl Interceptor for CallMetadata {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        if let Some(leader) = self.unreachable_leader.clone() {
+            request.metadata_mut().insert(UNREACHABLE_LEADER, leader);
+        }
+        self.bearer.call(request)
+    }
+}
 
 pub(crate) struct Dialer {
     /// Replaces TCP and TLS.
     custom: Option<Box<dyn Connect>>,
     credentials: Arc<LoadedCredentials>,
     pub(crate) fence: Fence,
+    resolver: Arc<Resolver>,
 }
 
 /// The address of a channel, and the version of the credentials that it uses.
@@ -47,6 +71,7 @@ pub(crate) struct Dialed {
     refused: Arc<AtomicU32>,
     credentials: Arc<LoadedCredentials>,
     fence: Fence,
+    resolver: Arc<Resolver>,
 }
 
 impl Dialer {
@@ -64,6 +89,7 @@ impl Dialer {
             custom,
             credentials,
             fence,
+            resolver: Arc::new(Resolver::system()),
         })
     }
 
@@ -107,13 +133,24 @@ impl Dialer {
         }
     }
 
+    /// Resolves the name of a node now, since DNS may be down by the time that it leads.
+    pub(crate) fn prefetch(&self, address: &str) {
+        if let Some(name) = name_in(address).filter(|_| self.custom.is_none()) {
+            self.resolver.prefetch(&name);
+        }
+    }
+
     /// Reads the credential files again, and creates a channel that connects on first use.
     pub(crate) fn dial(&self, address: &str) -> Result<(Fenced, Dialed), ConnectError> {
         let (version, bearer) = self.credentials.reload();
         let channel = match (&self.custom, &self.credentials.tls) {
             (Some(custom), _) => custom.channel(address)?,
-            (None, Some(tls)) => tls_channel(self.endpoint(address)?, Arc::clone(tls)),
-            (None, None) => self.endpoint(address)?.connect_lazy(),
+            (None, None) if is_unix(address) => self.endpoint(address)?.connect_lazy(),
+            (None, tls) => tcp_channel(
+                self.endpoint(address)?,
+                Arc::clone(&self.resolver),
+                tls.clone(),
+            ),
         };
         let dialed = Dialed {
             address: address.into(),
@@ -122,6 +159,7 @@ impl Dialer {
             refused: Arc::default(),
             credentials: Arc::clone(&self.credentials),
             fence: self.fence.clone(),
+            resolver: Arc::clone(&self.resolver),
         };
         let channel = self.fence.around(channel, Arc::clone(&dialed.address));
         Ok((channel, dialed))
@@ -130,8 +168,25 @@ impl Dialer {
 
 impl Dialed {
     /// Makes the calls on `channel` carry `token`, or else that of the credentials.
-    pub(crate) fn transport(&self, channel: Fenced, token: Option<&Bearer>) -> Transport {
-        InterceptedService::new(channel, token.unwrap_or(&self.bearer).clone())
+    pub(crate) fn transport(
+        &self,
+        channel: Fenced,
+        token: Option<&Bearer>,
+        unreachable_leader: Option<String>,
+    ) -> Transport {
+        let metadata = CallMetadata {
+            bearer: token.unwrap_or(&self.bearer).clone(),
+            unreachable_leader: unreachable_leader.and_then(|it| it.try_into().ok()),
+        };
+        InterceptedService::new(channel, metadata)
+    }
+
+    /// Adds to the text of a connection's failure that DNS fails too, if it does.
+    pub(crate) fn explain(&self, text: String) -> String {
+        match name_in(&self.address).and_then(|name| self.resolver.trouble(&name)) {
+            Some(trouble) => format!("{text}; {trouble}"),
+            None => text,
+        }
     }
 
     /// Returns true if no newer credentials have been read, and the node has not refused too many callers.
@@ -151,7 +206,7 @@ impl Dialed {
         let is_from_transport = status.source().is_some();
         let mut refusal = Refusal::from(status);
         if is_from_transport {
-            refusal.text = format!("{}: {}", self.address, refusal.text);
+            refusal.text = self.explain(format!("{}: {}", self.address, refusal.text));
         }
         // Repeated failures to authenticate are answered with a rate limit.
         if refusal.is_about_credentials() || refusal.reason == Reason::RateLimited {
@@ -187,25 +242,53 @@ fn host(uri: &Uri) -> &str {
 
 fn is_local(address: &str, uri: &Uri) -> bool {
     let is_loopback = |ip: IpAddr| ip.to_canonical().is_loopback();
-    address.starts_with("unix://")
+    is_unix(address)
         || host(uri).eq_ignore_ascii_case("localhost")
         || host(uri).parse().is_ok_and(is_loopback)
 }
 
-fn tls_channel(endpoint: Endpoint, tls: Arc<Tls>) -> Channel {
-    // The endpoint's limit would cover both steps, which have their own.
-    let endpoint = endpoint.connect_timeout(CONNECT_WITHIN + HANDSHAKE_WITHIN);
-    let connect = move |uri| connect_tls(Arc::clone(&tls), uri);
+/// The DNS name in an address, if it has one.
+fn name_in(address: &str) -> Option<String> {
+    let endpoint = endpoint(address).ok().filter(|_| !is_unix(address))?;
+    let host = host(endpoint.uri());
+    host.parse::<IpAddr>().is_err().then(|| host.to_owned())
+}
+
+fn is_unix(address: &str) -> bool {
+    address.starts_with("unix://")
+}
+
+fn tcp_channel(endpoint: Endpoint, resolver: Arc<Resolver>, tls: Option<Arc<Tls>>) -> Channel {
+    // The endpoint's limit would cover all steps, which have their own.
+    let endpoint = endpoint.connect_timeout(RESOLVE_WITHIN + CONNECT_WITHIN + HANDSHAKE_WITHIN);
+    let connect = move |uri| connect(Arc::clone(&resolver), tls.clone(), uri);
     endpoint.connect_with_connector_lazy(service_fn(connect))
 }
 
-async fn connect_tls(tls: Arc<Tls>, uri: Uri) -> Result<TokioIo<Box<dyn Io>>, BoxError> {
-    let mut tcp = HttpConnector::new();
+fn connect_tcp(
+    resolver: Arc<Resolver>,
+    uri: Uri,
+) -> BoxFuture<'static, Result<TokioIo<TcpStream>, BoxError>> {
+    let mut tcp = HttpConnector::new_with_resolver(service_fn(move |name: Name| {
+        let resolver = Arc::clone(&resolver);
+        async move { resolver.resolve(name.as_str()).await.map(Vec::into_iter) }
+    }));
     tcp.enforce_http(false);
     tcp.set_nodelay(true);
     tcp.set_keepalive(Some(TCP_KEEPALIVE));
     tcp.set_connect_timeout(Some(CONNECT_WITHIN));
-    let stream = tcp.oneshot(uri.clone()).await?.into_inner();
+    Box::pin(tcp.map_err(BoxError::from).oneshot(uri))
+}
+
+async fn connect(
+    resolver: Arc<Resolver>,
+    tls: Option<Arc<Tls>>,
+    uri: Uri,
+) -> Result<TokioIo<Box<dyn Io>>, BoxError> {
+    let stream = connect_tcp(resolver, uri.clone()).await?.into_inner();
+    let Some(tls) = tls else {
+        return Ok(TokioIo::new(Box::new(stream)));
+    };
     let stalled = |_| HandshakeError {
         cause: Cause::Timeout,
         text: format!("the other end did not complete it within {HANDSHAKE_MAX:?}"),

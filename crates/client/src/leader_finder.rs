@@ -89,6 +89,7 @@ impl LeaderFinder {
             self.succeeded_at = Some(Instant::now());
             self.failing_since = None;
             self.handshakes.clear();
+            self.cluster.tried(address, None);
             self.cluster.set_leader(address);
             self.cluster.learn_members(address);
         }
@@ -97,9 +98,13 @@ impl LeaderFinder {
     /// Records the end of a try at `address`, or of a stream to it.
     pub(crate) fn failed(&mut self, address: &str, refusal: &Refusal) {
         tracing::debug!(address, %refusal, "no leader at this address");
+        self.cluster.tried(address, Some(refusal));
         let is_old = refusal.reason == Reason::OldIncarnation;
         if refusal.handshake.is_some() || is_old {
-            self.cluster.warn_of_node(refusal);
+            self.cluster.warn("cannot connect to a node", refusal);
+        } else if self.failing_for() >= SHORT_PAUSES && is_vague(refusal) {
+            self.cluster
+                .warn("still looking for the leader", &self.cause(refusal.clone()));
         }
         if refusal.handshake.is_some() {
             if self
@@ -144,9 +149,14 @@ impl LeaderFinder {
 
     /// Chooses the error to report when the search is given up. A failed handshake says more than a `last` error from
     /// a node that is down or does not lead.
-    pub(crate) fn cause(&self, last: Refusal) -> Refusal {
-        if !last.is_transient() || !matches!(last.reason, Reason::Unspecified | Reason::NotLeader) {
+    pub(crate) fn cause(&self, mut last: Refusal) -> Refusal {
+        if !is_vague(&last) {
             return last;
+        }
+        if let Some((leader, cause)) = self.cluster.unreachable_leader()
+            && last.leader == Some(leader)
+        {
+            last.text += &format!("; the leader cannot be reached: {cause}");
         }
         let lasting = self.handshakes.values().find(|refusal| is_lasting(refusal));
         let any = self.handshakes.values().next().filter(|_| last.unsent);
@@ -169,6 +179,11 @@ impl LeaderFinder {
             .min(max);
         self.cluster.jittered(pause)
     }
+}
+
+/// Returns true if the node is down or does not lead.
+fn is_vague(refusal: &Refusal) -> bool {
+    refusal.is_transient() && matches!(refusal.reason, Reason::Unspecified | Reason::NotLeader)
 }
 
 fn is_lasting(refusal: &Refusal) -> bool {
@@ -248,6 +263,27 @@ mod tests {
             leader_finder.failed(&address, &unavailable());
             assert!(leader_finder.failing_for() < SHORT_PAUSES);
             leader_finder.gave_up();
+        }
+    }
+
+    #[test]
+    fn a_leader_is_unreachable_until_it_responds_or_another_is_named() {
+        let [follower, leader] = ["a:1", "b:1"];
+        let mut finder = leader_finder([follower, leader]);
+        let hint = not_leader(Some(leader));
+        for responds in [true, false] {
+            finder.failed(follower, &hint);
+            assert_eq!(finder.cluster.unreachable_leader(), None);
+            finder.failed(leader, &unavailable());
+            finder.failed(follower, &hint);
+            let text = finder.cause(hint.clone()).text;
+            assert!(text.ends_with("the leader cannot be reached: down"));
+            if responds {
+                finder.failed(leader, &not_leader(None));
+            } else {
+                finder.failed(follower, &not_leader(Some("c:1")));
+            }
+            assert_eq!(finder.cluster.unreachable_leader(), None);
         }
     }
 

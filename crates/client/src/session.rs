@@ -53,7 +53,7 @@ impl<Q, A> Connection<Q, A> {
             .map_err(|error| error.into_refusal(Code::Unavailable))?;
         let Ok(opened) = timeout(OPEN_MAX, call(channel, ReceiverStream::new(frames))).await else {
             let text = format!("{address} did not respond within {OPEN_MAX:?}");
-            return Err(Refusal::local(Code::DeadlineExceeded, text));
+            return Err(Refusal::local(Code::DeadlineExceeded, dialed.explain(text)));
         };
         let frames = opened.map_err(|status| dialed.refusal(status))?;
         Ok(Self {

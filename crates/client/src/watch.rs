@@ -129,6 +129,7 @@ impl Watch {
             // It works: a later failure is a new one.
             self.finder = LeaderFinder::new(self.cluster.clone());
         }
+        self.finder.gave_up();
         self.cluster.learn_members(address);
         self.events.extend(response.events);
         self.received = response.cursor;

@@ -209,7 +209,7 @@ impl Admin {
                 Err(_) => {
                     self.cluster.gave_no_answer(address);
                     let text = format!("{address} did not respond within {} ms", limit.as_millis());
-                    Refusal::local(Code::DeadlineExceeded, text)
+                    Refusal::local(Code::DeadlineExceeded, dialed.explain(text))
                 }
             };
             if !(refusal.has_new_credentials && may_repeat) {

@@ -1,0 +1,181 @@
+//! Resolves the nodes' names, and keeps their last addresses for when DNS fails or hangs.
+//!
+//! Every new connection asks the system again, so a changed address needs no expiry. A lookup cannot be cancelled, so
+//! each name has one at a time, on a thread of its own: a runtime would wait for its blocking tasks when it shuts down.
+//! An answer that comes too late for one connection serves the next.
+
+use crate::cluster::ADDRESSES_MAX;
+use std::collections::BTreeMap;
+use std::io;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout_at};
+
+/// Time from the start of a lookup for which connections wait, if the name has no addresses yet.
+pub(crate) const RESOLVE_WITHIN: Duration = Duration::from_millis(1_500);
+/// The same if it has some. Workers have 200 ms to reach a new leader.
+const REFRESH_WITHIN: Duration = Duration::from_millis(50);
+
+type LookUp = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
+
+pub(crate) struct Resolver {
+    look_up: Arc<LookUp>,
+    hosts: Mutex<BTreeMap<String, watch::Sender<Host>>>,
+}
+
+#[derive(Default)]
+struct Host {
+    /// The last answer, with port 0.
+    addresses: Vec<SocketAddr>,
+    /// The start of the lookup that is running.
+    asked_at: Option<Instant>,
+    /// Why the last lookup failed.
+    error: Option<io::Error>,
+}
+
+impl Resolver {
+    pub(crate) fn system() -> Self {
+        Self::new(Arc::new(|name| Ok((name, 0).to_socket_addrs()?.collect())))
+    }
+
+    fn new(look_up: Arc<LookUp>) -> Self {
+        let hosts = Mutex::default();
+        Self { look_up, hosts }
+    }
+
+    /// The addresses of a name. [`Self::trouble`] explains an error.
+    pub(crate) async fn resolve(&self, name: &str) -> io::Result<Vec<SocketAddr>> {
+        let mut host = self.refresh(name).subscribe();
+        let deadline = host.borrow().deadline();
+        if let Some(deadline) = deadline {
+            let _ = timeout_at(deadline, host.wait_for(|it| it.asked_at.is_none())).await;
+        }
+        let addresses = host.borrow().addresses.clone();
+        if addresses.is_empty() {
+            return Err(io::Error::other("no address is known"));
+        }
+        Ok(addresses)
+    }
+
+    /// Resolves a name in the background, before a connection needs it.
+    pub(crate) fn prefetch(&self, name: &str) {
+        self.refresh(name);
+    }
+
+    /// A sentence if the last lookup of a name has failed or is unanswered.
+    pub(crate) fn trouble(&self, name: &str) -> Option<String> {
+        let hosts = self.hosts();
+        let host = hosts.get(name)?.borrow();
+        let is_late = host
+            .asked_at
+            .is_some_and(|at| at.elapsed() >= REFRESH_WITHIN);
+        match &host.error {
+            Some(error) => Some(format!("DNS cannot resolve {name}: {error}")),
+            None => is_late.then(|| format!("DNS has not answered for {name}")),
+        }
+    }
+
+    /// Starts a lookup, unless one is running.
+    fn refresh(&self, name: &str) -> watch::Sender<Host> {
+        let mut hosts = self.hosts();
+        if hosts.len() >= ADDRESSES_MAX && !hosts.contains_key(name) {
+            tracing::warn!("forgetting an address: the nodes have more than {ADDRESSES_MAX} names");
+            hosts.pop_first();
+        }
+        let host = hosts.entry(name.to_owned()).or_default().clone();
+        if host.borrow().asked_at.is_some() {
+            return host;
+        }
+        host.send_modify(|it| it.asked_at = Some(Instant::now()));
+        let look_up = Arc::clone(&self.look_up);
+        let name = name.to_owned();
+        let asked = host.clone();
+        let thread = std::thread::Builder::new().name("ordo-dns".to_owned());
+        let started = thread.spawn(move || {
+            let answer = look_up(&name);
+            if let Err(error) = &answer
+                && asked.borrow().was_resolved()
+            {
+                tracing::warn!(
+                    "DNS cannot resolve {name}, so its last addresses are used: {error}"
+                );
+            }
+            asked.send_modify(|it| it.answered(answer));
+        });
+        if let Err(error) = started {
+            host.send_modify(|it| it.answered(Err(error)));
+        }
+        host
+    }
+
+    fn hosts(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<Host>>> {
+        self.hosts.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Host {
+    /// The time until which connections wait for the lookup that is running.
+    fn deadline(&self) -> Option<Instant> {
+        let limit = if self.addresses.is_empty() {
+            RESOLVE_WITHIN
+        } else {
+            REFRESH_WITHIN
+        };
+        Some(self.asked_at? + limit)
+    }
+
+    /// Returns true if the last lookup succeeded.
+    fn was_resolved(&self) -> bool {
+        self.error.is_none() && !self.addresses.is_empty()
+    }
+
+    fn answered(&mut self, answer: io::Result<Vec<SocketAddr>>) {
+        self.asked_at = None;
+        self.error = answer.map(|addresses| self.addresses = addresses).err();
+    }
+}
+
+#[cfg(test)]
+#[allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_last_addresses_serve_while_dns_hangs_or_fails() {
+        let (answers, answer) = std::sync::mpsc::channel();
+        let answer = Mutex::new(answer);
+        let next = move |_: &str| answer.lock().unwrap().recv().map_err(io::Error::other)?;
+        let resolver = Resolver::new(Arc::new(next));
+        let answer = async |answer| {
+            let mut host = resolver.refresh("n1").subscribe();
+            answers.send(answer).unwrap();
+            host.wait_for(|it| it.asked_at.is_none()).await.unwrap();
+        };
+        let at = |n| vec![SocketAddr::from(([127, 0, 0, n], 0))];
+        resolver.resolve("n1").await.unwrap_err();
+        assert_eq!(
+            resolver.trouble("n1").unwrap(),
+            "DNS has not answered for n1"
+        );
+
+        answer(Ok(at(1))).await;
+        let began = Instant::now();
+        for _ in 0..3 {
+            assert_eq!(resolver.resolve("n1").await.unwrap(), at(1));
+        }
+        assert_eq!(began.elapsed(), REFRESH_WITHIN);
+
+        answer(Err(io::Error::other("down"))).await;
+        assert_eq!(resolver.resolve("n1").await.unwrap(), at(1));
+        assert_eq!(
+            resolver.trouble("n1").unwrap(),
+            "DNS cannot resolve n1: down"
+        );
+
+        answer(Ok(at(2))).await;
+        assert_eq!(resolver.trouble("n1"), None);
+        assert_eq!(resolver.resolve("n1").await.unwrap(), at(2));
+    }
+}
