@@ -2,6 +2,8 @@
 
 import asyncio
 import contextlib
+import socket
+import threading
 from collections import deque
 from uuid import uuid4
 
@@ -106,3 +108,38 @@ async def test_a_node_from_before_a_restore_is_not_believed(nodes):
     await client.admin.get_interface("a")
     assert old.calls[-1]["ordo-incarnation"] == "5"
     assert len(restored.calls) == 3
+
+
+async def test_the_follower_is_told_of_a_leader_until_it_responds(nodes):
+    follower, leader, client = nodes
+    leader.fail(grpc.StatusCode.UNAVAILABLE)
+    client._cluster.learn = lambda address: None
+    for _ in range(2):
+        follower.fail(grpc.StatusCode.UNAVAILABLE, "REASON_NOT_LEADER", leader=leader.address)
+    for _ in range(2):
+        await client.admin.get_interface("a")
+    assert [call.get("ordo-unreachable-leader") for call in follower.calls] == [None, leader.address]
+    assert "ordo-unreachable-leader" not in leader.calls[-1]
+
+
+@pytest.mark.parametrize("hangs", [False, True])
+async def test_without_dns_the_last_addresses_are_used_and_errors_name_it(nodes, monkeypatch, request, hangs):
+    node, _, _ = nodes
+    answers = [socket.getaddrinfo("127.0.0.1", None) + socket.getaddrinfo("::ffff:127.0.0.1", None)]
+    ended = threading.Event()
+    request.addfinalizer(ended.set)
+
+    def getaddrinfo(*arguments: object, **options: object) -> object:
+        if answers:
+            return answers.pop()
+        ended.wait(None if hangs else 0)
+        raise socket.gaierror("down")
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    address = node.address.replace("127.0.0.1", "localhost")
+    async with ordo.Client(address, credentials=ordo.Credentials(), timeout=PATIENCE) as client:
+        node.fail(grpc.StatusCode.UNAVAILABLE)  # The next try needs a new connection.
+        await client.admin.get_interface("a")
+    async with ordo.Client(address, credentials=ordo.Credentials(), timeout=0.5) as client:
+        with pytest.raises(ordo.UnsentError, match=r"DNS .* localhost"):
+            await client.admin.delete_interface("a")

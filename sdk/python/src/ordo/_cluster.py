@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import enum
 import logging
 import os
@@ -13,12 +14,13 @@ from typing import TYPE_CHECKING, Protocol
 from google.protobuf.message import Message
 
 from . import _pb as pb
-from ._connection import OPEN_MAX, Connection, Fence, Metadata, R, host_and_port, target_of
+from ._connection import OPEN_MAX, Connection, Fence, Metadata, R, Stream, authority_of, host_and_port
 from ._credentials import CredentialFiles, Credentials
 from ._enums import Reason
 from ._errors import ClosedError, Failure, OrdoError, OutcomeUnknownError, RefusedError, UnsentError
 from ._fork import GRPC, REMEDY
 from ._green import check_threads
+from ._resolver import Resolver
 from ._tasks import RareWarning, cancel, catch_exit
 
 if TYPE_CHECKING:
@@ -57,9 +59,14 @@ class Cluster:
     def __init__(self, addresses: list[str], credentials: Credentials, min_incarnation: int) -> None:
         self._files = CredentialFiles(credentials)
         for address in addresses:
-            target_of(address, self._files)
+            authority_of(address, self._files)
         self.addresses = list(dict.fromkeys(addresses))
         self.leader: str | None = None
+        self.hinted: str | None = None
+        """The leader that a node has last named."""
+        self.hinted_failure: str | None = None
+        """Why the last try there got no response."""
+        self.resolver = Resolver()
         self.fence = Fence(min_incarnation)
         self.warn = RareWarning()
         self.tracing: Tracing | None = None
@@ -94,8 +101,19 @@ class Cluster:
         """The host and port of the leader, or of the first node while no leader is known."""
         return host_and_port(self.leader or self.addresses[0])
 
-    def connection(self, address: str) -> Connection:
-        return Connection(address, self._files, self.fence)
+    async def stream(self, address: str, method: str, response: type[R], request: Message | None = None) -> Stream[R]:
+        connection = Connection(address, await self._resolve(address, OPEN_MAX), self._files, self.fence)
+        return Stream(connection, method, response, request, self._report())
+
+    async def _resolve(self, address: str, timeout: float) -> list[str]:
+        host, port = host_and_port(address)
+        return await self.resolver.resolve(host, timeout) if port else []
+
+    def _report(self) -> Metadata:
+        """Names the leader that this client was sent to and did not reach."""
+        if self.hinted and self.hinted_failure and self.hinted.isascii() and self.hinted.isprintable():
+            return [("ordo-unreachable-leader", self.hinted)]
+        return []
 
     def learn(self, address: str) -> None:
         if address and address not in self.addresses and len(self.addresses) < _ADDRESSES_MAX:
@@ -116,6 +134,9 @@ class Cluster:
         else:
             for node in status.nodes:
                 self.learn(node.public_address)
+            # DNS may be down by the time that another node leads.
+            for known in self.addresses:
+                self.resolver.prefetch(host_and_port(known)[0])
 
     async def call(
         self, kind: Kind, method: str, request: Message, response: type[R], timeout: float, metadata: Metadata = ()
@@ -166,9 +187,13 @@ class Cluster:
         if self._loop is not asyncio.get_running_loop():
             # A channel belongs to one event loop, and a program may call asyncio.run several times.
             self._loop, self._shared = asyncio.get_running_loop(), {}
-        connection = self._shared.get(address)
-        if connection is None or connection.secrets != self._files.current:
-            replaced, connection = connection, self.connection(address)
+        ips = [] if self._current(address) else await self._resolve(address, timeout)
+        if self._closed:
+            raise Failure("the client is closed", unsent=True)
+        # Another call may have connected in the meantime.
+        connection = self._current(address)
+        if connection is None:
+            replaced, connection = self._shared.get(address), Connection(address, ips, self._files, self.fence)
             self._shared[address] = connection
         else:
             replaced = None
@@ -176,7 +201,8 @@ class Cluster:
         try:
             if replaced is not None and replaced.calls == 0:
                 await replaced.close()
-            await connection.connect(min(timeout, OPEN_MAX))
+            await connection.connect(min(max(deadline - time.monotonic(), 0.001), OPEN_MAX))
+            metadata = [*metadata, *self._report()]
             return await connection.call(method, request, response, max(deadline - time.monotonic(), 0.001), metadata)
         except Failure as failure:
             # The connection may be dead, and gRPC would wait for up to two minutes before it connects again.
@@ -187,6 +213,11 @@ class Cluster:
             connection.calls -= 1
             if connection.calls == 0 and self._shared.get(address) is not connection:
                 await connection.close()
+
+    def _current(self, address: str) -> Connection | None:
+        """The shared connection to a node, unless the credentials have changed."""
+        connection = self._shared.get(address)
+        return connection if connection is not None and connection.secrets == self._files.current else None
 
     async def close(self, flush_timeout: float | None) -> None:
         """Stops workers and consumers before producers, because their handlers may send."""
@@ -262,11 +293,18 @@ class LeaderFinder:
             self._succeeded_at = time.monotonic()
             self.gave_up()
             self._cluster.leader = address
+            self._cluster.hinted_failure = None
             self._cluster.learn(address)
             self._cluster.learn_members(address)
 
     def failed(self, address: str, failure: Failure) -> None:
         cluster = self._cluster
+        if not failure.from_node and (trouble := cluster.resolver.trouble(host_and_port(address)[0])):
+            failure.text += f"; {trouble}"
+        if failure.leader and failure.leader != cluster.hinted:
+            cluster.hinted, cluster.hinted_failure = failure.leader, None
+        elif address == cluster.hinted:
+            cluster.hinted_failure = None if failure.from_node else failure.text
         log.debug("no leader at %s: %s", address, failure)
         is_old = failure.reason is Reason.OLD_INCARNATION
         if failure.handshake_refused or is_old:
@@ -297,5 +335,8 @@ class LeaderFinder:
     def cause(self, last: Failure) -> Failure:
         """Chooses the failure to report. A refused handshake says more than a node that is down or does not lead."""
         if last.transient and last.reason in (Reason.UNSPECIFIED, Reason.NOT_LEADER):
+            cause = self._cluster.hinted_failure
+            if cause and last.leader == self._cluster.hinted:
+                last = dataclasses.replace(last, text=f"{last.text}; the leader cannot be reached: {cause}")
             return next(iter(self._handshakes.values()), last)
         return last

@@ -60,8 +60,8 @@ class Fence:
             raise Failure(text, reason=Reason.OLD_INCARNATION, from_node=True)
 
 
-def target_of(address: str, files: CredentialFiles) -> str:
-    """Returns gRPC's name for an address. Raises ValueError if it is invalid or does not fit the credentials."""
+def authority_of(address: str, files: CredentialFiles) -> str:
+    """Returns HOST:PORT for an address. Raises ValueError if it is invalid or does not fit the credentials."""
     match = _ADDRESS.fullmatch(address)
     if not match or not 0 < int(match[3]) < 65536:
         raise ValueError(f"the address {address!r} is invalid; allowed: HOST:PORT")
@@ -74,7 +74,14 @@ def target_of(address: str, files: CredentialFiles) -> str:
             f"a token is not sent in plaintext to {address!r}, which is not a loopback address; give the CA of the"
             " nodes' certificates to use TLS"
         )
-    return f"dns:///{host}:{port}"
+    return f"{host}:{port}"
+
+
+def _target(ips: list[str], port: int) -> str:
+    """Returns gRPC's name for these addresses. Its lists have one family, so a mixed one has IPv4 mapped to IPv6."""
+    if not any(":" in ip for ip in ips):
+        return "ipv4:" + ",".join(f"{ip}:{port}" for ip in ips)
+    return "ipv6:" + ",".join(f"[{ip}]:{port}" if ":" in ip else f"[::ffff:{ip}]:{port}" for ip in ips)
 
 
 def host_and_port(address: str) -> tuple[str, int]:
@@ -106,23 +113,30 @@ def _serialize(message: Message) -> bytes:
 class Connection:
     """A channel with the credentials as they were when it was created. Its methods raise Failure."""
 
-    def __init__(self, address: str, files: CredentialFiles, fence: Fence) -> None:
+    def __init__(self, address: str, ips: list[str], files: CredentialFiles, fence: Fence) -> None:
         self.address = address
         self.secrets = files.reload()
         self.fence = fence
         self.calls = 0
         self._files = files
         try:
-            target = target_of(address, files)
+            authority = authority_of(address, files)
         except ValueError as error:
             # A node named this address. Another one may be usable.
             raise Failure(str(error), unsent=True, handshake_refused=True) from None
+        if not ips:
+            raise Failure(f"{address}: no address is known", unsent=True)
+        target = _target(ips, host_and_port(address)[1])
+        name = files.settings.server_name
+        # The node's certificate is checked against the authority.
+        options = [
+            *_OPTIONS,
+            ("grpc.ssl_target_name_override", name) if name else ("grpc.default_authority", authority),
+        ]
         GRPC.opening(self)
         if self.secrets.ca is None:
-            self.channel = aio.insecure_channel(target, _OPTIONS)
+            self.channel = aio.insecure_channel(target, options)
         else:
-            name = files.settings.server_name
-            options = [*_OPTIONS, *([("grpc.ssl_target_name_override", name)] if name else [])]
             tls = grpc.ssl_channel_credentials(self.secrets.ca, self.secrets.key, self.secrets.cert)
             self.channel = aio.secure_channel(target, tls, options)
         GRPC.opened()
@@ -182,11 +196,18 @@ class Connection:
 class Stream(Generic[R]):
     """A stream on a connection of its own. With `request`, only the node sends."""
 
-    def __init__(self, connection: Connection, method: str, response: type[R], request: Message | None = None) -> None:
+    def __init__(
+        self,
+        connection: Connection,
+        method: str,
+        response: type[R],
+        request: Message | None = None,
+        more: Metadata = (),
+    ) -> None:
         self.address = connection.address
         self._connection = connection
         self._incarnation = 1
-        channel, path, metadata = connection.channel, f"/ordo.v1.{method}", connection.metadata()
+        channel, path, metadata = connection.channel, f"/ordo.v1.{method}", connection.metadata(more)
         self._call: Any
         if request is None:
             self._call = channel.stream_stream(path, _serialize, response.FromString)(metadata=metadata)

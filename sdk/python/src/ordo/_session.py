@@ -60,7 +60,7 @@ class Session(abc.ABC, Generic[R]):
         """Runs one stream to the likely leader. Returns why it ended, or None if `_supervise` closed it."""
         self._address = address = await self._finder.next()
         try:
-            stream = Stream(self._cluster.connection(address), self._method, self._response)
+            stream = await self._cluster.stream(address, self._method, self._response)
             try:
                 await stream.accepted()
                 await self._run_stream(stream)

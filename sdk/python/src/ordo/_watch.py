@@ -92,8 +92,7 @@ class Watch:
             try:
                 if self._stream is None:
                     request = pb.WatchRequest(prefix=self._prefix, cursor=self._received)
-                    connection = self._cluster.connection(address)
-                    self._stream = Stream(connection, "WatchService/Watch", pb.WatchResponse, request)
+                    self._stream = await self._cluster.stream(address, "WatchService/Watch", pb.WatchResponse, request)
                     await self._stream.accepted(_SILENCE_MAX)
                 response = await within(_SILENCE_MAX, self._stream.read())
                 break

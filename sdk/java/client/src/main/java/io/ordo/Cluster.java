@@ -32,9 +32,13 @@ final class Cluster {
 
   final List<OrdoObserver> observers;
   final Log nodeWarnings = new Log();
+  final Resolver resolver = new Resolver();
 
   /** Added to the timeouts of streams, for tests that script a node. */
   volatile long graceNanos;
+
+  /** The leader that a node has last named, and why the last try there got no response, or null. */
+  record Hint(String leader, String failure) {}
 
   record KnownLevel(int level, long readAt) {}
 
@@ -48,6 +52,7 @@ final class Cluster {
   private volatile List<String> addresses;
   private volatile boolean closed;
   private String leader;
+  private Hint hint = new Hint("", null);
   private String askedForMembers;
 
   Cluster(
@@ -142,6 +147,31 @@ final class Cluster {
     leader = address;
   }
 
+  synchronized Hint hint() {
+    return hint;
+  }
+
+  /** Records the end of a try: a refusal, or null for success. */
+  synchronized void tried(String address, Refusal refusal) {
+    if (refusal == null) {
+      hint = new Hint(hint.leader, null);
+    } else if (!refusal.leader.isEmpty() && !refusal.leader.equals(hint.leader)) {
+      hint = new Hint(refusal.leader, null);
+    } else if (address.equals(hint.leader)) {
+      hint = new Hint(address, refusal.reason == Reason.UNSPECIFIED ? refusal.text : null);
+    }
+  }
+
+  /** Adds to the text of a connection's failure that DNS fails too, if it does. */
+  String explain(String address, String text) {
+    try {
+      String trouble = resolver.trouble(parse(address).getHost());
+      return trouble == null ? text : text + "; " + trouble;
+    } catch (IllegalArgumentException invalidHint) {
+      return text;
+    }
+  }
+
   synchronized void forgetLeader(String address) {
     if (address.equals(leader)) {
       leader = null;
@@ -169,6 +199,10 @@ final class Cluster {
                     new Metadata())
                 .getNodesList()
                 .forEach(node -> learn(node.getPublicAddress()));
+            // DNS may be down by the time that another node leads.
+            for (String known : addresses) {
+              var unused = resolver.resolve(parse(known).getHost());
+            }
           } catch (Refusal e) {
             Log.LOGGER.log(Level.DEBUG, () -> "the members are unknown: " + e.getMessage());
             askAgain();
@@ -234,5 +268,6 @@ final class Cluster {
       shared.clear();
     }
     background.shutdown();
+    resolver.close();
   }
 }

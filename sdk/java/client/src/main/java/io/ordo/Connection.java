@@ -13,12 +13,16 @@ final class Connection {
       Metadata.Key.of("authorization", Metadata.ASCII_STRING_MARSHALLER);
   private static final Metadata.Key<String> INCARNATION =
       Metadata.Key.of("ordo-incarnation", Metadata.ASCII_STRING_MARSHALLER);
+  static final Metadata.Key<String> UNREACHABLE_LEADER =
+      Metadata.Key.of("ordo-unreachable-leader", Metadata.ASCII_STRING_MARSHALLER);
 
   final String address;
   final ManagedChannel channel;
   private final Cluster cluster;
   private final Credentials.Snapshot credentials;
 
+  // The replacement for nameResolverFactory is a registry that all clients would share.
+  @SuppressWarnings("deprecation")
   private Connection(Cluster cluster, String address) {
     HostAndPort target = cluster.check(address);
     this.cluster = cluster;
@@ -26,6 +30,7 @@ final class Connection {
     credentials = cluster.credentials.current();
     NettyChannelBuilder builder =
         NettyChannelBuilder.forAddress(target.getHost(), target.getPort())
+            .nameResolverFactory(cluster.resolver.factory(target))
             .directExecutor()
             .disableRetry()
             .disableServiceConfigLookUp()
@@ -63,6 +68,10 @@ final class Connection {
     metadata.put(INCARNATION, Integer.toString(cluster.incarnation()));
     if (credentials.token != null) {
       metadata.put(AUTHORIZATION, "Bearer " + credentials.token);
+    }
+    Cluster.Hint hint = cluster.hint();
+    if (hint.failure() != null) {
+      metadata.put(UNREACHABLE_LEADER, hint.leader());
     }
     return metadata;
   }

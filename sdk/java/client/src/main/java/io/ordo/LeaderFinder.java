@@ -92,6 +92,7 @@ final class LeaderFinder {
   /** Records that a node responded as the leader. */
   void succeeded(String address) {
     if (succeededAt == null) {
+      cluster.tried(address, null);
       cluster.setLeader(address);
       reached(address);
     }
@@ -99,6 +100,14 @@ final class LeaderFinder {
 
   /** Records the end of a try or of a stream. */
   void failed(String address, Refusal refusal) {
+    if (refusal.reason == Reason.UNSPECIFIED) {
+      refusal.text = cluster.explain(address, refusal.text);
+    }
+    Cluster.Hint last = cluster.hint();
+    if (last.failure() != null && last.leader().equals(refusal.leader)) {
+      refusal.text += "; the leader cannot be reached: " + last.failure();
+    }
+    cluster.tried(address, refusal);
     Log.LOGGER.log(Level.DEBUG, () -> "no leader at " + address + ": " + refusal.getMessage());
     boolean old = refusal.reason == Reason.OLD_INCARNATION;
     if (refusal.handshakeRefused || old) {

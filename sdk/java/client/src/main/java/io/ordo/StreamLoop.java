@@ -378,6 +378,11 @@ abstract class StreamLoop<Q, A> {
       open = false;
       streamEnded(System.nanoTime());
     }
+    if (refusal.reason == Reason.NOT_LEADER) {
+      // This process completes handshakes, and the followers must hear from it again before its
+      // report of an unreachable leader expires.
+      openMax = Math.min(openMax, OPEN_FIRST);
+    }
     finder.failed(address, refusal);
     Refusal cause = finder.cause(refusal);
     // Certificates that never worked are a mistake in the settings. Those that stop working may be

@@ -5,10 +5,13 @@ import static io.ordo.SharedServerTest.await;
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
 
+import com.google.common.net.InetAddresses;
 import com.google.common.util.concurrent.Uninterruptibles;
 import io.grpc.Metadata;
 import io.grpc.Status;
 import java.io.IOException;
+import java.net.InetAddress;
+import java.net.UnknownHostException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -26,6 +29,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /** A producer against nodes that respond in ways that a real one cannot be made to. */
 @Timeout(300)
@@ -43,14 +48,54 @@ class ProducerStreamTest {
   }
 
   @Test
-  void itFollowsALeaderHint() throws IOException {
+  void itFollowsALeaderHintAndReportsALeaderThatDoesNotRespond() throws IOException {
     try (var leader = new FakeNode<>(IngestServiceGrpc.getIngestMethod())) {
       var sent = builder().start().sendAsync("a", Message.of("1"));
       node.nextCall().end(Status.UNAVAILABLE, "REASON_NOT_LEADER", leader.address());
+      leader.nextCall().end(Status.UNAVAILABLE);
+      var report = node.nextCall();
+      assertThat(report.metadata.get(Connection.UNREACHABLE_LEADER)).isEqualTo(leader.address());
+      report.end(Status.UNAVAILABLE, "REASON_NOT_LEADER", leader.address());
       var call = leader.nextCall().accept();
       assertThat(payloads(call.next())).containsExactly("1");
       call.send(accepted(5));
       assertThat(sent.join()).isEqualTo(new Accepted(5, false));
+      assertThat(client.cluster().hint().failure()).isNull();
+    }
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {false, true})
+  void withoutDnsItUsesTheLastAddressesAndErrorsNameDns(boolean hangs) {
+    var up = new AtomicBoolean(true);
+    var ended = new CountDownLatch(hangs ? 1 : 0);
+    Resolver.Dns dns =
+        name -> {
+          if (up.getAndSet(false)) {
+            return new InetAddress[] {InetAddresses.forString("127.0.0.1")};
+          }
+          Uninterruptibles.awaitUninterruptibly(ended);
+          throw new UnknownHostException("down");
+        };
+    var named = OrdoClient.builder().addresses(node.address().replace("127.0.0.1", "localhost"));
+    try (var early = named.build();
+        var late = named.build()) {
+      early.cluster().graceNanos = client.cluster().graceNanos;
+      early.cluster().resolver.dns = dns;
+      var sent = early.producer().start().sendAsync("a", Message.of("1"));
+      node.nextCall().end(Status.UNAVAILABLE);
+      var call = node.nextCall().accept();
+      call.next();
+      call.send(accepted(1));
+      assertThat(sent.join().sequence()).isEqualTo(1);
+
+      late.cluster().resolver.dns = dns;
+      var producer = late.producer().giveUpAfter(Duration.ofMillis(1)).start();
+      assertThatThrownBy(() -> producer.send("a", Message.of("2")))
+          .isInstanceOf(UnsentException.class)
+          .hasMessageContaining("DNS");
+    } finally {
+      ended.countDown();
     }
   }
 
