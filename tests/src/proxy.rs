@@ -42,6 +42,8 @@ pub enum Way {
     Slow(Duration),
     /// This many bytes per second pass, on each connection.
     Narrow(u64),
+    /// Large packets are lost: a connection stalls as soon as more than this many bytes are sent at once.
+    Mtu(usize),
     /// Nothing passes, and nobody notices: neither bytes nor the end of a connection.
     Hole,
     /// Connections end at once, and new ones are reset.
@@ -233,7 +235,7 @@ impl Direction {
     async fn passes(&mut self) -> bool {
         loop {
             match self.now() {
-                Way::Open | Way::Narrow(_) => return true,
+                Way::Open | Way::Narrow(_) | Way::Mtu(_) => return true,
                 Way::Cut => return false,
                 Way::Slow(late) => {
                     tokio::time::sleep(late).await;
@@ -278,6 +280,10 @@ impl Direction {
                     if let Way::Narrow(bytes_a_second) = self.now() {
                         let seconds = read as f64 / bytes_a_second.max(1) as f64;
                         tokio::time::sleep(Duration::from_secs_f64(seconds)).await;
+                    }
+                    let is_lost = |ways: &Ways| matches!(ways.get(&self.key), Some(Way::Mtu(most)) if read > *most);
+                    if self.ways.wait_for(|ways| !is_lost(ways)).await.is_err() {
+                        return Ok(());
                     }
                     to.write_all(&chunk[..read]).await?;
                     let mut carried = self.carried.lock().unwrap_or_else(PoisonError::into_inner);

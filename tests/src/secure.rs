@@ -78,7 +78,7 @@ impl Nodes {
         issue(Subject::client("admin"), "admin")?;
         let of_node = |node: &Node| {
             issue(
-                Subject::node(node.id, &["127.0.0.1"]),
+                Subject::node(node.id, &["127.0.0.1", "localhost"]),
                 &format!("node-{}", node.id),
             )
         };

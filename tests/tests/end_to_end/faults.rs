@@ -1,5 +1,6 @@
 //! Processes, disks and networks that fail.
 
+mod client_links;
 mod corruption;
 mod divergence;
 mod failing_disk;

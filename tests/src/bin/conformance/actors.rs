@@ -7,7 +7,6 @@ use crate::protocol::{
     Command, CredentialFiles, Delivery, Error, ErrorKind, Event, Message, OnRefusal, Outcome,
     Reply, Subscription, Watched, Work, WorkerSettings,
 };
-use crate::site::Site;
 use anyhow::{Context, Result, bail};
 use futures_util::future::try_join_all;
 use ordo_oracle::{Digest, EventBody, EventLog, Recorder, SendResult};
@@ -94,10 +93,10 @@ impl Client {
         }
     }
 
-    pub async fn connect(&self, site: &Site, files: CredentialFiles) -> Result<()> {
+    pub async fn connect(&self, addresses: &[String], files: CredentialFiles) -> Result<()> {
         let connect = Command::Connect {
             client: self.name.clone(),
-            cluster: site.addresses.clone(),
+            cluster: addresses.to_vec(),
             files,
         };
         self.driver.ok(connect).await.map(drop)

@@ -180,7 +180,9 @@ impl Case {
         let file = self.token_file();
         let site = &self.site;
         site.create_token(&self.name, &self.prefix, &file).await?;
-        self.client.connect(site, self.token_files()).await?;
+        self.client
+            .connect(&site.addresses, self.token_files())
+            .await?;
         steps(self).await?;
         let declared = self.declared.borrow().clone();
         if !declared.is_empty() {
@@ -226,15 +228,22 @@ impl Case {
 
     /// Creates another client in the shared driver.
     pub async fn client_with(&self, files: CredentialFiles) -> Result<Client> {
+        self.client_at(&self.site.addresses, files).await
+    }
+
+    /// The same, with other addresses than the site's.
+    pub async fn client_at(&self, addresses: &[String], files: CredentialFiles) -> Result<Client> {
         let client = Client::new(&self.client.driver, &self.shared);
-        client.connect(&self.site, files).await?;
+        client.connect(addresses, files).await?;
         Ok(client)
     }
 
     /// Creates a client in a new process, which the case may freeze.
     pub async fn client_in_new_driver(&self) -> Result<Client> {
         let client = Client::new(&Driver::start(&self.command_line)?, &self.shared);
-        client.connect(&self.site, self.token_files()).await?;
+        client
+            .connect(&self.site.addresses, self.token_files())
+            .await?;
         Ok(client)
     }
 

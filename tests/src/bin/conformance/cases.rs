@@ -69,6 +69,7 @@ pub const ALL: &[Definition] = cases![
     Heavy: chains::large_chain,
     Failover: failover::leader_kills,
     Failover: failover::frozen_leader,
+    Failover: failover::unreachable_leader,
     Disaster: failover::replay,
     Disaster: consumer::grant_deadline,
     Disaster: restore::restore,

@@ -11,7 +11,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::unix::pipe;
 
 /// Waits until `ordo LINE` has this exit status and says all of these `parts`.
-async fn says(nodes: &Nodes, line: &str, status: i32, parts: &[&str]) {
+pub(super) async fn says(nodes: &Nodes, line: &str, status: i32, parts: &[&str]) {
     let says = async || match nodes.run(line).await {
         (it, said) if it == status && parts.iter().all(|it| said.contains(it)) => Ok(()),
         other => Err(other),

@@ -1,4 +1,4 @@
-//! Clients whose leader dies or freezes.
+//! Clients whose leader dies, freezes or cannot be reached.
 
 use super::watch::{first_events, require_events};
 use crate::actors::{Events, Pending, Producer, all_accepted};
@@ -6,6 +6,7 @@ use crate::case::{Case, poll, with_stages};
 use crate::protocol::{Delivery, Outcome, Watched};
 use crate::site::MEMBERS;
 use anyhow::Result;
+use ordo_client::proto::{ClusterProblemKind, MoveNodeRequest};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -99,6 +100,50 @@ pub async fn frozen_leader(case: &Case) -> Result<()> {
     traffic.delivered(traffic.sent).await?;
     case.site.signal([leader], "CONT").await?;
     traffic.require_watched(case).await
+}
+
+/// A client tells the follower that redirects it that the leader does not respond, and goes on once it does. It knows
+/// the follower by a DNS name.
+pub async fn unreachable_leader(case: &Case) -> Result<()> {
+    let interface = case.declare("0", with_stages(&[])).await?;
+    let mut nodes = case.site.nodes.lock().await;
+    let mut is_reported = false;
+    // An election ends the fault, and the case begins again.
+    while !is_reported {
+        let place = nodes.leader().await;
+        let leader = &nodes.nodes[place];
+        let follower = (place + 1) % MEMBERS;
+        let advertise = |public_address| {
+            case.admin.move_node(MoveNodeRequest {
+                node_id: leader.id,
+                peer_address: leader.peer.to_string(),
+                public_address,
+            })
+        };
+        let nowhere = &case.site.addresses[MEMBERS];
+        advertise(nowhere.clone()).await?;
+        poll("progress", "the leader's new address", async || {
+            let members = nodes.status(follower).await?.nodes;
+            members.into_iter().find(|it| it.public_address == *nowhere)
+        })
+        .await?;
+        let named = format!("localhost:{}", nodes.nodes[follower].public.port());
+        let client = case.client_at(&[named], case.token_files()).await?;
+        let sends = client.producer().await?.send_many(&interface, 1);
+        is_reported = poll("unreachable_leader_is_reported", "a report", async || {
+            let status = nodes.status(follower).await?;
+            let mut problems = status.typed_problems.iter();
+            let is_named = problems.any(|it| {
+                it.kind() == ClusterProblemKind::ClientsCutOff && it.text.contains(&case.name)
+            });
+            (is_named || status.leader_id != leader.id).then_some(is_named)
+        })
+        .await?;
+        advertise(leader.public.to_string()).await?;
+        all_accepted(sends).await?;
+    }
+    case.client.consumer(&[&interface]).await?.ack_all();
+    Ok(())
 }
 
 /// Messages that a leader has taken but not answered are replayed under their ids, in order and before newer ones.
