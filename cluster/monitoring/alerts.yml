@@ -119,6 +119,14 @@ groups:
           summary: "The state of a replica is damaged."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#replicas-differ
 
+      - alert: OrdoClientsCutOff
+        expr: max by (job) (ordo_clients_cut_off) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Some clients reach a follower, but not the leader."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#clients-cannot-reach-the-leader
+
       - alert: OrdoSettingsDiffer
         expr: max by (job) (ordo_settings_differing) > 0
         for: 15m

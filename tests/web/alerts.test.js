@@ -35,6 +35,7 @@ const CASES = {
   OrdoDiskLow: [["ordo_disk_free_bytes", "5000x30", "1500x30"]],
   OrdoNodeFull: [once('ordo_refusals_total{reason="NODE_FULL"}', 2)],
   OrdoReplicasDiffer: [flag("ordo_state_differences")],
+  OrdoClientsCutOff: [flag("ordo_clients_cut_off")],
   OrdoSettingsDiffer: [flag("ordo_settings_differing")],
   OrdoNodeWouldNotRestart: [flag("ordo_configuration_unusable")],
   OrdoClocksDiffer: [["ordo_clock_difference_seconds", "0.5x30", "60x30"]],
