@@ -56,6 +56,9 @@ impl Liveness {
     pub(crate) fn transfer_begins(&self, request: &TransferLeaderRequest<TypeConfig>) {
         let from = *request.from_leader();
         self.lock().transferred = Some(from);
+        // openraft gives the successor one election time-out, in which a busy machine may not even catch up.
+        let lease = self.lock().own.lease;
+        self.await_leader_for(2 * lease);
         self.election_begins(LeaderId::new(
             from.leader_id.term.saturating_add(1),
             *request.to_node_id(),
