@@ -127,6 +127,8 @@ pub struct Member {
     /// The kind of that reason.
     #[serde(skip)]
     pub cause: Option<Cause>,
+    /// True if it is known to have `raft.avoid_leadership`.
+    pub avoids_leadership: bool,
     /// `None` if it did not answer, runs version 0.1, or does not show this to the caller.
     pub security: Option<NodeSecurity>,
 }
@@ -390,6 +392,7 @@ impl Member {
             reached_by_other_nodes: false,
             unhealthy: None,
             cause: None,
+            avoids_leadership: node.avoids_leadership,
             security,
         }
     }

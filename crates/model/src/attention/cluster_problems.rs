@@ -226,7 +226,8 @@ fn transfers(status: &Status) -> impl Iterator<Item = Remedy> {
         let own = node.own.as_ref();
         own.is_some_and(|own| cut_off.all(|it| own.cut_off_clients.contains(&it.text)))
     };
-    let healthy = (status.nodes.iter()).filter(|it| it.is_voter() && it.cause.is_none());
+    let healthy = (status.nodes.iter())
+        .filter(|it| it.is_voter() && it.cause.is_none() && !it.avoids_leadership);
     healthy.filter(is_reached).map(|node| {
         let id = node.node_id;
         Remedy::new(

@@ -320,5 +320,6 @@ fn a_transfer_is_suggested_only_to_a_healthy_voter_that_all_cut_off_clients_reac
     assert_eq!(suggested(third, |_| {}), "ordo cluster transfer --to 3");
     assert_eq!(suggested(third, |it| it.set_role(NodeRole::Learner)), "");
     assert_eq!(suggested(third, |it| it.diverged_index = 1), "");
+    assert_eq!(suggested(third, |it| it.avoids_leadership = true), "");
     assert_eq!(suggested(["", "a", "b"], |_| {}), "");
 }

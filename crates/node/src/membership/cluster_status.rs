@@ -98,6 +98,7 @@ impl Membership {
             v1::Node {
                 faults: report.faults,
                 unreached_node_ids: report.unreached_node_ids,
+                avoids_leadership: report.avoids_leadership,
                 node_id: *node_id,
                 public_address: member.public.clone(),
                 peer_address: member.peer.clone(),
