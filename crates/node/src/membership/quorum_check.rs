@@ -2,14 +2,16 @@
 //!
 //! Consensus acts on a membership as soon as it is written, so a change that leaves no quorum cannot be taken back. A
 //! heartbeat is too little evidence, because a node whose disk hangs still responds to it. The leader therefore writes
-//! an empty entry, and counts only the nodes that have stored it.
+//! an empty entry, and counts only the nodes that have stored it and have just received a large probe.
 
 use super::{Membership, REACH_AGAIN, refused};
+use crate::raft::{LARGE_PROBE_EVERY, probe};
+use futures_util::future::join_all;
 use ordo_wire::status::Failure;
 use ordo_wire::tolerance::{Answers, Assessment, Change, Obstacle, Proof, assess};
 use ordo_wire::v1::{ClusterProblemKind as Kind, GetClusterStatusResponse};
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Time that the nodes have to store the entry. A refusal takes this long.
 const STORED_WITHIN: Duration = Duration::from_secs(5);
@@ -22,6 +24,7 @@ impl Membership {
         change: Change,
         answers: &Answers<'_>,
     ) -> Result<Assessment, Failure> {
+        let unreached = self.unreached_now().await;
         let began = Instant::now();
         let index = self.leading()?.last_log_index.map_or(0, |last| last + 1);
         let write = async {
@@ -34,7 +37,7 @@ impl Membership {
         let decide = async {
             loop {
                 self.leading()?;
-                let status = self.status_for(change);
+                let status = self.status_for(change, &unreached);
                 let age_ms = began.elapsed().as_millis() as u64;
                 let through = |index| {
                     assess(
@@ -63,10 +66,30 @@ impl Membership {
         }
     }
 
+    /// The members at which a large probe does not arrive. The regular probes take several seconds to find that.
+    async fn unreached_now(&self) -> Vec<u64> {
+        let members = self.metrics().membership_config;
+        let others = members
+            .nodes()
+            .filter(|(node_id, _)| **node_id != self.own_id());
+        let probes = others.map(|(node_id, member)| async move {
+            let response = timeout(
+                LARGE_PROBE_EVERY,
+                probe(&self.peers, *node_id, member, true),
+            )
+            .await;
+            (!matches!(response, Ok(Ok(_)))).then_some(*node_id)
+        });
+        join_all(probes).await.into_iter().flatten().collect()
+    }
+
     /// A node reports its rebuild until it votes again, which must not count against its promotion.
-    fn status_for(&self, change: Change) -> GetClusterStatusResponse {
+    fn status_for(&self, change: Change, unreached: &[u64]) -> GetClusterStatusResponse {
         let mut status = self.describe(true, None);
         for node in &mut status.nodes {
+            if node.node_id == self.own_id() {
+                node.unreached_node_ids.extend(unreached);
+            }
             if change == Change::Promote(node.node_id) {
                 node.faults
                     .retain(|it| *it != i32::from(Kind::NodeReplaced));
