@@ -6,6 +6,7 @@ use super::pace::Pace;
 use super::{
     Class, Listener, Proposal, ProposeError, Proposed, SharedProposer, Tag, notify_caller,
 };
+use crate::log_throttle::LogThrottle;
 use crate::metrics::gauge_of;
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -142,6 +143,7 @@ impl ProposerTask {
             pace: Pace::new(),
             alarm: Alarm::new(driver),
             hold_until: Instant::now(),
+            lost_log: LogThrottle::default(),
         };
         core.run(self.urgent_rx, self.ingest_rx, stop).await;
     }
@@ -178,6 +180,8 @@ struct Core<R, L> {
     alarm: Alarm,
     /// Earliest time of the next submission, after consensus refused one.
     hold_until: Instant,
+    /// A slow transfer of leadership ends a run at each attempt.
+    lost_log: LogThrottle,
 }
 
 impl<R: Replicate, L: LoopsLink> Core<R, L> {
@@ -505,11 +509,13 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
         lead.run.run += 1;
         lead.n = 0;
         self.hold_until = Instant::now() + HOLD;
-        tracing::warn!(
-            term = lead.run.term,
-            run = lead.run.run,
-            "a proposal was lost: a new run begins"
-        );
+        if self.lost_log.may_log() {
+            tracing::warn!(
+                term = lead.run.term,
+                run = lead.run.run,
+                "a proposal was lost: a new run begins"
+            );
+        }
         match self.leadership {
             Leadership::Opening { lead, opens_by } => {
                 self.leadership = Leadership::Elected { lead, opens_by };
