@@ -12,7 +12,7 @@ const EVERY: Duration = Duration::from_millis(500);
 /// More than one packet holds, also if HTTP/2 writes it in two parts.
 const PAYLOAD_BYTES: usize = 4_000;
 /// Takes several seconds on a narrow link.
-const LARGE_PAYLOAD_BYTES: usize = 2 << 20;
+pub const LARGE_PAYLOAD_BYTES: usize = 2 << 20;
 
 /// What the canary has received, and is to send.
 #[derive(Default)]
@@ -21,8 +21,8 @@ pub struct Canary {
     pub delivered_ms: Cell<u64>,
     /// Skip markers that arrived.
     pub skipped: Cell<u64>,
-    /// The next message is a large one.
-    pub sends_large: Cell<bool>,
+    /// Number of large messages that it is to send next.
+    pub sends_large: Cell<u64>,
 }
 
 /// Sends and receives for ever.
@@ -47,11 +47,12 @@ pub async fn run(cluster: Cluster, canary: &Canary, has_stage: bool) {
     let sending = async {
         loop {
             let now_ms = turmoil::sim_elapsed().unwrap_or_default().as_millis();
-            let bytes = if canary.sends_large.take() {
+            let bytes = if canary.sends_large.get() > 0 {
                 LARGE_PAYLOAD_BYTES
             } else {
                 PAYLOAD_BYTES
             };
+            canary.sends_large.update(|left| left.saturating_sub(1));
             let mut payload = now_ms.to_string().into_bytes();
             payload.resize(bytes, b' ');
             let message = Message::new(payload);

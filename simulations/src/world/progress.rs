@@ -48,6 +48,7 @@ impl World<'_, Workload> {
 
     /// Slowness within the supported range must depose no leader, and prevent neither a transfer nor an election.
     fn slow_down(&mut self) -> Option<()> {
+        let before = self.leadership();
         let kinds: u8 = self.rng.random_range(1..8);
         if kinds & 1 != 0 {
             self.notes.count(SLOW_SYNCS);
@@ -76,9 +77,11 @@ impl World<'_, Workload> {
             for host in &self.hosts {
                 host.degrade(|it| it.narrow_links(self.node_names(), rate));
             }
-            self.workload.canary.sends_large.set(true);
+            // They get the time to cross the link once.
+            let large = self.rng.random_range(1..=6);
+            self.workload.canary.sends_large.set(large);
+            self.pass(large * canary::LARGE_PAYLOAD_BYTES as u64 * 1_000 / rate)?;
         }
-        let before = self.leadership();
         self.pass(5_000)?;
         self.delivers("a_slow_cluster_delivers")?;
         self.require("slowness_deposes_no_leader", self.leadership() == before)?;

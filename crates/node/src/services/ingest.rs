@@ -22,12 +22,15 @@ use ordo_wire::v1;
 use ordo_wire::v1::ingest_service_server::IngestService;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Most frames of one stream that may be on their way.
 const STREAM_FRAMES: usize = 256;
+/// Time without a response after which a waiting producer gets an empty one. The libraries wait twice as long.
+const KEEP_ALIVE_AFTER: Duration = Duration::from_secs(5);
 
 /// Implements [`IngestService`].
 pub(super) struct Ingest {
@@ -89,6 +92,7 @@ impl Pump {
         let context = Arc::clone(&self.stream.context);
         let _open = context.metrics.stream("ingest");
         let mut closed = false;
+        let mut silent_since = Instant::now();
         loop {
             if self.pending.is_empty() && self.results.is_empty() {
                 match &self.ends {
@@ -101,6 +105,7 @@ impl Pump {
             let (ending, writes) = (ends_by.is_some(), !self.results.is_empty());
             let read_by = self.stream.read_by(writes);
             let deadline = ends_by.unwrap_or(read_by);
+            let waits = !ending && !self.pending.is_empty();
             let run = self.stream.run;
             let reads =
                 !closed && !ending && self.pending.has_capacity() && self.results.len() < RESULTS;
@@ -117,11 +122,20 @@ impl Pump {
                     };
                     self.stream.renew_patience();
                     let results = self.next_results();
+                    silent_since = Instant::now();
                     permit.send(Ok(v1::IngestResponse { results }));
                 }
                 frame = incoming.next(), if reads => match frame {
                     Some(Ok(frame)) => {
-                        if let Err(failure) = self.accept(frame).await {
+                        if self.pending.is_empty() {
+                            silent_since = Instant::now();
+                        }
+                        let accepted = tokio::select! {
+                            biased;
+                            accepted = self.accept(frame) => accepted,
+                            never = keep_alive(&context, &responses, &mut silent_since) => never,
+                        };
+                        if let Err(failure) = accepted {
                             self.end(failure);
                         }
                         others_turn().await;
@@ -129,6 +143,7 @@ impl Pump {
                     None => closed = true,
                     Some(Err(status)) => return broken(&responses, status).await,
                 },
+                () = keep_alive(&context, &responses, &mut silent_since), if waits => {}
                 () = tokio::time::sleep_until(deadline), if ending || writes => {
                     if !ending {
                         self.end(self.stream.unread());
@@ -190,6 +205,23 @@ impl Pump {
     fn next_results(&mut self) -> Vec<v1::IngestResult> {
         let count = ResponseSize::frame().count(self.results.iter().take(RESULTS));
         self.results.drain(..count).collect()
+    }
+}
+
+/// Sends empty responses while a slow link replicates, and never returns. The producer would otherwise give up and send
+/// its messages again, whose copies would then wait for the same link.
+async fn keep_alive<T>(
+    context: &Context,
+    responses: &Responses<v1::IngestResponse>,
+    silent_since: &mut Instant,
+) -> T {
+    loop {
+        tokio::time::sleep_until(*silent_since + KEEP_ALIVE_AFTER).await;
+        *silent_since = Instant::now();
+        if context.peers.liveness.replicates() {
+            // If the channel is full, the producer has responses to read.
+            let _ = responses.try_send(Ok(v1::IngestResponse::default()));
+        }
     }
 }
 

@@ -67,6 +67,13 @@ impl Liveness {
         self.lock().commits.duration()
     }
 
+    /// Returns true if a quorum has this leader's entries, or keeps receiving them, however slowly.
+    pub(crate) fn replicates(&self) -> bool {
+        let state = self.lock();
+        let advances = |link: &Link| link.replication.duration() < STALLED_AFTER;
+        state.own.leads && state.stalled_storage().is_none() && state.is_quorum(true, advances)
+    }
+
     /// The duration of the log's write in progress.
     pub(crate) fn write_wait(&self) -> Duration {
         self.lock().own.writes.current
