@@ -11,6 +11,8 @@
 //
 //   ORDO_SHIM_HANG=FILE     while FILE exists, fsync and fdatasync do not return.
 //
+//   ORDO_SHIM_NO_DNS=FILE   while FILE exists, no name is resolved.
+//
 //   ORDO_SHIM_KILL="POINT N" kills the process at the N-th time it gets to a point. The points are its calls to the
 //                           system, which are where a crash makes a difference: before a write to the log, in its
 //                           middle, before and after its sync, the same of META (votes and the purge point), before a
@@ -31,6 +33,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
+#include <netdb.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdint.h>
@@ -254,4 +257,10 @@ ssize_t writev(int fd, const struct iovec *parts, int count) {
     REAL(writev);
     pass("send");
     return real(fd, parts, count);
+}
+
+int getaddrinfo(const char *name, const char *service, const struct addrinfo *hints, struct addrinfo **found) {
+    const char *path = getenv("ORDO_SHIM_NO_DNS");
+    if (path && access(path, F_OK) == 0) return EAI_AGAIN;
+    return ((__typeof__(&getaddrinfo))dlsym(RTLD_NEXT, "getaddrinfo"))(name, service, hints, found);
 }

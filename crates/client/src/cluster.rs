@@ -27,7 +27,7 @@ use uuid::Uuid;
 /// Time limit for asking a leader for its members, which happens beside its other calls.
 const LEARN_MAX: Duration = Duration::from_secs(2);
 /// Most addresses remembered, given and learned ones together.
-pub(crate) const ADDRESSES_MAX: usize = 64;
+const ADDRESSES_MAX: usize = 64;
 /// Shortest time between two warnings about nodes that cannot be used.
 const WARN_EVERY: Duration = Duration::from_secs(30);
 

@@ -27,7 +27,6 @@ mod leader_finder;
 mod operator;
 mod orders;
 mod producer;
-mod resolver;
 mod session;
 mod unary;
 mod watch;

@@ -14,6 +14,7 @@ mod files;
 pub mod issue;
 mod own;
 mod reload;
+pub mod resolver;
 mod settings;
 mod verifier;
 

@@ -43,7 +43,10 @@ pub(super) async fn ask_over(
     let mut answer = match client.get_room(request).await {
         Ok(answer) => answer.into_inner(),
         Err(status) if status.code() == Code::Unimplemented => proto::GetRoomResponse::default(),
-        Err(status) => return Err(status),
+        Err(status) => {
+            peers.reconnect_if_refused(to.node_id, &status);
+            return Err(status);
+        }
     };
     answer.rules = answer.rules.max(1);
     peers.levels.learn(to.node_id, answer.rules);

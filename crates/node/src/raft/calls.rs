@@ -32,7 +32,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
-use tonic::{Request, Status};
+use tonic::{Code, Request, Status};
 use uuid::Uuid;
 
 /// HTTP/2 windows between nodes, in bytes.
@@ -160,6 +160,19 @@ impl Peers {
             }
         };
         Ok(over(channel))
+    }
+
+    /// Connects afresh if a node refuses a call: its name may have stood for an address that another node has by now.
+    pub(super) fn reconnect_if_refused(&self, node_id: u64, status: &Status) {
+        if status.code() == Code::FailedPrecondition {
+            let mut channels = self
+                .channels
+                .lock()
+                .expect("no code panics while it holds this lock");
+            channels.retain(|(id, address, _), _| {
+                *id != node_id || address.parse::<std::net::SocketAddr>().is_ok()
+            });
+        }
     }
 
     /// Identifies the node at `address`. With TLS it must have the certificate of `node_id`.

@@ -52,6 +52,9 @@ pub(crate) async fn probe(
     match deadline.run(client.probe(request)).await {
         Ok(response) => Ok(Some(response.into_inner())),
         Err(status) if status.code() == Code::Unimplemented => Ok(None),
-        Err(status) => Err(status),
+        Err(status) => {
+            peers.reconnect_if_refused(node_id, &status);
+            Err(status)
+        }
     }
 }

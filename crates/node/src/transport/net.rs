@@ -10,12 +10,13 @@ use crate::metrics::OpenStream;
 use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt};
 use ordo_tls::Session;
+use ordo_tls::resolver::Resolver;
 use std::fmt;
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -56,11 +57,30 @@ pub trait Dial: Send + Sync + 'static {
 #[derive(Debug)]
 pub struct TcpDial;
 
+/// A new leader opens new connections, so a failover must not depend on DNS.
+async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
+    static RESOLVER: LazyLock<Resolver> = LazyLock::new(Resolver::system);
+    if let Ok(numeric) = address.parse() {
+        return Ok(vec![numeric]);
+    }
+    let parts = address
+        .rsplit_once(':')
+        .and_then(|(name, port)| Some((name, port.parse().ok()?)));
+    let (name, port) = parts.ok_or_else(|| {
+        io::Error::new(io::ErrorKind::InvalidInput, "an address must be HOST:PORT")
+    })?;
+    let resolved = RESOLVER.resolve(name).await;
+    let mut resolved =
+        resolved.map_err(|error| RESOLVER.trouble(name).map_or(error, io::Error::other))?;
+    resolved.iter_mut().for_each(|it| it.set_port(port));
+    Ok(resolved)
+}
+
 impl Dial for TcpDial {
     fn dial(&self, address: &str) -> BoxFuture<'static, io::Result<Box<dyn Io>>> {
         let address = address.to_owned();
         Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
+            let stream = TcpStream::connect(&*resolve(&address).await?).await?;
             stream.set_nodelay(true)?;
             Ok(Box::new(stream) as Box<dyn Io>)
         })

@@ -190,3 +190,33 @@ async fn a_node_serves_and_stops_while_nobody_reads_its_standard_error() {
     send_singly(&cluster, 101, 120).await.unwrap();
     assert!(nodes.nodes[0].stop().await.unwrap().success());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failover_needs_no_dns() {
+    let mut nodes = Nodes::configure(3, "").unwrap();
+    let library = compile(nodes.directory()).unwrap();
+    let no_dns = nodes.directory().join("no-dns");
+    for node in &mut nodes.nodes {
+        node.environment = preload(&library, "ORDO_SHIM_NO_DNS", &no_dns);
+        let text = fs::read_to_string(&node.config).unwrap();
+        let (own, peers) = text.split_once("[[peers]]").unwrap();
+        let peers = peers.replace("127.0.0.1", "localhost");
+        fs::write(&node.config, format!("{own}[[peers]]{peers}")).unwrap();
+    }
+    nodes.form().await.unwrap();
+    nodes.succeeds("interface create lab --held").await;
+    for place in 0..3 {
+        eventually("each node to reach another", async || {
+            let members = nodes.status(place).await?.nodes;
+            members
+                .iter()
+                .any(|it| it.silent_ms.is_some())
+                .then_some(())
+        })
+        .await;
+    }
+    fs::write(&no_dns, "").unwrap();
+    let leader = nodes.leader().await;
+    nodes.nodes[leader].kill().unwrap();
+    send(&nodes.cluster().unwrap(), 1, 10).await.unwrap();
+}

@@ -4,7 +4,6 @@
 //! each name has one at a time, on a thread of its own: a runtime would wait for its blocking tasks when it shuts down.
 //! An answer that comes too late for one connection serves the next.
 
-use crate::cluster::ADDRESSES_MAX;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -14,13 +13,15 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 /// Time from the start of a lookup for which connections wait, if the name has no addresses yet.
-pub(crate) const RESOLVE_WITHIN: Duration = Duration::from_millis(1_500);
+pub const RESOLVE_WITHIN: Duration = Duration::from_millis(1_500);
 /// The same if it has some. Workers have 200 ms to reach a new leader.
 const REFRESH_WITHIN: Duration = Duration::from_millis(50);
+const NAMES_MAX: usize = 64;
 
 type LookUp = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 
-pub(crate) struct Resolver {
+/// The last addresses of each name.
+pub struct Resolver {
     look_up: Arc<LookUp>,
     hosts: Mutex<BTreeMap<String, watch::Sender<Host>>>,
 }
@@ -36,7 +37,8 @@ struct Host {
 }
 
 impl Resolver {
-    pub(crate) fn system() -> Self {
+    /// Creates one that asks the system's resolver.
+    pub fn system() -> Self {
         Self::new(Arc::new(|name| Ok((name, 0).to_socket_addrs()?.collect())))
     }
 
@@ -46,7 +48,7 @@ impl Resolver {
     }
 
     /// The addresses of a name. [`Self::trouble`] explains an error.
-    pub(crate) async fn resolve(&self, name: &str) -> io::Result<Vec<SocketAddr>> {
+    pub async fn resolve(&self, name: &str) -> io::Result<Vec<SocketAddr>> {
         let mut host = self.refresh(name).subscribe();
         let deadline = host.borrow().deadline();
         if let Some(deadline) = deadline {
@@ -60,12 +62,12 @@ impl Resolver {
     }
 
     /// Resolves a name in the background, before a connection needs it.
-    pub(crate) fn prefetch(&self, name: &str) {
+    pub fn prefetch(&self, name: &str) {
         self.refresh(name);
     }
 
     /// A sentence if the last lookup of a name has failed or is unanswered.
-    pub(crate) fn trouble(&self, name: &str) -> Option<String> {
+    pub fn trouble(&self, name: &str) -> Option<String> {
         let hosts = self.hosts();
         let host = hosts.get(name)?.borrow();
         let is_late = host
@@ -80,8 +82,8 @@ impl Resolver {
     /// Starts a lookup, unless one is running.
     fn refresh(&self, name: &str) -> watch::Sender<Host> {
         let mut hosts = self.hosts();
-        if hosts.len() >= ADDRESSES_MAX && !hosts.contains_key(name) {
-            tracing::warn!("forgetting an address: the nodes have more than {ADDRESSES_MAX} names");
+        if hosts.len() >= NAMES_MAX && !hosts.contains_key(name) {
+            tracing::warn!("forgetting an address: the nodes have more than {NAMES_MAX} names");
             hosts.pop_first();
         }
         let host = hosts.entry(name.to_owned()).or_default().clone();
