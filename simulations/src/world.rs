@@ -310,6 +310,7 @@ impl World<'_, Workload> {
                 snapshot_entries: timing.snapshot_entries,
                 keep_entries: timing.keep_entries,
                 compare_interval_ms: 0,
+                avoid_leadership: variant.scenario == Scenario::Progress && seed.is_multiple_of(2),
                 ..RaftTiming::default()
             };
         }

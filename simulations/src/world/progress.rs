@@ -37,6 +37,12 @@ impl World<'_, Workload> {
     /// Injects one of the three kinds of fault. Consecutive seeds have different ones.
     pub(super) fn hinder_progress(&mut self, seed: u64) -> Option<()> {
         self.recover()?;
+        self.run_until(
+            "a_tie_breaker_hands_over",
+            RESUMED_WITHIN_MS,
+            Self::has_preferred_leader,
+        )?;
+        self.recover()?;
         match seed % 3 {
             0 => self.slow_down()?,
             1 => self.hinder_clients()?,
@@ -86,10 +92,12 @@ impl World<'_, Workload> {
         self.delivers("a_slow_cluster_delivers")?;
         self.require("slowness_deposes_no_leader", self.leadership() == before)?;
 
-        let leader = self.leader()?;
+        let (term, leader) = self.leadership()?;
         self.operate(Job::Transfer)?;
         self.delivers("a_slow_cluster_transfers")?;
         self.require("a_slow_cluster_transfers", self.leader() != Some(leader))?;
+        let is_direct = self.leadership()?.0 == term + 1 && self.has_preferred_leader();
+        self.require("a_transfer_takes_one_election", is_direct)?;
 
         for down_ms in [100, FOR_EVER_MS] {
             let leader = self.hosts[self.leader()?].clone();
@@ -170,6 +178,11 @@ impl World<'_, Workload> {
             self.recover()?;
         }
         Some(())
+    }
+
+    fn has_preferred_leader(&self) -> bool {
+        let leader = self.leader().and_then(|at| self.hosts[at].running());
+        leader.is_some_and(|it| !it.config.raft.avoid_leadership)
     }
 
     /// Runs until a message that was sent from now on is delivered.

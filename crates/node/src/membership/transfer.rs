@@ -54,8 +54,15 @@ impl Membership {
         let mut voters = voters.clone();
         voters.retain(|voter| self.peers.divergence.diverged_index(*voter).is_none());
         voters.retain(|voter| self.is_storing(*voter));
-        let alive = self.answering(|alive| !voters.is_disjoint(alive)).await;
         let liveness = &self.peers.liveness;
+        // A tie-breaker may well be the first to answer.
+        let is_enough = |alive: &BTreeSet<u64>| {
+            voters.is_subset(alive)
+                || voters
+                    .intersection(alive)
+                    .any(|it| !liveness.avoids_leadership(*it))
+        };
+        let alive = self.answering(is_enough).await;
         let rank = |voter: &u64| {
             (
                 self.resources.lacks(*voter).is_none(),
