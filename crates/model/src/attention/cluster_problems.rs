@@ -128,10 +128,19 @@ pub(super) fn of(status: &Status) -> Vec<Problem> {
         if kind == Kind::RestoreHold || down.iter().any(is_about) {
             continue;
         }
+        // A leader that cannot commit leaves clients waiting too, and their network is not the cause.
+        let has_no_quorum = problems.iter().any(|it| it.kind == "no_quorum");
+        let cannot_commit = || {
+            status
+                .typed_problems
+                .iter()
+                .any(|it| it.kind() == Kind::CommitsStalled)
+        };
+        if kind == Kind::ClientsCutOff && (has_no_quorum || cannot_commit()) {
+            continue;
+        }
         let name = match kind {
-            Kind::PeerConnection if problems.iter().any(|it| it.kind == "no_quorum") => {
-                "no_quorum".to_owned()
-            }
+            Kind::PeerConnection if has_no_quorum => "no_quorum".to_owned(),
             Kind::Unspecified => "cluster".to_owned(),
             kind => word(kind.as_str_name(), "CLUSTER_PROBLEM_KIND_"),
         };

@@ -323,3 +323,12 @@ fn a_transfer_is_suggested_only_to_a_healthy_voter_that_all_cut_off_clients_reac
     assert_eq!(suggested(third, |it| it.avoids_leadership = true), "");
     assert_eq!(suggested(["", "a", "b"], |_| {}), "");
 }
+
+#[test]
+fn clients_are_not_blamed_for_a_leader_that_cannot_commit() {
+    use proto::ClusterProblemKind::{ClientsCutOff, CommitsStalled};
+    let status = status(3, |answer| {
+        answer.typed_problems = vec![ClientsCutOff.problem("a"), CommitsStalled.problem("b")];
+    });
+    assert_eq!(kinds(&attention(status, Vec::new())), ["commits_stalled"]);
+}
