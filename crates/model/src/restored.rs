@@ -158,7 +158,8 @@ impl Ahead {
         );
         if self.unrelated {
             return format!(
-                "{at}, which was another restore, or was reverted or cloned: check at the receiver which messages it has"
+                "{at}, which was another restore, or was reverted or cloned: after a revert or clone, use only `ordo \
+                 delivery resume`; otherwise check at the receiver which messages it has"
             );
         }
         let kept = match self.kept {
