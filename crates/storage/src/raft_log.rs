@@ -29,8 +29,8 @@ const KIND_BLANK: u8 = 0;
 const KIND_NORMAL: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
 /// Bytes of entries after which an append to a follower, or one chunk of a stream, ends. Its last entry may be of any
-/// size.
-pub const APPEND_BYTES: usize = 4 << 20;
+/// size. On a narrow link, nothing of an append is committed until all of it has arrived.
+pub const APPEND_BYTES: usize = 512 << 10;
 
 /// A membership as stored in a record. The format is our own, so that a new openraft can't change the meaning of old
 /// logs.
