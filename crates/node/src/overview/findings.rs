@@ -170,7 +170,7 @@ impl Examination<'_> {
     /// Adds the messages that have not moved for long, unless a finding in the same place explains that.
     fn add_standstills(&self, found: &mut Vec<Finding>) {
         let interface = self.interface;
-        for (Head { place, sequence }, still_ms) in self.standstills.stuck(interface) {
+        for (Head { place, sequence }, still_ms) in self.standstills.stuck(interface, self.view) {
             if found
                 .iter()
                 .any(|it| it.place == Some(place) && it.waiting > 0)

@@ -11,8 +11,6 @@ use std::sync::Arc;
 
 /// Time without progress after which a message counts as stuck.
 const STUCK_AFTER_MS: u64 = 300_000;
-/// Time for which a node watches before it reports: the first message of a backlog that moves is old too.
-const WATCHED_MS_MIN: u64 = 15_000;
 
 /// A message that others wait for, and where it is.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -22,8 +20,9 @@ pub(super) struct Head {
 }
 
 /// One sample: for each interface with waiting messages, the milliseconds for which its heads have been due.
+/// `None` until an interface has been sampled.
 #[derive(Default)]
-pub(crate) struct Standstills(FixedMap<InterfaceId, Vec<(Head, u64)>>);
+pub(crate) struct Standstills(Option<FixedMap<InterfaceId, Vec<(Head, u64)>>>);
 
 /// A sample in the making.
 pub(crate) struct Sampling {
@@ -37,15 +36,22 @@ pub(crate) struct Sampling {
 
 impl Standstills {
     /// The heads that are due and have been for too long, each with that time.
-    pub(super) fn stuck(&self, interface: &Interface) -> impl Iterator<Item = (Head, u64)> {
+    pub(super) fn stuck(
+        &self,
+        interface: &Interface,
+        view: &LeaderView<'_>,
+    ) -> impl Iterator<Item = (Head, u64)> {
         heads(interface).filter_map(|(head, is_due)| {
-            let still_ms = self.still_ms(interface.id, head)?;
+            let still_ms = match self.0 {
+                Some(_) => self.still_ms(interface.id, head)?,
+                None => head.recorded_still_ms(interface, view),
+            };
             (is_due && still_ms >= STUCK_AFTER_MS).then_some((head, still_ms))
         })
     }
 
     fn still_ms(&self, interface: InterfaceId, head: Head) -> Option<u64> {
-        let mut heads = self.0.get(&interface)?.iter();
+        let mut heads = self.0.as_ref()?.get(&interface)?.iter();
         heads.find(|(it, _)| *it == head).map(|(_, ms)| *ms)
     }
 }
@@ -57,21 +63,23 @@ impl Sampling {
                 Some(ms) if is_due => ms + self.elapsed_ms,
                 Some(ms) => ms,
                 None if self.has_watched || !is_due => 0,
-                None => view
-                    .wall_time
-                    .0
-                    .saturating_sub(head.due_ms(interface, view).unwrap_or(0))
-                    .min(STUCK_AFTER_MS - WATCHED_MS_MIN),
+                None => head.recorded_still_ms(interface, view),
             };
             (head, still_ms)
         }));
+        let sample = self.sample.0.get_or_insert_default();
         if !timed.is_empty() {
-            self.sample.0.insert(interface.id, timed);
+            sample.insert(interface.id, timed);
         }
     }
 }
 
 impl Head {
+    fn recorded_still_ms(self, interface: &Interface, view: &LeaderView<'_>) -> u64 {
+        self.due_ms(interface, view)
+            .map_or(0, |due_ms| view.wall_time.0.saturating_sub(due_ms))
+    }
+
     /// Since when it has been due at the earliest, by what the state records, in milliseconds since 1970.
     pub(super) fn due_ms(self, interface: &Interface, view: &LeaderView<'_>) -> Option<u64> {
         let mut due_ms = view.time_ms(interface.slot(self.sequence)?.last_progress());

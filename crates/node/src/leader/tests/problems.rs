@@ -25,13 +25,8 @@ impl World {
         self.problems_with(&Standstills::default())
     }
 
-    /// The same after some time, and a new sample that follows the `last` one.
-    fn problems_after(
-        &mut self,
-        elapsed_ms: u64,
-        last: &mut Option<Standstills>,
-    ) -> Vec<ProblemKind> {
-        self.linger(elapsed_ms);
+    /// The same with a new sample, taken `elapsed_ms` after the `last` one.
+    fn problems_after(&self, elapsed_ms: u64, last: &mut Option<Standstills>) -> Vec<ProblemKind> {
         let mut sampling = Sampling {
             has_watched: last.is_some(),
             earlier: last.take().unwrap_or_default().into(),
@@ -67,13 +62,9 @@ fn neither_a_new_leader_nor_a_new_worker_hides_a_stuck_message() {
     assert_eq!(worker.sequences(), [1]);
     assert_eq!(world.problems_after(0, sample), [ProblemKind::HeadStuck]);
 
-    // A node that has just started only waits to see whether it moves.
-    let restarted = &mut None;
-    assert_eq!(world.problems_after(0, restarted), []);
-    assert_eq!(
-        world.problems_after(15_000, restarted),
-        [ProblemKind::HeadStuck]
-    );
+    // A node that has just started, before and after its first sample.
+    assert_eq!(world.problems(), [ProblemKind::HeadStuck]);
+    assert_eq!(world.problems_after(0, &mut None), [ProblemKind::HeadStuck]);
 
     world.apply(vec![Command::QuarantineInterface(QuarantineInterface {
         interface: interface_id(1),
@@ -87,7 +78,8 @@ fn only_progress_resets_the_time_of_a_delivery_and_a_hold_stops_it() {
     let mut world = World::new(&[stages(&[])]);
     let sample = &mut None;
     let mut consumer = world.subscribe("a", 1, 0);
-    world.linger(600_000);
+    let level = ordo_core::FeatureLevel::LATEST;
+    world.apply(vec![Command::RaiseLevel(RaiseLevel { level })]);
     let sequence = world.ingest(1, 10);
     world.ingest(1, 10);
     assert_eq!(consumer.sequences(), [1, 2]);
