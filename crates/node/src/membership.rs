@@ -315,6 +315,9 @@ impl Membership {
             None => voters,
         };
         match (self.hand_to(&metrics, &wanted).await?, node_id) {
+            (Some(leader), Some(node_id)) if leader != node_id => Err(refused(format!(
+                "node {node_id} did not take over, and node {leader} was elected instead"
+            ))),
             (Some(leader), _) => Ok(leader),
             (None, Some(node_id)) => Err(refused(format!("node {node_id} does not answer"))),
             (None, None) => Err(refused("no other voter answers that may lead")),

@@ -184,6 +184,32 @@ async fn a_leader_that_dies_is_replaced_when_its_lease_ends() {
     cluster.shutdown().await;
 }
 
+/// Reaches nobody.
+struct Mute;
+
+impl Dial for Mute {
+    fn dial(&self, _: &str) -> BoxFuture<'static, std::io::Result<Box<dyn Io>>> {
+        Box::pin(async { Err(std::io::ErrorKind::HostUnreachable.into()) })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transfer_fails_if_its_target_cannot_ask_for_votes_whoever_is_elected() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.context(1).cluster.init().await.unwrap();
+    let target = cluster.leader().await % 3 + 1;
+    cluster.stop(target).await;
+    let seams = Seams {
+        dial: Arc::new(Mute),
+        ..Seams::default()
+    };
+    cluster.start_node(target, seams).await;
+    let admin = cluster.context(cluster.leader().await).cluster.clone();
+    admin.transfer(Some(target)).await.unwrap_err();
+    cluster.write().await;
+    cluster.shutdown().await;
+}
+
 /// Dials TCP and counts.
 #[derive(Default)]
 struct Counting(AtomicUsize);
