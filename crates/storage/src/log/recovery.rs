@@ -146,7 +146,7 @@ fn begin(
         length: options.segment_bytes,
         next_index: found.next_index,
     };
-    let segment = place_segment(&**disk, job.make(|_took| ())?, &header)?;
+    let segment = place_segment(&**disk, job.run().0?, &header)?;
     found.segments.push_back(Arc::clone(&segment));
     found.end = BLOCK;
     found.segment_salt = header.salt;

@@ -89,9 +89,9 @@ pub struct SpareJob {
 pub struct SpareMade(pub(crate) Result<Spare, LogError>);
 
 impl SpareJob {
-    /// Creates the file, fills it with zeros and syncs it.
+    /// Creates the file, fills it with zeros and syncs it once.
     pub fn run(self) -> SpareMade {
-        SpareMade(self.make(|_took| ()))
+        SpareMade(self.make(u64::MAX, |_took| ()))
     }
 
     /// The same for a thread beside the log, to which it leaves most of the disk's time. `written` returns the
@@ -102,7 +102,7 @@ impl SpareJob {
     )]
     pub(crate) fn run_beside_the_log(self, written: impl Fn() -> u64) -> SpareMade {
         let mut next_piece_at = written();
-        SpareMade(self.make(|took| {
+        SpareMade(self.make(FILL_BYTES, |took| {
             next_piece_at += FILL_BYTES / FILL_LEAD;
             thread::sleep((took * 3).min(FILL_PAUSE_MAX));
             for _ in 0..FILL_WAITS_MAX {
@@ -126,10 +126,10 @@ impl SpareJob {
     }
 
     /// Creates the file, and calls `pause` between two pieces with the time that the first took.
-    pub(crate) fn make(self, pause: impl FnMut(Duration)) -> Result<Spare, LogError> {
+    fn make(self, piece_bytes: u64, pause: impl FnMut(Duration)) -> Result<Spare, LogError> {
         let Self { disk, name, length } = self;
         let file = disk.create(&name).map_err(LogError::io("create", &name))?;
-        if let Err(error) = fill(&*file, &name, length, pause) {
+        if let Err(error) = fill(&*file, &name, length, piece_bytes, pause) {
             // On a full disk it would take the remaining space.
             if let Err(error) = disk.remove(&name) {
                 tracing::warn!(%error, name, "an unfinished log segment could not be removed");
@@ -147,13 +147,14 @@ fn fill(
     file: &dyn DiskFile,
     name: &str,
     length: u64,
+    piece_bytes: u64,
     mut pause: impl FnMut(Duration),
 ) -> Result<(), LogError> {
     let mut written = 0;
     while written < length {
         let began = Instant::now();
-        // In small pieces: the log's own syncs wait behind whatever is written here.
-        let end = (written + FILL_BYTES).min(length);
+        // The log's own syncs wait behind whatever is written here.
+        let end = written + piece_bytes.min(length - written);
         file.preallocate(written, end)
             .map_err(LogError::io("fill", name))?;
         file.sync_data().map_err(LogError::io("sync", name))?;

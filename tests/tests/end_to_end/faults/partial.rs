@@ -220,3 +220,14 @@ async fn a_failover_needs_no_dns() {
     nodes.nodes[leader].kill().unwrap();
     send(&nodes.cluster().unwrap(), 1, 10).await.unwrap();
 }
+
+/// On a slow disk, a sync for each piece would take a minute.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_node_fills_its_first_segment_with_few_syncs() {
+    let mut nodes = Nodes::configure(1, "").unwrap();
+    let library = compile(nodes.directory()).unwrap();
+    let failing = nodes.directory().join("failing");
+    fs::write(&failing, "3 spare-").unwrap();
+    nodes.nodes[0].environment = preload(&library, "ORDO_SHIM_FAIL", &failing);
+    nodes.form().await.unwrap();
+}
