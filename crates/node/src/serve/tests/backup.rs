@@ -289,9 +289,17 @@ async fn a_share_that_was_unmounted_for_a_moment_is_reported_and_a_backup_follow
     mount.point_to("empty");
     until("the swap is noticed", || damage.get() > before).await;
     cluster.until(1, "it is repaired", is_repaired).await;
+    // The backup that repairs it may be finished before the archiver has run.
+    let marked = async || {
+        directory
+            .archive_end(0)
+            .await
+            .unwrap()
+            .filter(|end| *end >= written)
+    };
+    eventually("the end of the archive", marked).await;
     cluster.shutdown().await;
     assert!(restorable_index(&directory).await >= written);
-    assert!(directory.archive_end(0).await.unwrap() >= Some(written));
 }
 
 #[tokio::test]
