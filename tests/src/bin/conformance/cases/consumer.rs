@@ -145,6 +145,8 @@ pub async fn drain_consumer(case: &Case) -> Result<()> {
     let reply = wait("stop_returns", "the consumer to stop", stopped).await??;
     reply.succeeded("stop_returns")?;
 
+    // The leader confirms before the grant's end is committed. A later change is committed after it.
+    case.declare("1", with_stages(&[])).await?;
     let state = case.interface(&interface).await?.destinations.remove(0);
     let handled = received
         .borrow()
