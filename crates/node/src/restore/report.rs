@@ -242,26 +242,26 @@ fn next_steps(config: &Config, serve_command: &str, report: &LossReport) -> Vec<
             "Stop the senders, so that new messages do not overtake lost ones; release ingest, and have them resend",
             "ordo interface release --all --ingest",
         ),
-        if report.forked {
-            step(
-                "End the position holds; those receivers get everything after their checkpoints",
-                "ordo delivery resume --all --ahead",
-            )
-        } else {
-            step(
-                "For every receiver that is ahead, mark what the cluster still has as received",
-                "ordo delivery received --all --ahead",
-            )
-        },
-        step(
+    ]);
+    if report.forked {
+        steps.push(step(
+            "End the position holds. Do not mark messages as received: a receiver may lack some before its last one",
+            "ordo delivery resume --all --ahead",
+        ));
+    } else {
+        steps.push(step(
+            "For every receiver that is ahead, mark what the cluster still has as received",
+            "ordo delivery received --all --ahead",
+        ));
+        steps.push(step(
             "For each MLLP receiver, which presents no position, name the last message that it has",
             "ordo delivery received INTERFACE --control-id ID",
-        ),
-        step(
-            "Release stages and delivery",
-            "ordo interface release --all --delivery",
-        ),
-    ]);
+        ));
+    }
+    steps.push(step(
+        "Release stages and delivery",
+        "ordo interface release --all --delivery",
+    ));
     steps
 }
 

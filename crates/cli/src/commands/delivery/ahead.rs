@@ -146,8 +146,8 @@ impl Counts {
             self.unrelated == 0,
             Conflict(format!(
                 "still held: {} whose position is from another restore, a revert or a clone, so the cluster cannot tell \
-                 which messages it has; see `ordo held`, check at the receiver, and give the sequence with --through, \
-                 or send everything after the checkpoint with `ordo delivery resume`",
+                 which messages it has; send everything after the checkpoint with `ordo delivery resume`. Only after \
+                 another restore may you instead check at the receiver, and give the sequence with --through",
                 counted(self.unrelated, "receiver")
             ))
         );
