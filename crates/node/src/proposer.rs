@@ -127,6 +127,8 @@ pub(crate) struct SharedProposer {
     pub(crate) quorum: QuorumLease,
     pub(crate) level: Arc<ClusterLevel>,
     pub(crate) period_runs: AtomicBool,
+    /// A quorum follows this leader, but a full link delays its acknowledgments.
+    is_link_full: AtomicBool,
     pub(crate) wall: WallClock,
     wall_steps: Mutex<WallSteps>,
     pub(crate) metrics: Arc<Metrics>,
@@ -168,6 +170,7 @@ impl Proposer {
             quorum: QuorumLease::new(boot),
             level,
             period_runs: AtomicBool::new(false),
+            is_link_full: AtomicBool::new(false),
             wall,
             wall_steps: Mutex::default(),
             metrics,
@@ -276,6 +279,11 @@ impl Proposer {
         self.shared.level.applied(level);
         let gauges = &self.shared.metrics.raft;
         gauges.feature_level.set(level.0.into());
+    }
+
+    /// While this is set, a lapsed lease closes no streams: their clients would send everything again over the same link.
+    pub(crate) fn set_link_full(&self, is_full: bool) {
+        self.shared.is_link_full.store(is_full, Ordering::Relaxed);
     }
 
     /// Returns true if a quorum acknowledged this leader so recently that its quorum lease is valid.

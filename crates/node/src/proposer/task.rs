@@ -574,6 +574,7 @@ impl<R: Replicate, L: LoopsLink> Core<R, L> {
     fn check_quorum(&mut self) {
         if let Leadership::Leading(Lead { leader, run, .. }) = self.leadership
             && self.shared.quorum.is_lapsed_for(STEP_DOWN_LEASES)
+            && !self.shared.is_link_full.load(Ordering::Relaxed)
         {
             tracing::warn!(
                 term = run.term,

@@ -104,6 +104,8 @@ struct Link {
     large_at: Option<Instant>,
     large_failures: u32,
     replication: Stall,
+    /// When it last reported that a snapshot or a long append is arriving.
+    transfer_at: Option<Instant>,
 }
 
 /// The time for which a position has not moved although there is work.
@@ -243,7 +245,10 @@ impl Liveness {
     /// Notes that a node has received more of a snapshot, or of a long append.
     pub(crate) fn transfer_advanced(&self, node_id: u64) {
         self.sent_large(node_id, true);
-        self.update(node_id, |link| link.replication.since = None);
+        self.update(node_id, |link| {
+            link.replication.since = None;
+            link.transfer_at = Some(Instant::now());
+        });
     }
 
     /// Returns true unless entries have just shown what a large probe would.

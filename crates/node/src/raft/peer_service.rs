@@ -270,10 +270,8 @@ impl proto::peer_service_server::PeerService for PeerService {
             return Ok(Response::new(Box::pin(answers)));
         };
         let liveness = Arc::clone(&self.forwarder.peers.liveness);
-        let lease = self.succession.lease();
         let report = move || {
-            // On a full link, the heartbeats may be late too.
-            liveness.await_leader_for(lease);
+            liveness.append_arrives();
             Ok(proto::AppendResponse {
                 result: Some(proto::append_response::Result::Arriving(true)),
                 conflict_hint: Vec::new(),

@@ -101,7 +101,7 @@ impl Succession {
     }
 
     /// Time after a leader's last request in which a node votes for no other.
-    pub(super) fn lease(&self) -> Duration {
+    fn lease(&self) -> Duration {
         Duration::from_millis(self.raft.config().election_timeout_max)
     }
 }

@@ -38,6 +38,9 @@ async fn observe(context: &Context) {
     let (liveness, mut logged) = (&context.peers.liveness, Vec::new());
     loop {
         liveness.observe(observation(context));
+        context
+            .proposer
+            .set_link_full(liveness.leads_over_full_link());
         let problems = liveness.problems();
         let found = Vec::from_iter(problems.iter().map(|it| (it.kind, it.unreachable_node_id)));
         for (problem, _) in problems

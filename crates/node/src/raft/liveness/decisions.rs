@@ -214,7 +214,7 @@ impl State {
     }
 
     /// Returns true if the voters for which `own` or `other` is true are a quorum.
-    fn is_quorum(&self, own: bool, other: impl Fn(&Link) -> bool) -> bool {
+    pub(super) fn is_quorum(&self, own: bool, other: impl Fn(&Link) -> bool) -> bool {
         let counts = |node_id: &&u64| match **node_id == self.node_id {
             true => own,
             false => self.links.get(node_id).is_some_and(&other),

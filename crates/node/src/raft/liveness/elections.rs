@@ -6,6 +6,7 @@
 //! Real votes are never delayed, so safety does not depend on any of this.
 
 use super::{Link, Liveness, State};
+use crate::raft::convert;
 use openraft::raft::TransferLeaderRequest;
 use openraft::vote::RaftLeaderId;
 use ordo_storage::{LeaderId, TypeConfig};
@@ -18,6 +19,9 @@ const WRITES: u32 = 16;
 const ROUND_TRIPS: u32 = 6;
 /// The least wait, by the number of elections that have just failed. The last is also the longest wait.
 const WAIT_SECONDS: [u64; 6] = [0, 1, 2, 4, 8, 12];
+
+/// Leases for which a link counts as full after bytes have arrived slowly: two pauses of the heartbeats, and a margin.
+const FULL_LINK_LEASES: u32 = 8;
 
 /// The longest sync with which elections are tested.
 const SYNC_MAX: Duration = Duration::from_millis(500);
@@ -65,8 +69,32 @@ impl Liveness {
         ));
     }
 
+    /// Notes that a part of an append has arrived. If that goes on, the link is full, and heartbeats may be so late that
+    /// the leader pauses them.
+    pub(crate) fn append_arrives(&self) {
+        let leases = if self.awaits_leader() {
+            FULL_LINK_LEASES
+        } else {
+            1
+        };
+        let lease = self.lock().own.lease;
+        self.await_leader_for(leases * lease);
+    }
+
+    /// Returns true if a quorum still follows this leader, and a long transfer explains why its heartbeats are late.
+    pub(crate) fn leads_over_full_link(&self) -> bool {
+        let state = self.lock();
+        let own = state.own.vote.as_ref().map(convert::vote_to_proto);
+        let is_full = |link: &Link| {
+            link.transfer_at
+                .is_some_and(|at| at.elapsed() < FULL_LINK_LEASES * state.own.lease)
+        };
+        let follows = |link: &Link| link.report().map_or(is_full(link), |it| it.vote == own);
+        state.own.leads && state.links.values().any(is_full) && state.is_quorum(true, follows)
+    }
+
     /// Keeps this node from supporting a new election for at least this time.
-    pub(crate) fn await_leader_for(&self, time: Duration) {
+    fn await_leader_for(&self, time: Duration) {
         let until = &mut self.lock().awaits_leader_until;
         *until = (*until).max(Some(Instant::now() + time));
     }

@@ -226,3 +226,23 @@ async fn a_tie_breaker_hands_over_only_to_a_healthy_node_without_the_setting() {
     assert_eq!(preferred(|it| it.lossy = vec![(2, 1), (2, 3)]).await, None);
     assert_eq!(preferred(|it| it.nodes[&2].gives_way()).await, None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_full_link_excuses_late_heartbeats_for_a_limited_time() {
+    let mut nodes = Nodes::new();
+    nodes.after(2).await;
+    assert!(!nodes.nodes[&1].leads_over_full_link());
+    nodes.nodes[&1].transfer_advanced(2);
+    for node_id in [2, 2, 3] {
+        nodes.nodes[&node_id].append_arrives();
+    }
+    for (seconds, is_excused) in [(1, true), (3, true), (1, false)] {
+        nodes.after(seconds).await;
+        assert_eq!(nodes.nodes[&1].leads_over_full_link(), is_excused);
+        assert_eq!(nodes.nodes[&2].awaits_leader(), is_excused);
+        assert!(
+            !nodes.nodes[&3].awaits_leader(),
+            "one report delays no failover"
+        );
+    }
+}
