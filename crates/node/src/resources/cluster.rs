@@ -397,7 +397,8 @@ impl ClusterResources {
         };
         match metrics.membership_config.nodes().count() {
             0 => true,
-            1 => false,
+            // A node that was removed may know only the one that is left.
+            1 if metrics.membership_config.get_node(&metrics.id).is_some() => false,
             _ => silent_for.is_none_or(|silent| silent >= UNCALLED),
         }
     }
