@@ -110,17 +110,22 @@ async fn bare_node() -> Node {
 async fn start_with(adjust: impl FnOnce(&mut Config, &mut Seams)) -> Node {
     let mut cluster = Cluster::new(1).await;
     cluster.raft = RaftTiming::default();
-    start_in(cluster, adjust).await
-}
-
-/// Starts the node of a cluster of one, and connects to it.
-async fn start_in(mut cluster: Cluster, adjust: impl FnOnce(&mut Config, &mut Seams)) -> Node {
     let (mut config, mut seams) = (cluster.config(1), cluster.seams(1));
     adjust(&mut config, &mut seams);
-    let handle = start(config, seams).await.unwrap();
+    cluster.nodes.insert(1, start(config, seams).await.unwrap());
+    connect_to(cluster).await
+}
+
+/// Starts the stopped node of a cluster of one, and connects to it.
+async fn start_in(mut cluster: Cluster, adjust: impl Fn(&mut Config, &mut Seams)) -> Node {
+    cluster.start_adjusted(1, Seams::default(), adjust).await;
+    connect_to(cluster).await
+}
+
+async fn connect_to(cluster: Cluster) -> Node {
+    let handle = &cluster.nodes[&1];
     let channel = Channel::from_shared(format!("http://{}", handle.public)).unwrap();
     let channel = channel.connect().await.unwrap();
-    cluster.nodes.insert(1, handle);
     Node {
         cluster,
         admin: AdminServiceClient::new(channel.clone()),

@@ -126,11 +126,22 @@ impl Cluster {
         config
     }
 
-    pub(crate) async fn start_node(&mut self, node_id: u64, mut seams: Seams) {
+    pub(crate) async fn start_node(&mut self, node_id: u64, seams: Seams) {
+        self.start_adjusted(node_id, seams, |_, seams| seams.check_invariants = true)
+            .await;
+    }
+
+    pub(crate) async fn start_adjusted(
+        &mut self,
+        node_id: u64,
+        mut seams: Seams,
+        adjust: impl Fn(&mut Config, &mut Seams),
+    ) {
         let deadline = Instant::now() + PATIENCE;
         let node = loop {
-            seams.check_invariants = true;
-            let error = match start(self.config(node_id), seams).await {
+            let mut config = self.config(node_id);
+            adjust(&mut config, &mut seams);
+            let error = match start(config, seams).await {
                 Ok(node) => break node,
                 Err(error) => error,
             };
