@@ -43,6 +43,9 @@ const FULL_PAUSE: Duration = Duration::from_millis(500);
 /// Time after which a node whose disk hangs takes no more appends: each would wait in its memory.
 const HUNG_REFUSES_AFTER: Duration = Duration::from_secs(60);
 
+/// Time that the successor in a transfer has to store the leader's entries.
+const TRANSFER_STORED_WITHIN: Duration = Duration::from_secs(30);
+
 /// Transfers this node's leadership to a node, or to any, and returns the new leader.
 pub(crate) type HandOver =
     Box<dyn Fn(Option<u64>) -> BoxFuture<'static, Result<u64, Failure>> + Send + Sync>;
@@ -348,6 +351,7 @@ impl proto::peer_service_server::PeerService for PeerService {
         let liveness = &self.forwarder.peers.liveness;
         liveness.transfer_begins(&request);
         // openraft waits only for one election time-out until the successor has stored the leader's entries.
+        let retry_until = tokio::time::Instant::now() + TRANSFER_STORED_WITHIN;
         let answer = loop {
             match self
                 .raft
@@ -355,7 +359,8 @@ impl proto::peer_service_server::PeerService for PeerService {
                 .await
                 .map_err(stopped)?
             {
-                Err(TransferLeaderError::LogNotFlushed { .. }) if liveness.awaits_leader() => {}
+                Err(TransferLeaderError::LogNotFlushed { .. })
+                    if liveness.awaits_leader() && tokio::time::Instant::now() < retry_until => {}
                 answer => break answer,
             }
         };
