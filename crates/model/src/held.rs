@@ -247,6 +247,7 @@ impl Row for HeldRow {
             self.reason.clone(),
             match self.resume_command.as_str() {
                 "" => self.command.clone(),
+                resume if self.ahead.as_ref().is_some_and(|it| it.unrelated) => resume.to_owned(),
                 resume => format!("{}  or  {resume}", self.command),
             },
         ]

@@ -129,6 +129,16 @@ impl Interface {
         restored.is_some_and(|it| it.forked.contains(&incarnation))
     }
 
+    /// True while a destination is held by the restore of a forked incarnation, or by a position of one.
+    #[must_use]
+    pub fn is_held_after_fork(&self, destination: &Destination) -> bool {
+        let ended = self.branches().last().filter(|_| self.is_delivery_held());
+        ended.is_some_and(|it| self.has_forked(it.incarnation))
+            || destination
+                .ahead()
+                .is_some_and(|it| self.has_forked(it.incarnation))
+    }
+
     /// True from a restore until an operator lets it accept new messages and orders.
     #[must_use]
     pub fn is_ingest_held(&self) -> bool {

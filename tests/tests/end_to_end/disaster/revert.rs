@@ -63,6 +63,13 @@ impl Receiver {
             shell
                 .says("ordo delivery received --all --ahead", 4, "still held")
                 .await;
+            shell
+                .says(
+                    "ordo delivery received lab --through 3",
+                    4,
+                    "may lack earlier ones",
+                )
+                .await;
             shell.ok("ordo delivery resume --all --ahead").await;
             shell
                 .ok("ordo delivery resume --all --reason reverted")

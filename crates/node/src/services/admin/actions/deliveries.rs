@@ -89,6 +89,19 @@ impl Operator {
         let (name, through) = (&request.interface, Sequence(request.through_sequence));
         let (interface, destination) = self.reader.place(name, &request.destination).await?;
         self.require_level_3("marking messages as received").await?;
+        let may_skip = move |there: &Interface, _: &LeaderView<'_>| {
+            there
+                .destination(destination)
+                .is_some_and(|state| through > state.checkpoint && there.is_held_after_fork(state))
+        };
+        if self.reader.read_interface(name, true, may_skip).await? {
+            let text = format!(
+                "{name:?} was restored after a revert or clone, so a receiver that has sequence {through} may lack \
+                 earlier ones; send it everything after the checkpoint, with `ordo delivery resume` and `ordo \
+                 interface release --delivery`"
+            );
+            return Err(Failure::new(Reason::Held, text));
+        }
         let mark = MarkReceived {
             interface,
             destination,
