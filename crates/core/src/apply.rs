@@ -45,7 +45,6 @@ mod terms;
 mod watch;
 
 pub use answer::GIVEN_UP;
-pub use dead_letter::made_text;
 pub use delivery::note_text;
 
 use crate::command::Command;

@@ -40,7 +40,7 @@ mod timings;
 mod variants;
 mod watch;
 
-pub use apply::{GIVEN_UP, made_text, note_text};
+pub use apply::{GIVEN_UP, note_text};
 pub use audit::{AuditChain, AuditHash, AuditHead, AuditRow};
 pub use command::{
     AbandonOrder, AccessChange, AddItems, Answer, AnswerKind, BeginOrder, Cancel, ChainedOutcome,
@@ -82,7 +82,7 @@ pub use level::FeatureLevel;
 pub use load::LoadError;
 pub use mutation::{
     ClockRow, ConfigRow, CountersRow, EventKind, EventRow, KeptHeadersRow, Key, Mutation,
-    PayloadRow, Record, ReplyRow, Row, SessionRow, merge_headers,
+    PayloadRow, Record, ReplyRow, Row, SessionRow, merge_headers, related_sequence,
 };
 pub use reply::{Refusal, Reply};
 pub use rules::{Production, Rules};

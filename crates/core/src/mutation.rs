@@ -557,4 +557,27 @@ pub struct EventRow {
     pub place: String,
     /// Reason given by the worker, the consumer or the leader.
     pub reason: String,
+    /// The copy that it made, or else 0. Since feature level 6, and stored as the row's extension.
+    #[serde(skip)]
+    pub copy: Sequence,
+}
+
+impl EventRow {
+    /// The copy that a redrive, resend, reprocessing or correction made, at any feature level.
+    #[must_use]
+    pub fn copy(&self) -> Option<Sequence> {
+        use EventKind::{Corrected, Redriven, Reprocessed, Resent};
+        let makes_copy = matches!(self.kind, Redriven | Resent | Reprocessed | Corrected);
+        related_sequence(self.copy, &self.reason).filter(|_| makes_copy)
+    }
+}
+
+/// The sequence that an event refers to: its typed field, or else what the text of an older row or node says.
+#[must_use]
+pub fn related_sequence(typed: Sequence, reason: &str) -> Option<Sequence> {
+    if typed != Sequence::ZERO {
+        return Some(typed);
+    }
+    let (_, number) = reason.split_once(" sequence ")?;
+    number.parse().ok().map(Sequence)
 }

@@ -449,6 +449,7 @@ mod tests {
             at_ms: 1_767_600_000_000,
             place: "enrich".into(),
             reason: "no answer".into(),
+            related_sequence: 0,
         };
         let message = Message::from(proto::Message {
             interface: "rad".into(),

@@ -64,12 +64,16 @@ fn status_word(status: MessageStatus) -> String {
     word(status.as_str_name(), "MESSAGE_STATUS_")
 }
 
-fn continued_as(message: &proto::Message) -> u64 {
+/// The copy that an event made, or the earlier sequence from which the event's message was made.
+pub fn related_sequence(event: &proto::MessageEvent) -> Option<u64> {
     use MessageEventKind::{Corrected, Redriven, Reprocessed, Resent};
-    let events = message.events.iter();
-    let made =
-        events.filter(|event| matches!(event.kind(), Redriven | Resent | Reprocessed | Corrected));
-    let copies = made.filter_map(|it| it.reason.strip_prefix("as sequence ")?.parse::<u64>().ok());
+    let related =
+        ordo_core::related_sequence(ordo_core::Sequence(event.related_sequence), &event.reason)?;
+    matches!(event.kind(), Redriven | Resent | Reprocessed | Corrected).then_some(related.0)
+}
+
+fn continued_as(message: &proto::Message) -> u64 {
+    let copies = message.events.iter().filter_map(related_sequence);
     copies
         .filter(|it| *it > message.sequence)
         .max()

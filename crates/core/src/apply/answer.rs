@@ -264,6 +264,7 @@ impl InterfaceContext<'_> {
                 at: it.at,
                 place: interface.destination_name(number).to_owned(),
                 reason: it.reason.clone(),
+                copy: Sequence::ZERO,
             })
             .collect();
         if destination.tries.len() == TRIES_MAX

@@ -166,11 +166,34 @@ impl InterfaceContext<'_> {
             at: self.clock.wall_time,
             place,
             reason,
+            copy: Sequence::ZERO,
         };
         self.put_event(sequence, row);
     }
 
-    /// The same for one that may have happened earlier.
+    /// Records that a message goes on as `copy`.
+    pub(super) fn copied(
+        &mut self,
+        sequence: Sequence,
+        kind: EventKind,
+        place: String,
+        copy: Sequence,
+    ) {
+        let row = EventRow {
+            kind,
+            at: self.clock.wall_time,
+            place,
+            reason: format!("as sequence {copy}"),
+            copy: if self.level >= FeatureLevel::V6 {
+                copy
+            } else {
+                Sequence::ZERO
+            },
+        };
+        self.put_event(sequence, row);
+    }
+
+    /// Records an event that may have happened earlier.
     pub(super) fn put_event(&mut self, sequence: Sequence, row: EventRow) {
         let key = Key::Event(self.interface.id, sequence, self.index, *self.events);
         *self.events += 1;

@@ -79,8 +79,7 @@ impl InterfaceContext<'_> {
         };
         self.put_variant(sequence, variant);
         if self.interface.has_history(old) {
-            let reason = format!("as sequence {sequence}");
-            self.event(old, EventKind::Corrected, String::new(), reason);
+            self.copied(old, EventKind::Corrected, String::new(), sequence);
         }
     }
 

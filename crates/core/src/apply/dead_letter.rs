@@ -77,12 +77,6 @@ impl DeadLetter {
     }
 }
 
-/// Text with which the history of a message names the one that the system makes from it.
-#[must_use]
-pub fn made_text(sequence: Sequence) -> String {
-    format!("as sequence {sequence}")
-}
-
 impl InterfaceContext<'_> {
     /// The whole of a dead letter. It is read from the store once, if it is not in memory.
     pub(super) fn dead_letter(&mut self, key: DeadLetterKey) -> Result<DeadLetter, Refusal> {
@@ -169,9 +163,8 @@ impl InterfaceContext<'_> {
 
     /// Notes in a message's history, and in its dead letter, which sequence redrives it.
     pub(super) fn redrives(&mut self, key: DeadLetterKey, sequence: Sequence) {
-        let reason = made_text(sequence);
         let place = self.place_of(key);
-        self.event(key.sequence, EventKind::Redriven, place, reason);
+        self.copied(key.sequence, EventKind::Redriven, place, sequence);
         self.mark_redriven(key, sequence);
     }
 

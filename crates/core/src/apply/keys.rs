@@ -4,7 +4,7 @@
 //! and leave skip markers. The decision appends them at the tail in one command and in order of origin, which preserves
 //! the order within the key.
 
-use super::dead_letter::{Failure, made_text};
+use super::dead_letter::Failure;
 use super::report::Assigned;
 use super::{CommandContext, InterfaceContext};
 use crate::command::{Decision, ResolveKey};
@@ -360,8 +360,7 @@ impl InterfaceContext<'_> {
         if let Some(dead_letter) = slot.redrive_of().copied() {
             self.mark_redriven(dead_letter, next);
         }
-        let reason = made_text(next);
-        self.event(sequence, EventKind::Redriven, String::new(), reason);
+        self.copied(sequence, EventKind::Redriven, String::new(), next);
         self.append(slot);
         if let Some(entry) = redelivered {
             self.interface.rare.redelivered.remove(&entry);

@@ -3,7 +3,6 @@
 //! Those that go to the tail are appended by one command, so no new message comes between them. Everything is checked
 //! first, so the command takes all of them or none. Redrives and resends share the bodies of their origins.
 
-use super::dead_letter::made_text;
 use super::{CommandContext, InterfaceContext};
 use crate::command::{RedriveDeadLetters, Reprocess, Resend, ResendMessage};
 use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, MessageId, StageNumber, Turn};
@@ -75,8 +74,8 @@ impl CommandContext<'_> {
         context.as_one_block(|context| {
             for (message, message_id) in command.messages.iter().zip(ids) {
                 let place = context.interface.destination_name(number).to_owned();
-                let made = made_text(context.interface.last_sequence.next());
-                context.event(message.sequence, EventKind::Resent, place, made);
+                let next = context.interface.last_sequence.next();
+                context.copied(message.sequence, EventKind::Resent, place, next);
                 let mut slot = context.copy_of(message, message_id, [number].into_iter().collect());
                 slot.stage =
                     StageNumber(u8::try_from(stages).expect("an interface has at most 32 stages"));
@@ -119,11 +118,11 @@ impl CommandContext<'_> {
                 let Ok(contents) = context.store_edit(next, message.body.origin(), original) else {
                     continue;
                 };
-                context.event(
+                context.copied(
                     message.sequence,
                     EventKind::Reprocessed,
                     String::new(),
-                    made_text(next),
+                    next,
                 );
                 context.index(next, terms);
                 let mut slot = context.copy_of(&message, message_id, destinations);

@@ -168,6 +168,7 @@ fn a_skipped_message_says_whether_it_failed_or_was_filtered() {
             place: "check".into(),
             reason: "why".into(),
             at_ms: 1,
+            related_sequence: 0,
         });
         let message = proto::Message {
             status: MessageStatus::Skipped.into(),

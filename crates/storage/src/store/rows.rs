@@ -13,8 +13,9 @@
 
 use ordo_core::{
     BlockAbsence, ConfigRow, CountersRow, DeadLetter, Destination, DestinationDetails,
-    DestinationExtension, DestinationReplies, DestinationSet, Details, Key, PayloadRow, Receiver,
-    Record, Restored, Row, Sequence, Settlement, Slot, TimeOrder, Unlisted, Variant, WallTime,
+    DestinationExtension, DestinationReplies, DestinationSet, Details, EventRow, Key, PayloadRow,
+    Receiver, Record, Restored, Row, Sequence, Settlement, Slot, TimeOrder, Unlisted, Variant,
+    WallTime,
 };
 use ordo_wire::convert::{interface_config_from_entry, interface_config_to_proto};
 use ordo_wire::v1;
@@ -115,7 +116,7 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
         Row::Record(row) => encode_record(row, out),
         Row::Reply(row) => encode_fields(row, out),
         Row::KeptHeaders(row) => encode_fields(row, out),
-        Row::Event(row) => encode_fields(row, out),
+        Row::Event(row) => encode_extended(row, &[], &row.copy, out),
         Row::Term | Row::DeniedSerial => encode_fields(&(), out),
         Row::AuditChain(row) => encode_fields(row, out),
         Row::AuditHead(row) => encode_fields(row, out),
@@ -184,7 +185,9 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
         Key::Record(..) => Row::Record(Box::new(decode_record(bytes)?)),
         Key::Reply(..) => Row::Reply(decode_fields(bytes)?),
         Key::KeptHeaders(..) => Row::KeptHeaders(decode_fields(bytes)?),
-        Key::Event(..) => Row::Event(decode_fields(bytes)?),
+        Key::Event(..) => Row::Event(decode_extended(bytes, &[], |row: &mut EventRow, copy| {
+            row.copy = copy
+        })?),
         Key::Term(..) => {
             decode_fields::<()>(bytes)?;
             Row::Term

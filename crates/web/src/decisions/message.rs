@@ -242,6 +242,7 @@ mod tests {
                 ..Default::default()
             }],
             events: vec![MessageEvent {
+                related_sequence: 0,
                 kind: MessageEventKind::Edited.into(),
                 at_ms: 1,
                 place: text(),

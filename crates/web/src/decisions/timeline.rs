@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use ordo_client::proto::{DeliveryTryKind, Message, MessageEvent, MessageEventKind as Kind};
+use ordo_model::outcome::related_sequence;
 use serde::Serialize;
 
 /// Entries that are shown of the beginning and of the end of a long history.
@@ -35,10 +36,9 @@ pub(super) fn of(messages: &[Message]) -> Vec<Entry> {
             let is_repeated = match event.kind() {
                 Kind::Accepted => index > 0,
                 Kind::Completed => !completed.insert((event.at_ms, &event.place)),
-                Kind::Redriven | Kind::Resent | Kind::Reprocessed => {
-                    sequence_in(event, "from sequence ")
-                        .is_some_and(|source| messages.iter().any(|it| it.sequence == source))
-                }
+                Kind::Redriven | Kind::Resent | Kind::Reprocessed => related_sequence(event)
+                    .filter(|it| *it < message.sequence)
+                    .is_some_and(|source| messages.iter().any(|it| it.sequence == source)),
                 _ => false,
             };
             // An event without a time stays behind the one before it.
@@ -82,10 +82,6 @@ pub(super) fn of(messages: &[Message]) -> Vec<Entry> {
     entries
 }
 
-fn sequence_in(event: &MessageEvent, prefix: &str) -> Option<u64> {
-    event.reason.strip_prefix(prefix)?.parse().ok()
-}
-
 fn entry(sequence: u64, event: &MessageEvent) -> Entry {
     let (title, tone) = match event.kind() {
         Kind::Unspecified => ("Further events are not shown", "neutral"),
@@ -119,11 +115,7 @@ fn entry(sequence: u64, event: &MessageEvent) -> Entry {
         Kind::Discarded => ("Dead letter discarded", "neutral"),
         Kind::Cancelled => ("Canceled", "neutral"),
     };
-    let continues = matches!(
-        event.kind(),
-        Kind::Redriven | Kind::Resent | Kind::Reprocessed | Kind::Corrected
-    );
-    let next = sequence_in(event, "as sequence ").filter(|_| continues);
+    let next = related_sequence(event).filter(|it| *it >= sequence);
     let (code, reason) = match event.kind() {
         Kind::Noted | Kind::RejectedLate => {
             event.reason.split_once(": ").unwrap_or((&event.reason, ""))
@@ -158,6 +150,7 @@ mod tests {
             at_ms: *at_ms,
             place: (*place).to_owned(),
             reason: (*reason).to_owned(),
+            ..MessageEvent::default()
         };
         Message {
             sequence,

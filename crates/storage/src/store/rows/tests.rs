@@ -527,6 +527,7 @@ fn event() -> impl Strategy<Value = (Key, Row)> {
     let kind = proptest::sample::select(kinds);
     (kind, any::<u64>(), ".{0,9}", ".{0,9}").prop_map(|(kind, at, place, reason)| {
         let row = EventRow {
+            copy: Sequence::ZERO,
             kind,
             at: WallTime(at),
             place,
@@ -1122,6 +1123,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
             Key::Event(ID, at, 2, 3),
             "01 0a 01 0170 0172",
             Row::Event(EventRow {
+                copy: Sequence::ZERO,
                 kind: EventKind::Corrected,
                 at: WallTime(1),
                 place: "p".to_owned(),
@@ -1151,6 +1153,7 @@ fn the_rows_for_browsing_messages_have_permanent_bytes() {
         }],
     };
     let attempt = EventRow {
+        copy: Sequence::ZERO,
         kind: EventKind::DeliveryUnavailable,
         at: WallTime(1),
         place: "p".to_owned(),

@@ -176,6 +176,7 @@ mod tests {
                 ..Default::default()
             }],
             events: vec![MessageEvent {
+                related_sequence: 0,
                 kind: MessageEventKind::DeliveryRejected.into(),
                 at_ms: 1,
                 place: text(),

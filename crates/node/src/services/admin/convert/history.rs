@@ -79,6 +79,7 @@ pub(crate) fn history(
             at_ms,
             place,
             reason,
+            related_sequence: 0,
         };
     let stage = |number: usize| {
         if named {
@@ -89,6 +90,7 @@ pub(crate) fn history(
     };
     let mut events: Vec<v1::MessageEvent> = Vec::new();
     for row in rows {
+        let related_sequence = row.copy().unwrap_or_default().0;
         let mut reason = row.reason;
         if row.kind == EventKind::RejectedLate {
             // Programs that know only notes still find its text.
@@ -100,7 +102,10 @@ pub(crate) fn history(
                 text,
             ));
         }
-        let event = event(kind_of(row.kind), row.at.0, row.place, reason);
+        let event = v1::MessageEvent {
+            related_sequence,
+            ..event(kind_of(row.kind), row.at.0, row.place, reason)
+        };
         // Its row is written only when the destination is done with the message.
         let is_later = |it: &&v1::MessageEvent| {
             event.kind() == MessageEventKind::DeliveryUnavailable
@@ -230,6 +235,7 @@ mod tests {
 
     fn row(kind: EventKind, at: u64) -> EventRow {
         EventRow {
+            copy: Sequence::ZERO,
             kind,
             at: WallTime(at),
             place: String::new(),

@@ -14,7 +14,7 @@ use crate::services::store::{read_ahead, store_failed};
 use ordo_core::{
     BodyId, DeadLetter, DeadLetterKey, Destination, DestinationNumber, DestinationSet, Details,
     EventRow, Header, Interface, InterfaceConfig, InterfaceId, MessageId, Record, ReplyRow,
-    Sequence, Slot, made_text,
+    Sequence, Slot,
 };
 use ordo_storage::{BodyLocation, StateStore, StoreError};
 use ordo_wire::convert::headers_to_proto;
@@ -319,14 +319,14 @@ pub(super) fn events_of(
     // One that is redriven in place names itself.
     let redriven = redriven.filter(|redriven| *redriven != sequence);
     if let Some(source) = redriven.or_else(|| details?.resend_of) {
-        let made = made_text(sequence);
         let named = store.events(interface, source)?.into_iter();
-        let named = named.filter(|event| event.reason == made);
+        let named = named.filter(|event| event.copy() == Some(sequence));
         let own = |event| EventRow {
             reason: format!("from sequence {source}"),
+            copy: source,
             ..event
         };
-        events.splice(..0, named.map(own));
+        events.splice(..0, named.take(1).map(own));
     }
     Ok(events)
 }

@@ -150,26 +150,12 @@ fn families(
             followed += 1;
             family.members.insert(at, is_correction);
             for event in store.events(interface, at)? {
-                let is_correction = match event.kind {
-                    EventKind::Redriven | EventKind::Resent | EventKind::Reprocessed => {
-                        is_correction
-                    }
-                    EventKind::Corrected => true,
-                    _ => continue,
-                };
-                open.extend(made_sequence(&event.reason).map(|copy| (copy, is_correction)));
+                let is_correction = is_correction || event.kind == EventKind::Corrected;
+                open.extend(event.copy().map(|copy| (copy, is_correction)));
             }
         }
     }
     Ok(families)
-}
-
-/// Reads what [`ordo_core::made_text`] writes.
-fn made_sequence(text: &str) -> Option<Sequence> {
-    text.strip_prefix("as sequence ")?
-        .parse()
-        .ok()
-        .map(Sequence)
 }
 
 fn seen(interface: &Interface, sequence: Sequence) -> Seen {
@@ -358,11 +344,5 @@ mod tests {
             of(1, &[failed, (true, &[("b", Delivered)])]),
             "b Delivered 2"
         );
-    }
-
-    #[test]
-    fn the_copy_that_a_history_names_is_read() {
-        let text = ordo_core::made_text(Sequence(17));
-        assert_eq!(made_sequence(&text), Some(Sequence(17)));
     }
 }
