@@ -14,6 +14,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "ordo/v1/orders.proto",
         "ordo/v1/backup.proto",
         "ordo/v1/health.proto",
+        "ordo/v1/repair.proto",
         "ordo/v1/admin.proto",
         "ordo/v1/search.proto",
         "ordo/v1/status.proto",

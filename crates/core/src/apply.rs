@@ -35,6 +35,7 @@ mod redrive;
 mod release;
 mod remember;
 mod remove_destination;
+mod repair;
 mod report;
 mod resolve;
 mod restore;
@@ -92,6 +93,7 @@ impl CommandContext<'_> {
             Command::RedriveDeadLetters(command) => self.redrive_dead_letters(command),
             Command::Resend(command) => self.resend(command),
             Command::Reprocess(command) => self.reprocess(command),
+            Command::RepairMessages(command) => self.repair_messages(command),
             Command::DismissRejections(command) => self.dismiss_rejections(command),
             Command::BeginOrder(command) => self.begin_order(command.clone()),
             Command::AddItems(command) => self.add_items(command),

@@ -11,6 +11,7 @@ mod interface;
 mod migration;
 mod order;
 mod producer;
+mod repair;
 mod restore;
 mod stage;
 
@@ -33,6 +34,7 @@ pub use migration::{
 };
 pub use order::{AbandonOrder, AddItems, BeginOrder, ExpireOrder, FinishOrder, NewItem};
 pub use producer::{Ingest, RefuseIngest, SetProducerSequence};
+pub use repair::{RepairBasis, RepairChange, RepairCopy, RepairMessages, RepairPart};
 pub use restore::{MarkReceived, ReleaseInterfaces, Restore};
 pub use stage::{ChainedOutcome, ExpireDeadline, Loss, Outcome, ProbeStage, Report};
 
@@ -126,6 +128,7 @@ pub enum Command {
     RedriveDeadLetters(RedriveDeadLetters),
     Resend(Resend),
     Reprocess(Reprocess),
+    RepairMessages(RepairMessages),
     DismissRejections(DismissRejections),
     BeginOrder(BeginOrder),
     AddItems(AddItems),
@@ -184,6 +187,7 @@ impl Command {
             Self::RedriveDeadLetters(command) => command.interface,
             Self::Resend(command) => command.interface,
             Self::Reprocess(command) => command.interface,
+            Self::RepairMessages(command) => command.interface,
             Self::DismissRejections(command) => command.interface,
             Self::BeginOrder(command) => command.interface,
             Self::AddItems(command) => command.interface,

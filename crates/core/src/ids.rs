@@ -262,6 +262,20 @@ impl DestinationSet {
     /// No destination.
     pub const NONE: Self = Self(0);
 
+    /// The set of one destination.
+    #[must_use]
+    pub const fn of(destination: DestinationNumber) -> Self {
+        let mut set = Self::NONE;
+        set.insert(destination);
+        set
+    }
+
+    /// The destinations that are in either set.
+    #[must_use]
+    pub const fn union(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
     /// Returns true if the set contains `destination`.
     #[must_use]
     pub const fn contains(self, destination: DestinationNumber) -> bool {

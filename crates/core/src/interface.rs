@@ -20,6 +20,7 @@ mod known;
 mod migration;
 mod orders;
 mod reentered;
+mod repairs;
 mod restored;
 mod settlement;
 mod slot;
@@ -45,6 +46,9 @@ pub use extras::InterfaceExtras;
 pub use held_keys::HeldKey;
 pub use kept_bodies::KeptBody;
 pub use orders::{Order, OrderItem, OrderRow};
+pub use repairs::{
+    REPAIR_HOLD_REASON, RepairProgress, Repairs, UnfinishedRepair, WaitingCopy, WaitingPlace,
+};
 pub use restored::{Branch, Receiver, ReceiverAhead, Restored};
 pub use settlement::{Attempts, Decider, DestinationReplies, ReplyKind, Settlement, Unlisted};
 pub use slot::{FailCause, Slot, Status};
@@ -301,7 +305,10 @@ impl Interface {
         self.slots_after(self.watermark.max(self.finished_through()))
     }
 
-    fn slots_after(&self, after: Sequence) -> impl DoubleEndedIterator<Item = (Sequence, &Slot)> {
+    pub(crate) fn slots_after(
+        &self,
+        after: Sequence,
+    ) -> impl DoubleEndedIterator<Item = (Sequence, &Slot)> {
         let sequences = (after.0 + 1..=self.last_sequence.0).map(Sequence);
         sequences.filter_map(|sequence| Some((sequence, self.slot(sequence)?)))
     }

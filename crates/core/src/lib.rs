@@ -49,9 +49,10 @@ pub use command::{
     ExpireOrder, FinishOrder, ForgetFinished, Grant, GrantEnd, HashState, Header, HoldDelivery,
     Ingest, InterfaceStart, Loss, MarkReceived, NewItem, NoteDelivery, Operate, Outcome,
     ProbeStage, QuarantineInterface, RaiseLevel, ReceiverReply, RecordAction, RedriveDeadLetter,
-    RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairInterface, Report, Reprocess,
-    Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, RunPosition,
-    SetFirstSequence, SetForwarding, SetProducerSequence, SkipDelivery, UpdateInterface,
+    RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairBasis, RepairChange, RepairCopy,
+    RepairInterface, RepairMessages, RepairPart, Report, Reprocess, Resend, ResendMessage, Resolve,
+    ResolveKey, Restore, ResumeDelivery, RunPosition, SetFirstSequence, SetForwarding,
+    SetProducerSequence, SkipDelivery, UpdateInterface,
 };
 pub use config::{
     ConfigError, DestinationConfig, InterfaceConfig, OnFailure, StageConfig,
@@ -71,9 +72,10 @@ pub use interface::{
     Activity, Attempts, Branch, Contents, DeadLetter, DeadLetterSummary, DeadLetters, Decider,
     Destination, DestinationDetails, DestinationExtension, DestinationReplies, Details, FailCause,
     GivenUp, HeldKey, Holder, Interface, InterfaceExtras, KeptBody, OperatorHold, Order, OrderItem,
-    OrderRow, Outage, Producer, Quarantine, Receiver, ReceiverAhead, Refused, Renumbered,
-    ReplyKind, Restored, Setbacks, Settlement, Slot, StageState, Status, Stopwatch, TimeOrder, Try,
-    TryKind, Undelivered, Unlisted, Wait,
+    OrderRow, Outage, Producer, Quarantine, REPAIR_HOLD_REASON, Receiver, ReceiverAhead, Refused,
+    Renumbered, RepairProgress, Repairs, ReplyKind, Restored, Setbacks, Settlement, Slot,
+    StageState, Status, Stopwatch, TimeOrder, Try, TryKind, Undelivered, UnfinishedRepair,
+    Unlisted, Wait, WaitingCopy, WaitingPlace,
 };
 pub use interface::{
     DeadLetterGroup, DeadLetterGroupId, DeadLetterGroupKey, DeadLetterPlace, normalize_reason,

@@ -69,6 +69,14 @@ pub const SILENCE_MS_MIN: u64 = 1_000;
 pub const SILENCE_MS_MAX: u64 = 366 * 24 * 60 * 60 * 1_000;
 /// Edits of one message.
 pub const EDITS_MAX: u16 = 1_000;
+/// Sequences that one repair selects.
+pub const REPAIR_SEQUENCES_MAX: usize = 200_000;
+/// Bytes of a repair's id, and of the digest of its preview.
+pub const REPAIR_ID_BYTES_MAX: usize = 64;
+/// Finished repairs whose ids an interface remembers.
+pub const REPAIRS_REMEMBERED: usize = 32;
+/// Sequences since its plan among which the last command of a repair looks for new messages.
+pub const REPAIR_ARRIVALS_MAX: u64 = 10_000;
 /// Headers by whose values an interface's messages can be found.
 pub const INDEXED_HEADERS_MAX: usize = 8;
 /// Headers whose values an interface keeps with its records.

@@ -15,8 +15,8 @@ use crate::ids::{
 use crate::incarnation::RestorePoint;
 use crate::interface::{
     Activity, DeadLetter, Decider, Destination, Details, HeldKey, KeptBody, OrderItem, OrderRow,
-    Producer, Quarantine, ReplyKind, Restored, Settlement, Slot, StageState, Status, Stopwatch,
-    TimeOrder, Undelivered, Unlisted,
+    Producer, Quarantine, Repairs, ReplyKind, Restored, Settlement, Slot, StageState, Status,
+    Stopwatch, TimeOrder, Undelivered, Unlisted,
 };
 use crate::level::FeatureLevel;
 use crate::limits::DESTINATIONS_MAX;
@@ -46,6 +46,7 @@ pub enum Key {
     DeniedSerial(String),
     Config(InterfaceId),
     Restored(InterfaceId),
+    Repairs(InterfaceId),
     Quarantine(InterfaceId),
     Counters(InterfaceId),
     Hours(InterfaceId),
@@ -110,6 +111,7 @@ impl Key {
             | Self::Audit(_) => None,
             Self::Config(id)
             | Self::Restored(id)
+            | Self::Repairs(id)
             | Self::Quarantine(id)
             | Self::Counters(id)
             | Self::Hours(id)
@@ -158,6 +160,8 @@ pub enum Row {
     Restored(Box<Restored>),
     /// The first edit of an origin in each later incarnation than its own, oldest first.
     LaterEdits(Vec<(u16, Incarnation)>),
+    /// The repairs of an interface. Since feature level 6.
+    Repairs(Repairs),
     /// Quarantine of an interface.
     Quarantine(Quarantine),
     /// An interface's counters.

@@ -141,6 +141,13 @@ pub enum Reply {
         /// Number of the chain's outcomes that were recorded too.
         recorded: u32,
     },
+    /// A repair, or a part of one, was executed.
+    Repaired {
+        /// What all its parts have done so far.
+        progress: Box<crate::RepairProgress>,
+        /// The interface's number of derived ids, on which the next part is based.
+        derived_ids: u64,
+    },
     /// Late rejections were dismissed.
     Dismissed {
         /// Their number.
@@ -327,6 +334,12 @@ pub enum Refusal {
         "sequence {0} would overtake an earlier message of its key, which is held: resolve the key first"
     )]
     OvertakesHeld(Sequence),
+    #[error(
+        "the interface has an unfinished repair; wait for it, or complete it with `ordo resend INTERFACE --finish`"
+    )]
+    RepairUnfinished,
+    #[error("the messages have changed since the repair was planned")]
+    RepairOutdated,
     #[error("{0:?} does not exist; see `ordo token list`")]
     UnknownToken(String),
     #[error("{0:?} is revoked; create the token again first")]

@@ -444,7 +444,7 @@ kinds!(
     ExpireDeadline Resolve Cancel DeleteInterface ResolveKey RedriveDeadLetters Resend BeginOrder AddItems FinishOrder
     AbandonOrder ExpireOrder DiscardDeadLetters Operate RecordAction RaiseLevel Continue ChangeAccess
     Restore ReleaseInterfaces MarkReceived HoldDelivery EndDeliveryHold SetFirstSequence SetForwarding Reprocess
-    DismissRejections
+    DismissRejections RepairMessages
 );
 
 #[test]

@@ -25,8 +25,8 @@ use crate::level::ClusterLevel;
 use crate::metrics::Metrics;
 use crate::resources::admission::AdmissionPermit;
 use ordo_core::{
-    Command, Decision, FeatureLevel, Outcome, RedriveDeadLetter, Reply, Resolve, ResolveKey,
-    WallTime,
+    Command, Decision, Edit, FeatureLevel, Outcome, RedriveDeadLetter, RepairMessages, RepairPart,
+    Reply, Resolve, ResolveKey, WallTime,
 };
 use ordo_wire::lease::BootClock;
 use std::future::Future;
@@ -374,10 +374,10 @@ fn encoded_bytes(command: &Command) -> usize {
             | Command::ResolveKey(ResolveKey {
                 decision: Decision::Edit(edit),
                 ..
-            }) => edit.payload.len() + headers_bytes(&edit.headers),
+            }) => edit_bytes(edit),
             Command::RedriveDeadLetter(RedriveDeadLetter {
                 edit: Some(edit), ..
-            }) => edit.payload.len() + headers_bytes(&edit.headers),
+            }) => edit_bytes(edit),
             Command::AddItems(add) => {
                 let items = add.items.iter();
                 items
@@ -391,8 +391,25 @@ fn encoded_bytes(command: &Command) -> usize {
                 operated.actor.len() + operated.why.len() + encoded_bytes(&operated.command)
             }
             Command::Resend(resend) => resend.messages.len() * 2 * FIXED,
+            Command::Reprocess(reprocess) => reprocess
+                .messages
+                .iter()
+                .map(|(_, edit)| 2 * FIXED + edit_bytes(edit))
+                .sum(),
+            Command::RepairMessages(RepairMessages {
+                part: RepairPart::Begin(request),
+                ..
+            }) => request.len(),
+            Command::RepairMessages(repair) => {
+                let edits = repair.copies().filter_map(|it| it.edit.as_ref());
+                repair.changes.len() * 2 * FIXED + edits.map(edit_bytes).sum::<usize>()
+            }
             _ => FIXED,
         }
+}
+
+fn edit_bytes(edit: &Edit) -> usize {
+    edit.payload.len() + headers_bytes(&edit.headers)
 }
 
 /// Approximate size of what an outcome carries, in bytes.

@@ -448,6 +448,7 @@ unused! {
     hold_delivery HoldDeliveryRequest => HoldDeliveryResponse;
     end_delivery_hold EndDeliveryHoldRequest => EndDeliveryHoldResponse;
     reprocess_messages ReprocessMessagesRequest => ReprocessMessagesResponse;
+    repair_messages RepairMessagesRequest => RepairMessagesResponse;
     dismiss_rejections DismissRejectionsRequest => DismissRejectionsResponse;
     set_first_sequence SetFirstSequenceRequest => SetFirstSequenceResponse;
     set_forwarding SetForwardingRequest => SetForwardingResponse;

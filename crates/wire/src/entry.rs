@@ -3,6 +3,7 @@
 mod access;
 mod frequent;
 mod from_proto;
+mod repair;
 mod to_proto;
 
 pub use from_proto::command_from_proto;

@@ -8,8 +8,9 @@ use crate::error::CallError;
 use ordo_wire::v1::{
     AccountForMessagesRequest, AccountForMessagesResponse, CancelMessageRequest,
     CancelMessageResponse, FindMessagesRequest, FindMessagesResponse, GetMessageRequest,
-    GetMessageResponse, Message, ReprocessMessagesRequest, ReprocessMessagesResponse,
-    ResendMessagesRequest, ResendMessagesResponse,
+    GetMessageResponse, Message, RepairMessagesRequest, RepairMessagesResponse,
+    ReprocessMessagesRequest, ReprocessMessagesResponse, ResendMessagesRequest,
+    ResendMessagesResponse,
 };
 use uuid::Uuid;
 
@@ -104,6 +105,27 @@ impl Admin {
             is_list.then_some("from_sequence"),
         );
         self.call(Kind::Change, request).await.map_err(explain)
+    }
+
+    /// Plans a repair and, unless it is a dry run, executes it or its next part. Call it until the response `is_finished`.
+    /// The request's id makes that safe. A large plan takes long, so the call may take six times the usual time-out.
+    ///
+    /// # Errors
+    /// See [`CallError`]. Nodes before version 0.5 do not have the call; see [`Self::has_repairs`].
+    pub async fn repair_messages(
+        &self,
+        request: RepairMessagesRequest,
+    ) -> Result<RepairMessagesResponse, CallError> {
+        let admin = self.clone().timeout(self.timeout.saturating_mul(6));
+        admin.call(Kind::Repeatable, request).await
+    }
+
+    /// Returns true if the cluster has feature level 6, which [`Self::repair_messages`] needs.
+    ///
+    /// # Errors
+    /// See [`CallError`].
+    pub async fn has_repairs(&self) -> Result<bool, CallError> {
+        self.has_level(6).await
     }
 
     /// Sends the originals of finished messages through the stages again, as new sequences at the tail in order of

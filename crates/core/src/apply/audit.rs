@@ -6,9 +6,10 @@
 use super::CommandContext;
 use crate::audit::AuditRow;
 use crate::command::{
-    Command, Decision, InterfaceStart, Operate, RecordAction, ResendMessage, UpdateInterface,
+    Command, Decision, InterfaceStart, Operate, RecordAction, RepairMessages, RepairPart,
+    ResendMessage, UpdateInterface,
 };
-use crate::ids::{DeadLetterKey, DestinationNumber, Sequence};
+use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, Sequence};
 use crate::interface::Interface;
 use crate::level::FeatureLevel;
 use crate::limits::AUDIT_DAYS_MAX;
@@ -194,6 +195,7 @@ impl CommandContext<'_> {
                 let to = Vec::from_iter(c.destinations.numbers().map(name)).join(", ");
                 ("reprocess", format!("sequences {first} to {last} for {to}"))
             }
+            Command::RepairMessages(c) => repair_action(c, name),
             Command::DismissRejections(c) => (
                 "dismiss",
                 format!("late rejections of {}", name(c.destination)),
@@ -292,6 +294,35 @@ const fn decision(decision: &Decision) -> &'static str {
         Decision::Edit(_) => "edit",
         Decision::TimeUp => "expire",
     }
+}
+
+/// The action and detail of one part of a repair.
+fn repair_action<N: ToString>(
+    command: &RepairMessages,
+    name: impl Fn(DestinationNumber) -> N,
+) -> (&'static str, String) {
+    let id = &command.id;
+    let part = match command.part {
+        RepairPart::Begin(_) => " begins",
+        RepairPart::Middle => " continues",
+        RepairPart::End { .. } => " ends",
+        RepairPart::Whole => "",
+    };
+    let moved = command.changes.len() - command.copies().count();
+    let mut detail = format!("repair {id}{part}, {moved} moved");
+    let sequences = || command.copies().map(|it| it.source.sequence);
+    if let Some((first, last)) = sequences().min().zip(sequences().max()) {
+        let destinations: DestinationSet = command
+            .copies()
+            .flat_map(|it| it.destinations.numbers())
+            .collect();
+        let to = Vec::from_iter(destinations.numbers().map(|it| name(it).to_string())).join(", ");
+        detail = format!(
+            "sequences {first} to {last} for {to}, {} copies; {detail}",
+            sequences().count()
+        );
+    }
+    (command.action(), detail)
 }
 
 /// What came of a command, where its reply says more than that it was done.

@@ -7,8 +7,8 @@
 use super::report::Assigned;
 use super::{CommandContext, InterfaceContext};
 use crate::command::Cancel;
-use crate::ids::{DeadLetterKey, DestinationNumber, Sequence};
-use crate::interface::{Decider, Status};
+use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, Sequence};
+use crate::interface::{Decider, Details, Status};
 use crate::invariants::{COUNTED, UNFINISHED};
 use crate::mutation::EventKind;
 use crate::reply::{Refusal, Reply};
@@ -114,34 +114,43 @@ impl InterfaceContext<'_> {
                 checkpoint,
             });
         }
-        if sequence == checkpoint.next() {
-            // Nothing is noted about a skip marker, which is refused below.
-            self.note_attempts(number);
-            self.settle_head(number, Decider::Operator);
-        }
-        let Some(slot) = self.interface.slot_mut(sequence) else {
+        let Some(slot) = self.interface.slot(sequence) else {
             self.broken(UNFINISHED);
             return Ok(());
         };
-        if !slot.destinations.contains(number) || slot.status_for(number) != Status::Ready {
+        if !slot.is_message_for(number) {
             return Err(Refusal::SkipMarker(sequence));
         }
-        slot.details_mut().cancelled_for.insert(number);
-        self.interface.touch_slot(sequence);
+        self.withdraw_delivery(number, sequence, |details| &mut details.cancelled_for);
         let place = self.interface.destination_name(number).to_owned();
         self.cancelled(sequence, place);
-        if sequence == checkpoint.next() {
+        // Screening may have stopped before it.
+        if self.interface.screens(number) {
+            self.release();
+        }
+        Ok(())
+    }
+
+    /// Adds a destination to one of the sets for which an unacknowledged message is a skip marker.
+    pub(super) fn withdraw_delivery(
+        &mut self,
+        number: DestinationNumber,
+        sequence: Sequence,
+        set: fn(&mut Details) -> &mut DestinationSet,
+    ) {
+        if sequence == self.destination(number).checkpoint.next() {
+            self.note_attempts(number);
+            self.settle_head(number, Decider::Operator);
             // The skip marker in its place has not been tried yet.
             let now = self.clock.cluster_time;
             let destination = self.destination(number);
             destination.end_suspension(now);
             destination.head_is_done();
         }
-        self.begin_epoch(number);
-        // Screening may have stopped before it.
-        if self.interface.screens(number) {
-            self.release();
+        if let Some(slot) = self.interface.slot_mut(sequence) {
+            set(slot.details_mut()).insert(number);
         }
-        Ok(())
+        self.interface.touch_slot(sequence);
+        self.begin_epoch(number);
     }
 }

@@ -13,6 +13,7 @@ use crate::limits::PASSED_AT_ONCE;
 use crate::mutation::{Key, Record, Row};
 use crate::watch::{WatchEvent, WatchKind};
 use smallvec::SmallVec;
+use std::collections::BTreeSet;
 
 impl InterfaceContext<'_> {
     /// Marks all sequences up to `through`, which is released, as done for a destination. The checkpoint moves at once,
@@ -71,6 +72,7 @@ impl InterfaceContext<'_> {
         if delivered > 0 && self.level >= FeatureLevel::V3 {
             self.interface.activity.delivered_at = self.clock.wall_time;
         }
+        self.close_replaced_rejections(number, &outcomes);
         self.tell(Some(number), &outcomes);
         self.timings.delivered += delivered;
         let destination = self.destination(number);
@@ -81,6 +83,30 @@ impl InterfaceContext<'_> {
             destination.change_details(|details| details.extension.reported_through = behind);
         }
         true
+    }
+
+    /// Ends the late rejections of the messages whose copies a destination has now.
+    fn close_replaced_rejections(&mut self, number: DestinationNumber, outcomes: &[WatchEvent]) {
+        if self.level < FeatureLevel::V6
+            || self.destination(number).extension.replies.late.is_empty()
+        {
+            return;
+        }
+        let mut replaced = BTreeSet::new();
+        for copy in outcomes
+            .iter()
+            .filter(|it| it.kind == WatchKind::Delivered && it.origin != it.sequence)
+        {
+            replaced.insert(copy.origin);
+            replaced.extend(
+                self.interface
+                    .slot(copy.sequence)
+                    .and_then(|slot| slot.details.as_ref()?.resend_of),
+            );
+        }
+        if !replaced.is_empty() {
+            self.close_rejections(number, false, &replaced);
+        }
     }
 
     /// Moves a checkpoint over released sequences that are meant only for other destinations.

@@ -270,12 +270,7 @@ impl InterfaceContext<'_> {
     ) -> Result<Vec<Reentry>, Refusal> {
         let mut block = Vec::new();
         for key in keys {
-            let dead_letter = self.interface.dead_letters.get(key);
-            let dead_letter =
-                dead_letter.map(|dead_letter| (dead_letter.body.origin(), dead_letter.message_id));
-            let slot = self.interface.slot(key.sequence);
-            let slot = slot.map(|slot| (slot.origin(), slot.message_id));
-            let Some((origin, old)) = dead_letter.or(slot) else {
+            let Some((origin, old)) = self.origin_and_id(key) else {
                 continue;
             };
             block.push(Reentry {
@@ -286,6 +281,15 @@ impl InterfaceContext<'_> {
             });
         }
         Ok(block)
+    }
+
+    /// The origin and id of a dead letter, or else of the unfinished message with its sequence.
+    pub(super) fn origin_and_id(&self, key: DeadLetterKey) -> Option<(Sequence, MessageId)> {
+        let dead_letter = self.interface.dead_letters.get(key);
+        let slot = self.interface.slot(key.sequence);
+        dead_letter
+            .map(|it| (it.body.origin(), it.message_id))
+            .or(slot.map(|it| (it.origin(), it.message_id)))
     }
 
     /// Refuses a block that would go beyond the backlog. It may go beyond the window.
@@ -311,19 +315,24 @@ impl InterfaceContext<'_> {
                 sequence: entry.sequence,
                 destination: entry.destination,
             };
-            let next = self.interface.last_sequence.next();
-            match self.dead_letter(at) {
-                Ok(dead_letter) if dead_letter.redriven_as.is_none() => {
-                    self.redrives(at, next);
-                    self.append(Slot::from_dead_letter(at, dead_letter, entry.message_id));
-                }
-                _ => self.move_slot(entry.sequence, entry.message_id),
+            self.append_again(at, entry.message_id);
+        }
+    }
+
+    /// Appends a dead letter, or else the unreleased message with its sequence.
+    pub(super) fn append_again(&mut self, at: DeadLetterKey, message_id: MessageId) {
+        let next = self.interface.last_sequence.next();
+        match self.dead_letter(at) {
+            Ok(dead_letter) if dead_letter.redriven_as.is_none() => {
+                self.redrives(at, next);
+                self.append(Slot::from_dead_letter(at, dead_letter, message_id));
             }
+            _ => self.move_slot(at.sequence, message_id),
         }
     }
 
     /// Makes an unreleased message that enters again a skip marker. Reports about it come too late from now on.
-    fn leave(&mut self, sequence: Sequence) {
+    pub(super) fn leave(&mut self, sequence: Sequence) {
         let is_released = sequence <= self.interface.watermark;
         let Some(slot) = self.interface.slot_mut(sequence).filter(|_| !is_released) else {
             return;

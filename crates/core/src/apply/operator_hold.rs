@@ -7,7 +7,7 @@
 use super::{CommandContext, InterfaceContext};
 use crate::command::{EndDeliveryHold, HoldDelivery};
 use crate::ids::DestinationNumber;
-use crate::interface::{OperatorHold, destination_number};
+use crate::interface::{OperatorHold, REPAIR_HOLD_REASON, destination_number};
 use crate::level::FeatureLevel;
 use crate::limits::{HOLD_REASON_BYTES_MAX, OPERATOR_HOLDS_MAX};
 use crate::reply::{Refusal, Reply};
@@ -34,22 +34,13 @@ impl CommandContext<'_> {
         if let Some(number) = command.destination {
             context.check_turn(number, command.turn)?;
         }
-        let is_meant =
-            |hold: &OperatorHold| command.reason.as_ref().is_none_or(|it| *it == hold.reason);
-        let (mut destinations, mut ended) = (Vec::new(), Vec::new());
-        for number in context.one_or_all(command.destination) {
-            let holds = &context.destination(number).extension.operator_holds;
-            let (over, left): (Vec<_>, Vec<_>) = holds.iter().cloned().partition(is_meant);
-            if !over.is_empty() {
-                let name = context.set_operator_holds(number, left);
-                ended.extend(over.into_iter().map(|hold| (name.clone(), hold.reason)));
-                destinations.push(name);
-            }
+        let reason = command.reason.as_deref();
+        if context.interface.repairs.unfinished.is_some()
+            && reason.is_none_or(|it| it == REPAIR_HOLD_REASON)
+        {
+            return Err(Refusal::RepairUnfinished);
         }
-        Ok(Reply::OperatorHolds {
-            destinations,
-            ended,
-        })
+        Ok(context.end_operator_holds(command.destination, reason))
     }
 
     /// The reason of a hold that a command sets on its own: the operator's, or else `default`.
@@ -94,6 +85,29 @@ impl InterfaceContext<'_> {
         Ok(changes
             .map(|(number, holds)| self.set_operator_holds(number, holds))
             .collect())
+    }
+
+    /// Ends the holds of one destination or all that have a reason, or any.
+    pub(super) fn end_operator_holds(
+        &mut self,
+        only: Option<DestinationNumber>,
+        reason: Option<&str>,
+    ) -> Reply {
+        let is_meant = |hold: &OperatorHold| reason.is_none_or(|it| it == hold.reason);
+        let (mut destinations, mut ended) = (Vec::new(), Vec::new());
+        for number in self.one_or_all(only) {
+            let holds = &self.destination(number).extension.operator_holds;
+            let (over, left): (Vec<_>, Vec<_>) = holds.iter().cloned().partition(is_meant);
+            if !over.is_empty() {
+                let name = self.set_operator_holds(number, left);
+                ended.extend(over.into_iter().map(|hold| (name.clone(), hold.reason)));
+                destinations.push(name);
+            }
+        }
+        Reply::OperatorHolds {
+            destinations,
+            ended,
+        }
     }
 
     fn one_or_all(

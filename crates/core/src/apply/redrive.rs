@@ -4,7 +4,7 @@
 //! first, so the command takes all of them or none. Redrives and resends share the bodies of their origins.
 
 use super::{CommandContext, InterfaceContext};
-use crate::command::{RedriveDeadLetters, Reprocess, Resend, ResendMessage};
+use crate::command::{Edit, RedriveDeadLetters, Reprocess, Resend, ResendMessage};
 use crate::ids::{DeadLetterKey, DestinationNumber, DestinationSet, MessageId, StageNumber, Turn};
 use crate::interface::{Details, Saved, Slot, SlotHistory, Status};
 use crate::level::FeatureLevel;
@@ -68,20 +68,13 @@ impl CommandContext<'_> {
         }
         let ids = context.ids_of_copies(command.messages.iter())?;
         let first = context.interface.last_sequence.next();
-        let (number, stages) = (command.destination, context.interface.config.stages.len());
-        let sequences = BTreeSet::from_iter(command.messages.iter().map(|it| it.sequence));
-        context.close_rejections(number, false, &sequences);
+        let destinations = DestinationSet::of(command.destination);
+        context.close_rejections_at_once(destinations, command.messages.iter());
         context.as_one_block(|context| {
-            for (message, message_id) in command.messages.iter().zip(ids) {
-                let place = context.interface.destination_name(number).to_owned();
-                let next = context.interface.last_sequence.next();
-                context.copied(message.sequence, EventKind::Resent, place, next);
-                let mut slot = context.copy_of(message, message_id, [number].into_iter().collect());
-                slot.stage =
-                    StageNumber(u8::try_from(stages).expect("an interface has at most 32 stages"));
-                context.append(slot);
-            }
-        });
+            let mut copies = command.messages.iter().zip(ids);
+            copies
+                .try_for_each(|(message, id)| context.append_copy(message, None, destinations, id))
+        })?;
         Ok(Reply::Reentered {
             first,
             messages: command.messages.len() as u64,
@@ -105,37 +98,83 @@ impl CommandContext<'_> {
             return Err(Refusal::EditsFull(EDITS_MAX));
         }
         let ids = context.ids_of_copies(messages())?;
-        let sequences = BTreeSet::from_iter(messages().map(|it| it.sequence));
-        for number in destinations.numbers() {
-            context.close_rejections(number, false, &sequences);
-        }
+        context.close_rejections_at_once(destinations, messages());
         let (first, messages) = (context.interface.last_sequence.next(), block.len() as u64);
         context.as_one_block(|context| {
-            for ((message, original), message_id) in block.into_iter().zip(ids) {
-                let next = context.interface.last_sequence.next();
-                let terms = context.terms_of_edit(&original);
-                // The number of edits was checked.
-                let Ok(contents) = context.store_edit(next, message.body.origin(), original) else {
-                    continue;
-                };
-                context.copied(
-                    message.sequence,
-                    EventKind::Reprocessed,
-                    String::new(),
-                    next,
-                );
-                context.index(next, terms);
-                let mut slot = context.copy_of(&message, message_id, destinations);
-                slot.set_contents(contents);
-                slot.details_mut().only_for = destinations;
-                context.append(slot);
-            }
-        });
+            block
+                .into_iter()
+                .zip(ids)
+                .try_for_each(|((message, edit), id)| {
+                    let original = Edit {
+                        is_original: true,
+                        ..edit
+                    };
+                    context.append_copy(&message, Some(original), destinations, id)
+                })
+        })?;
         Ok(Reply::Reentered { first, messages })
     }
 }
 
 impl InterfaceContext<'_> {
+    /// Appends a copy of a message, with other contents if there is an edit. Only an original passes the stages.
+    ///
+    /// # Errors
+    /// If its origin was edited too often.
+    pub(super) fn append_copy(
+        &mut self,
+        message: &ResendMessage,
+        edit: Option<Edit>,
+        destinations: DestinationSet,
+        message_id: MessageId,
+    ) -> Result<(), Refusal> {
+        let next = self.interface.last_sequence.next();
+        let mut slot = self.copy_of(message, message_id, destinations);
+        let is_original = edit.as_ref().is_some_and(|it| it.is_original);
+        let mut terms = Vec::new();
+        if let Some(edit) = edit {
+            terms = self.terms_of_edit(&edit);
+            slot.set_contents(self.store_edit(next, message.body.origin(), edit)?);
+            if !is_original {
+                self.event(next, EventKind::Edited, String::new(), String::new());
+            }
+        }
+        if is_original {
+            self.copied(
+                message.sequence,
+                EventKind::Reprocessed,
+                String::new(),
+                next,
+            );
+            slot.details_mut().only_for = destinations;
+        } else {
+            for number in destinations.numbers() {
+                let place = self.interface.destination_name(number).to_owned();
+                self.copied(message.sequence, EventKind::Resent, place, next);
+            }
+            let stages = self.interface.config.stages.len();
+            slot.stage =
+                StageNumber(u8::try_from(stages).expect("an interface has at most 32 stages"));
+        }
+        self.index(next, terms);
+        self.append(slot);
+        Ok(())
+    }
+
+    /// Below feature level 6, a late rejection ends when a copy is appended instead of when it is delivered.
+    fn close_rejections_at_once<'a>(
+        &mut self,
+        destinations: DestinationSet,
+        messages: impl Iterator<Item = &'a ResendMessage>,
+    ) {
+        if self.level < FeatureLevel::V6 {
+            let sequences = BTreeSet::from_iter(messages.map(|it| it.sequence));
+            for number in destinations.numbers() {
+                self.close_rejections(number, false, &sequences);
+            }
+        }
+    }
+
     /// Refuses messages that a destination is not done with, or that are no longer kept.
     fn check_done_with<'a>(
         &self,

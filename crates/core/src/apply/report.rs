@@ -203,6 +203,7 @@ impl InterfaceContext<'_> {
             self.timings.change_stage(stage, |it| it.record(took_ms));
         }
         if let Some(key) = key {
+            self.note_key_of_stage(sequence, &key);
             self.interface
                 .change_made(sequence, |slot| slot.details_mut().key = Some(key));
         }

@@ -29,7 +29,7 @@ pub struct Details {
     pub given_up: Option<GivenUp>,
     /// Destinations for which it was cancelled after its release.
     pub cancelled_for: DestinationSet,
-    /// Destinations for which it was parked after its release. Since feature level 3.
+    /// Destinations for which it was parked, or withdrawn by a repair, after its release. Since feature level 3.
     #[serde(skip)]
     pub parked_for: DestinationSet,
     /// The only destinations that its stages may choose, if it runs an original through them again; else none. Since
@@ -56,6 +56,21 @@ pub enum GivenUp {
 }
 
 impl Details {
+    /// The destinations that a message can reach: those `chosen` once it has passed its stages, and until then all that
+    /// a stage may choose.
+    #[must_use]
+    pub fn reachable(
+        details: Option<&Self>,
+        chosen: DestinationSet,
+        has_passed_stages: bool,
+    ) -> DestinationSet {
+        match details.map(|it| it.only_for) {
+            _ if has_passed_stages => chosen,
+            None | Some(DestinationSet::NONE) => DestinationSet::ALL,
+            Some(named) => named,
+        }
+    }
+
     /// The time by which a copy is listed, if it has one of its own.
     #[must_use]
     pub fn made_at(&self) -> Option<WallTime> {

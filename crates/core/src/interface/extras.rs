@@ -6,7 +6,9 @@
 use super::held_keys::ParkedByKey;
 use super::kept_bodies::KeptBodies;
 use super::reentered::Reentered;
-use super::{DeadLetters, HeldKey, Interface, Order, Producer, Quarantine, StageState, TimeOrder};
+use super::{
+    DeadLetters, HeldKey, Interface, Order, Producer, Quarantine, Repairs, StageState, TimeOrder,
+};
 use crate::ids::{
     DestinationNumber, Incarnation, MessageId, MessageKey, Sequence, StageNumber, WallTime,
 };
@@ -61,6 +63,8 @@ pub struct InterfaceExtras {
     pub key_holds: u64,
     /// Number of ids derived so far for messages that the system made.
     pub redrives: u64,
+    /// Its repairs.
+    pub repairs: Repairs,
     /// How far the times of its messages are out of order.
     pub time_order: TimeOrder,
     /// Set while the interface is quarantined, on every replica alike, because an invariant does not hold.
@@ -93,6 +97,7 @@ static NONE: InterfaceExtras = InterfaceExtras {
     redelivered: BTreeSet::new(),
     key_holds: 0,
     redrives: 0,
+    repairs: Repairs::NONE,
     time_order: TimeOrder {
         fallen_ms: 0,
         fell_at: Sequence::ZERO,

@@ -73,7 +73,7 @@ pub enum Status {
     Filtered,
     /// Cancelled by an operator: released as a skip marker, without a dead letter.
     Cancelled,
-    /// Released as a skip marker because its key is held: it is kept, and comes again at the tail.
+    /// Released as a skip marker because its key is held, or a repair has withdrawn it: it comes again at the tail.
     Parked,
 }
 

@@ -19,6 +19,8 @@ pub enum Wait {
     Until(u64),
     /// It would become a dead letter or be parked, and there is no capacity for another one.
     DeadLetters,
+    /// A repair is unfinished.
+    Repair,
 }
 
 impl OnFailure {
@@ -48,7 +50,11 @@ impl Interface {
             Status::Ready => !self.parks(slot) || self.has_capacity_to_park(None, slot),
             Status::Filtered | Status::Cancelled | Status::Parked => true,
         };
-        (!has_capacity).then_some(Wait::DeadLetters)
+        if has_capacity {
+            self.repairs.unfinished.is_some().then_some(Wait::Repair)
+        } else {
+            Some(Wait::DeadLetters)
+        }
     }
 
     /// The decision that a failed message waits for under a configuration.

@@ -93,6 +93,7 @@ pub(crate) const TABLE: &[(&str, Permission)] = &[
     ("/ordo.v1.AdminService/CancelMessage", OPERATOR),
     ("/ordo.v1.AdminService/ResendMessages", OPERATOR),
     ("/ordo.v1.AdminService/ReprocessMessages", OPERATOR),
+("/ordo.v1.AdminService/RepairMessages", OPERATOR),
     ("/ordo.v1.AdminService/DismissRejections", OPERATOR),
     ("/ordo.v1.AdminService/SkipDelivery", OPERATOR),
     ("/ordo.v1.AdminService/MarkReceived", OPERATOR),

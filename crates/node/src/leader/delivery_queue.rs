@@ -85,7 +85,7 @@ pub(super) struct Active {
     pub(super) subscription: SubscriptionKey,
     pub(super) epoch: Epoch,
     /// The highest sequence sent or passed over.
-    sent: Sequence,
+    pub(super) sent: Sequence,
     /// Sequences sent and not acknowledged, with the lengths of their payloads.
     unacknowledged: VecDeque<(Sequence, u32)>,
     /// The sum of those lengths.

@@ -107,7 +107,7 @@ fn end_of(state: &State, (id, period): Place) -> Option<ClusterTime> {
             let head = interface.slot(interface.watermark.next())?;
             match interface.wait_of(head)? {
                 Wait::Until(until_ms) => until_ms,
-                Wait::Stage | Wait::Operator | Wait::DeadLetters => return None,
+                Wait::Stage | Wait::Operator | Wait::DeadLetters | Wait::Repair => return None,
             }
         }
         Period::Delivery(number) => {

@@ -143,6 +143,13 @@ impl LeaderView<'_> {
             .is_none_or(|(_, releaser)| releaser.may_have_been_sent(key, sequence))
     }
 
+    /// The last sequence that may have been sent to a destination, also by an earlier leader.
+    pub(crate) fn sent_through(&self, key: DestinationKey) -> Sequence {
+        self.loops.map_or(Sequence(u64::MAX), |(_, releaser)| {
+            releaser.sent_through(key)
+        })
+    }
+
     /// Number of deliveries to an (interface, destination) that are not acknowledged.
     #[must_use]
     pub fn in_flight(&self, key: DestinationKey) -> usize {

@@ -595,9 +595,24 @@ impl Releaser {
 
     /// Returns true if a sequence may have been sent to a destination under an epoch before the current one.
     pub(crate) fn may_have_been_sent(&self, key: DestinationKey, sequence: Sequence) -> bool {
+        sequence <= self.sent_before(key)
+    }
+
+    fn sent_before(&self, key: DestinationKey) -> Sequence {
         let queue = self.queues.get(&key).map(|queue| queue.sent_before);
-        let sent_before = queue.or_else(|| self.sent.get(&key).copied());
-        sent_before.is_some_and(|sent_before| sequence <= sent_before)
+        queue
+            .or_else(|| self.sent.get(&key).copied())
+            .unwrap_or_default()
+    }
+
+    /// The last sequence that may have been sent to a destination under any epoch.
+    pub(crate) fn sent_through(&self, key: DestinationKey) -> Sequence {
+        let active = self
+            .queues
+            .get(&key)
+            .and_then(|queue| queue.active.as_ref());
+        self.sent_before(key)
+            .max(active.map_or(Sequence::ZERO, |it| it.sent))
     }
 
     /// The delivery queue of a destination that has a holder or subscribers.

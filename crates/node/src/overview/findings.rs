@@ -142,7 +142,7 @@ impl Examination<'_> {
         let finding = match interface.wait_of(slot)? {
             Wait::Stage => self.head_in_stage(sequence, slot)?,
             Wait::Operator | Wait::Until(_) => self.held_head(sequence, slot),
-            Wait::DeadLetters => return None,
+            Wait::DeadLetters | Wait::Repair => return None,
         };
         Some(Finding {
             place: Some(DeadLetterPlace::Stage(slot.stage)),

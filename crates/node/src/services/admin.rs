@@ -330,6 +330,14 @@ impl Admin {
         respond(operator.reprocess(request.into_inner()).await)
     }
 
+    async fn repair_messages(
+        &self,
+        request: Request<v1::RepairMessagesRequest>,
+    ) -> Answer<v1::RepairMessagesResponse> {
+        let operator = self.operator(&request, &request.get_ref().interface)?;
+        respond(operator.repair_messages(request.into_inner()).await)
+    }
+
     async fn dismiss_rejections(
         &self,
         request: Request<v1::DismissRejectionsRequest>,

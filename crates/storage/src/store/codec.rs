@@ -152,6 +152,7 @@ mod tests {
         let mut keys = vec![
             Key::Config(id),
             Key::Restored(id),
+            Key::Repairs(id),
             Key::Quarantine(id),
             Key::Counters(id),
             Key::Hours(id),

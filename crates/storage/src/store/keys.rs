@@ -78,6 +78,7 @@ pub(crate) const GRANTS: u8 = 0x19;
 pub(crate) const DENIED_SERIAL: u8 = 0x1a;
 pub(crate) const CONFIG: u8 = 0x20;
 pub(crate) const RESTORED: u8 = 0x22;
+pub(crate) const REPAIRS: u8 = 0x23;
 pub(crate) const QUARANTINE: u8 = 0x24;
 pub(crate) const COUNTERS: u8 = 0x28;
 pub(crate) const HOURS: u8 = 0x2c;
@@ -111,6 +112,7 @@ pub(crate) const AUDIT: u8 = 0x88;
 pub(crate) const OF_INTERFACES: &[u8] = &[
     CONFIG,
     RESTORED,
+    REPAIRS,
     QUARANTINE,
     COUNTERS,
     HOURS,
@@ -189,6 +191,7 @@ pub fn encode(key: &Key, out: &mut Vec<u8>) {
         Key::DeniedSerial(serial) => named(out, DENIED_SERIAL, serial),
         Key::Config(id) => interface(out, CONFIG, *id),
         Key::Restored(id) => interface(out, RESTORED, *id),
+        Key::Repairs(id) => interface(out, REPAIRS, *id),
         Key::Quarantine(id) => interface(out, QUARANTINE, *id),
         Key::Counters(id) => interface(out, COUNTERS, *id),
         Key::Hours(id) => interface(out, HOURS, *id),
@@ -341,6 +344,7 @@ fn decode_parts(rest: &mut KeyReader<'_>) -> Option<Key> {
     Some(match kind {
         CONFIG => Key::Config(id),
         RESTORED => Key::Restored(id),
+        REPAIRS => Key::Repairs(id),
         QUARANTINE => Key::Quarantine(id),
         COUNTERS => Key::Counters(id),
         HOURS => Key::Hours(id),

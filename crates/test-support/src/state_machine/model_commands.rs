@@ -65,6 +65,7 @@ impl Model {
             Command::HoldDelivery(_) | Command::EndDeliveryHold(_) => {
                 return needs(FeatureLevel::V4, "an operator hold");
             }
+            Command::RepairMessages(_) => return needs(FeatureLevel::V6, "a repair with an id"),
             Command::Reprocess(_) => return needs(FeatureLevel::V5, "reprocessing"),
             Command::DismissRejections(_) => {
                 return needs(FeatureLevel::V5, "dismissing late rejections");
@@ -138,6 +139,7 @@ impl Model {
             | Command::SetFirstSequence(_)
             | Command::SetForwarding(_)
             | Command::Reprocess(_)
+            | Command::RepairMessages(_)
             | Command::DismissRejections(_)
             | Command::RecordAction(_) => unreachable!("answered above"),
             Command::RepairInterface(_) => Reply::Done,

@@ -328,6 +328,7 @@ impl Scenario {
             }
             Reply::OperatorHolds { destinations, .. } => destinations.join(", "),
             Reply::Changed { changed } => format!("changed {changed}"),
+            Reply::Repaired { progress, .. } => format!("{} repaired", progress.messages),
             Reply::Dismissed { dismissed, left } => format!("{dismissed} dismissed, {left} left"),
             Reply::Chained { recorded } => format!("done and {recorded} more"),
             Reply::Refused(refusal) => format!("refused: {refusal}"),

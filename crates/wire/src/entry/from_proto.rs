@@ -222,6 +222,7 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                     .collect::<Result<_, _>>()?,
             }),
             From::Reprocess(c) => Command::Reprocess(reprocess_from_proto(c)?),
+            From::RepairMessages(c) => Command::RepairMessages(super::repair::from_proto(c)?),
             From::DismissRejections(c) => Command::DismissRejections(DismissRejections {
                 interface: interface(&c.interface_id)?,
                 destination: destination(c.destination)?,
@@ -307,7 +308,7 @@ fn decision_from_proto(decision: Option<proto::Decision>) -> Result<Decision, De
     })
 }
 
-fn edit_from_proto(edit: crate::v1::MessageEdit) -> Edit {
+pub(super) fn edit_from_proto(edit: crate::v1::MessageEdit) -> Edit {
     Edit {
         payload: edit.payload,
         headers: headers(edit.headers),
@@ -321,14 +322,14 @@ fn dead_letter_keys(keys: &[proto::DeadLetterKey]) -> Result<Vec<DeadLetterKey>,
         .collect()
 }
 
-fn reprocess_from_proto(c: proto::Reprocess) -> Result<Reprocess, DecodeError> {
-    if c.destinations.is_empty()
-        || c.destinations
-            .iter()
-            .any(|it| *it as usize >= DESTINATIONS_MAX)
-    {
+pub(super) fn destination_set(numbers: &[u32]) -> Result<ordo_core::DestinationSet, DecodeError> {
+    if numbers.is_empty() || numbers.iter().any(|it| *it as usize >= DESTINATIONS_MAX) {
         return Err(DecodeError::Field("destinations"));
     }
+    numbers.iter().copied().map(destination).collect()
+}
+
+fn reprocess_from_proto(c: proto::Reprocess) -> Result<Reprocess, DecodeError> {
     if c.messages.len() != c.originals.len() {
         return Err(DecodeError::Field("originals"));
     }
@@ -337,16 +338,14 @@ fn reprocess_from_proto(c: proto::Reprocess) -> Result<Reprocess, DecodeError> {
         messages.map(|(it, original)| Ok((resend_from_proto(it)?, edit_from_proto(original))));
     Ok(Reprocess {
         interface: interface(&c.interface_id)?,
-        destinations: c
-            .destinations
-            .into_iter()
-            .map(destination)
-            .collect::<Result<_, _>>()?,
+        destinations: destination_set(&c.destinations)?,
         messages: messages.collect::<Result<_, DecodeError>>()?,
     })
 }
 
-fn resend_from_proto(message: &proto::ResendMessage) -> Result<ResendMessage, DecodeError> {
+pub(super) fn resend_from_proto(
+    message: &proto::ResendMessage,
+) -> Result<ResendMessage, DecodeError> {
     let edits = u16::try_from(message.edits).map_err(|_| DecodeError::Field("edits"))?;
     Ok(ResendMessage {
         sequence: Sequence(message.sequence),
@@ -510,7 +509,7 @@ pub(super) fn destination(number: u32) -> Result<DestinationNumber, DecodeError>
     }
 }
 
-fn dead_letter_key(sequence: u64, number: u32) -> Result<DeadLetterKey, DecodeError> {
+pub(super) fn dead_letter_key(sequence: u64, number: u32) -> Result<DeadLetterKey, DecodeError> {
     let destination = number.checked_sub(1).map(destination).transpose()?;
     Ok(DeadLetterKey {
         sequence: Sequence(sequence),

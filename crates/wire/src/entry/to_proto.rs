@@ -203,6 +203,7 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             destination: c.destination.0.into(),
             messages: c.messages.iter().map(resend_to_proto).collect(),
         }),
+        Command::RepairMessages(c) => To::RepairMessages(super::repair::to_proto(c)),
         Command::Reprocess(c) => To::Reprocess(proto::Reprocess {
             interface_id: id(c.interface.0),
             destinations: c.destinations.numbers().map(|it| it.0.into()).collect(),
@@ -287,7 +288,7 @@ fn decision_to_proto(decision: &Decision) -> proto::Decision {
     }
 }
 
-fn edit_to_proto(edit: &Edit) -> crate::v1::MessageEdit {
+pub(super) fn edit_to_proto(edit: &Edit) -> crate::v1::MessageEdit {
     crate::v1::MessageEdit {
         payload: edit.payload.clone(),
         headers: headers_to_proto(&edit.headers),
@@ -295,14 +296,14 @@ fn edit_to_proto(edit: &Edit) -> crate::v1::MessageEdit {
     }
 }
 
-fn dead_letter_to_proto(key: DeadLetterKey) -> proto::DeadLetterKey {
+pub(super) fn dead_letter_to_proto(key: DeadLetterKey) -> proto::DeadLetterKey {
     proto::DeadLetterKey {
         sequence: key.sequence.0,
         destination: destination_number(key.destination),
     }
 }
 
-fn resend_to_proto(message: &ResendMessage) -> proto::ResendMessage {
+pub(super) fn resend_to_proto(message: &ResendMessage) -> proto::ResendMessage {
     proto::ResendMessage {
         sequence: message.sequence.0,
         message_id: id(message.message_id.0),
@@ -447,7 +448,7 @@ fn shared_history(shared: &SharedHistory) -> proto::SharedHistory {
     }
 }
 
-fn id(id: Uuid) -> Bytes {
+pub(super) fn id(id: Uuid) -> Bytes {
     Bytes::copy_from_slice(id.as_bytes())
 }
 

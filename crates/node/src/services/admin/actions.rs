@@ -15,6 +15,7 @@ mod interfaces;
 mod migration;
 pub(super) mod producer;
 mod release;
+mod repair;
 mod reprocess;
 mod resend;
 mod update;

@@ -47,7 +47,7 @@ pub(crate) async fn propose(
 }
 
 /// What a command does to messages, and to how many, for the metrics.
-const fn operation_of(command: &Command) -> Option<(&'static str, usize)> {
+fn operation_of(command: &Command) -> Option<(&'static str, usize)> {
     Some(match command {
         Command::Resolve(_) => ("resolve", 1),
         Command::ResolveKey(_) => ("resolve_key", 1),
@@ -58,6 +58,9 @@ const fn operation_of(command: &Command) -> Option<(&'static str, usize)> {
         Command::DiscardDeadLetters(command) => ("discard", command.keys.len()),
         Command::Resend(command) => ("resend", command.messages.len()),
         Command::Reprocess(command) => ("reprocess", command.messages.len()),
+        Command::RepairMessages(command) if !command.changes.is_empty() => {
+            (command.action(), command.copies().count())
+        }
         Command::SkipDelivery(_) => ("skip_delivery", 1),
         Command::ResumeDelivery(_) => ("resume_delivery", 1),
         Command::MarkReceived(_) => ("mark_received", 1),

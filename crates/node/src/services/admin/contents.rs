@@ -119,7 +119,10 @@ classify! {
     ResolveKeyResponse { first_sequence messages }
     CancelMessageResponse { sequence may_have_been_sent }
     ResendMessagesResponse { first_sequence messages overtaken_by_key }
-    ReprocessMessagesResponse { messages first_sequence last_sequence already_delivered cancelled dead_letters }
+    ReprocessMessagesResponse { messages first_sequence last_sequence already_delivered cancelled dead_letters overtaken_by_key }
+    RepairMessagesResponse {
+        preview is_finished was_known messages appended destinations left_out partly_left_out outdated stages_set_keys
+    }
     DismissRejectionsResponse { dismissed left }
     SkipDeliveryResponse { turn }
     ResumeDeliveryResponse { turn }

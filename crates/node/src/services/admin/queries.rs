@@ -109,7 +109,7 @@ impl Reader {
 
     /// Runs a further query about an interface that was looked up before, which has confirmed that this node leads.
     /// `name` is for the failure if it has been deleted since.
-    async fn read_again<T: Send + 'static>(
+    pub(super) async fn read_again<T: Send + 'static>(
         &self,
         name: &str,
         id: InterfaceId,

@@ -50,7 +50,7 @@ const EXPECTED: &[(&[v1::Role], &str)] = &[
         "CreateInterface UpdateInterface RepairInterface DiscardDeadLetter DiscardDeadLetters RedriveDeadLetter \
          RedriveDeadLetters ResolveMessage ResolveKey CancelMessage ResendMessages SkipDelivery TransferLeadership \
          ReclaimDisk ReleaseInterfaces MarkReceived ChangeInterfaces HoldDelivery EndDeliveryHold SetFirstSequence \
-         SetForwarding ReprocessMessages DismissRejections",
+         SetForwarding ReprocessMessages RepairMessages DismissRejections",
     ),
     (
         &[],

@@ -331,7 +331,11 @@ async fn a_result_says_who_decided_what_the_receiver_replied_and_how_often_it_wa
                 assert_eq!((response.dismissed, response.left), (dismissed, 0));
             }
         }
-        assert_eq!(node.get("a").await.destinations[0].late_rejections, 0);
+        // The resend is not delivered yet.
+        assert_eq!(
+            node.get("a").await.destinations[0].late_rejections,
+            u64::from(names.len() == 1)
+        );
         assert_eq!(
             with_outcome(&node, OutcomeFilter::Rejected).await,
             [4, 5, 7]

@@ -5,6 +5,7 @@ use crate::leader::LeaderView;
 use crate::services::admin::arguments::sequences_of;
 use crate::services::admin::change::unexpected;
 use crate::services::admin::queries::body::no_original;
+use crate::services::admin::queries::overtaken::{Again, earliest_origins};
 use ordo_core::limits::DESTINATIONS_MAX;
 use ordo_core::{
     Command, DeadLetterKey, DestinationSet, Edit, Interface, InterfaceId, Refusal, Reply,
@@ -19,8 +20,8 @@ use std::collections::BTreeMap;
 /// Most bytes of the originals of one call.
 const BYTES_MAX: usize = 256 << 20;
 /// Messages, and bytes of originals, at which one command or one read ends.
-const MESSAGES_AT_ONCE: usize = 500;
-const BYTES_AT_ONCE: usize = 1 << 20;
+pub(super) const MESSAGES_AT_ONCE: usize = 500;
+pub(super) const BYTES_AT_ONCE: usize = 1 << 20;
 
 /// The named sequences of one origin.
 #[derive(Default)]
@@ -83,6 +84,22 @@ impl Operator {
         }
         response.messages = chosen.len() as u64;
         let blocks = self.blocks(name, id, &chosen).await?;
+        let keyed = blocks
+            .iter()
+            .flatten()
+            .filter_map(|it| Some((it.key.as_ref()?, it.body.origin())));
+        let again = earliest_origins(keyed)
+            .into_iter()
+            .map(|(key, origin)| Again {
+                key,
+                origin,
+                destinations,
+            });
+        let overtaken = self
+            .reader
+            .overtaken(id, again.collect(), Sequence(u64::MAX))
+            .await?;
+        response.overtaken_by_key = overtaken.counts.iter().sum();
         let mut done = 0;
         for block in blocks.into_iter().filter(|_| !request.dry_run) {
             let next = block.first().map_or(Sequence::ZERO, |it| it.body.origin());
@@ -261,7 +278,7 @@ impl Operator {
         let mut messages = Vec::new();
         for (original, message) in self.reader.read_store(read).await? {
             let original = original.ok_or_else(|| no_original(name, message.sequence))?;
-            messages.push((message, edit_of(original)));
+            messages.push((message, edit_of_original(original)));
         }
         let command = Reprocess {
             interface,
@@ -289,7 +306,7 @@ impl Operator {
             let text = "only a dead letter can start from its original; if the message holds its destination, skip it first";
             Failure::new(Reason::UnknownDeadLetter, text)
         })?;
-        Ok(edit_of(
+        Ok(edit_of_original(
             self.reader.original(name, id, at.sequence, body).await?,
         ))
     }
@@ -312,7 +329,7 @@ fn is_withdrawn(message: &v1::Message, destinations: &[&str]) -> bool {
         || message.events.iter().any(withdraws)
 }
 
-fn edit_of(original: Body) -> Edit {
+pub(super) fn edit_of_original(original: Body) -> Edit {
     Edit {
         payload: original.payload,
         headers: original.headers,
@@ -320,7 +337,7 @@ fn edit_of(original: Body) -> Edit {
     }
 }
 
-fn bytes_of(body: &Body) -> usize {
+pub(super) fn bytes_of(body: &Body) -> usize {
     let headers = body.headers.iter().map(|it| it.name.len() + it.value.len());
     body.payload.len() + headers.sum::<usize>()
 }

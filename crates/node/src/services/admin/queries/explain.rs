@@ -355,6 +355,7 @@ fn what_head_waits_for(
             "it failed, and the interface's dead letters are at their cap: discard or redrive some"
                 .to_owned()
         }
+Some(Wait::Repair) => ordo_core::Refusal::RepairUnfinished.to_string(),
         None => "nothing keeps it from being released".to_owned(),
     }
 }

@@ -272,7 +272,7 @@ fn held_head(interface: &Interface, view: &LeaderView<'_>) -> Option<v1::Held> {
         Wait::Until(until_ms) => until_ms.saturating_sub(time_ms).max(1),
         // There is no capacity to keep it as a dead letter. A message that is to be parked is listed with its key.
         Wait::DeadLetters if slot.status != Status::Ready => 0,
-        Wait::Stage | Wait::DeadLetters => return None,
+        Wait::Stage | Wait::DeadLetters | Wait::Repair => return None,
     };
     let dead_letter = view.dead_letter(interface.id, DeadLetterKey::of(sequence));
     let dead_letter = dead_letter.as_ref();

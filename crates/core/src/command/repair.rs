@@ -1,0 +1,94 @@
+//! The command that executes a repair which the leader has planned, or one part of it.
+
+use super::{Edit, ResendMessage};
+use crate::ids::{DeadLetterKey, DestinationSet, InterfaceId, Sequence};
+use bytes::Bytes;
+
+/// Appends copies of messages, withdraws what they replace, and moves later messages behind them. Since feature level 6.
+#[derive(Clone, Debug)]
+pub struct RepairMessages {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The repair's id. No origin is repaired twice under it.
+    pub id: String,
+    /// The digest of the preview that was confirmed.
+    pub preview: String,
+    /// The state on which the plan is based.
+    pub basis: RepairBasis,
+    /// Which part of the repair this is.
+    pub part: RepairPart,
+    /// In order of origin. All changes of one origin are in one command.
+    pub changes: Vec<(Sequence, RepairChange)>,
+}
+
+impl RepairMessages {
+    /// The copies that it appends.
+    pub fn copies(&self) -> impl Iterator<Item = &RepairCopy> {
+        self.changes.iter().filter_map(|(_, change)| match change {
+            RepairChange::Append(copy) => Some(copy),
+            RepairChange::Move(_) => None,
+        })
+    }
+
+    /// Its name in the audit trail and in metrics.
+    #[must_use]
+    pub fn action(&self) -> &'static str {
+        match self.copies().find_map(|it| it.edit.as_ref()) {
+            Some(edit) if edit.is_original => "reprocess",
+            Some(_) => "edit",
+            None if self.copies().next().is_some() => "resend",
+            None => "reorder",
+        }
+    }
+}
+
+/// The counters by which apply notices that a plan is out of date.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RepairBasis {
+    /// The last sequence.
+    pub last_sequence: Sequence,
+    /// The release watermark.
+    pub watermark: Sequence,
+    /// Number of derived ids, which rises with every copy of a message.
+    pub derived_ids: u64,
+}
+
+/// A repair is one command, or a beginning followed by several.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum RepairPart {
+    /// All of it. No message may have arrived since the plan.
+    Whole,
+    /// Stops releases and deliveries, and stores the encoded request, from which any leader can continue.
+    Begin(Bytes),
+    /// More follows.
+    Middle,
+    /// Lets the interface go on.
+    End {
+        /// Also moves the messages that have arrived since the plan.
+        moves_arrivals: bool,
+    },
+}
+
+/// What a repair does about one origin. A [`DeadLetterKey`] names any [waiting copy](crate::WaitingCopy) here.
+#[derive(Clone, Debug)]
+pub enum RepairChange {
+    /// Appends a new copy.
+    Append(RepairCopy),
+    /// Moves a waiting copy to the tail as it is.
+    Move(DeadLetterKey),
+}
+
+/// A copy that a repair appends.
+#[derive(Clone, Debug)]
+pub struct RepairCopy {
+    /// The message that it is made from.
+    pub source: ResendMessage,
+    /// Its new contents, if any. Only an original passes the stages.
+    pub edit: Option<Edit>,
+    /// Its destinations. It also goes to every one that loses a waiting copy.
+    pub destinations: DestinationSet,
+    /// The waiting copies that it replaces, each with the number of edits that the planner saw.
+    pub replaces: Vec<(DeadLetterKey, u16)>,
+    /// True if it was not selected, and is sent again only to stay behind an earlier message.
+    pub is_repeat: bool,
+}

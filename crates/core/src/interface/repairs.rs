@@ -1,0 +1,152 @@
+//! What an interface remembers of its repairs, and the copies of messages that a repair can withdraw or move.
+
+use super::{GivenUp, Interface, Status};
+use crate::command::RepairBasis;
+use crate::ids::{BodyId, DeadLetterKey, DestinationNumber, DestinationSet, Sequence};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The reason of the operator holds that an unfinished repair has on all destinations.
+pub const REPAIR_HOLD_REASON: &str = "unfinished repair";
+
+/// The repairs of an interface. Since feature level 6.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Repairs {
+    /// The last [`REPAIRS_REMEMBERED`](crate::limits::REPAIRS_REMEMBERED) that have ended, oldest first.
+    pub finished: Vec<RepairProgress>,
+    /// The one that has begun and not ended. Nothing is released or delivered meanwhile.
+    pub unfinished: Option<Box<UnfinishedRepair>>,
+    /// True once a stage has changed a message's key. The key of a message that runs its stages is then unknown.
+    pub stages_set_keys: bool,
+}
+
+/// What a repair has done so far.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RepairProgress {
+    /// Its id.
+    pub id: String,
+    /// The digest of the preview that was confirmed.
+    pub preview: String,
+    /// The last origin that it has dealt with.
+    pub through_origin: Sequence,
+    /// Number of selected messages that it has appended.
+    pub messages: u64,
+    /// For each destination, the first sequence of those and their number.
+    pub destinations: BTreeMap<DestinationNumber, (Sequence, u64)>,
+}
+
+/// A repair that takes several commands.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnfinishedRepair {
+    /// What it has done so far.
+    pub progress: RepairProgress,
+    /// The last sequence when it began.
+    pub began_after: Sequence,
+    /// Its encoded request, which has no contents. Apply does not read it.
+    pub request: Vec<u8>,
+}
+
+impl Repairs {
+    pub(super) const NONE: Self = Self {
+        finished: Vec::new(),
+        unfinished: None,
+        stages_set_keys: false,
+    };
+
+    /// The repair with an id, if it has ended.
+    #[must_use]
+    pub fn finished(&self, id: &str) -> Option<&RepairProgress> {
+        self.finished.iter().find(|it| it.id == id)
+    }
+}
+
+/// A copy of a message that can still be delivered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WaitingCopy {
+    /// Its sequence, and the destination if it waits for that one alone.
+    pub at: DeadLetterKey,
+    /// Its contents.
+    pub body: BodyId,
+    /// Where it waits.
+    pub place: WaitingPlace,
+}
+
+/// Where a copy of a message waits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WaitingPlace {
+    /// In a stage, or for its release.
+    Unreleased,
+    /// For its destination's acknowledgment.
+    Released,
+    /// Behind a key hold.
+    Parked,
+    /// As a dead letter, for a redrive.
+    Failed,
+}
+
+impl Interface {
+    /// The counters on which a plan that is made now is based.
+    #[must_use]
+    pub fn repair_basis(&self) -> RepairBasis {
+        RepairBasis {
+            last_sequence: self.last_sequence,
+            watermark: self.watermark,
+            derived_ids: self.redrives,
+        }
+    }
+
+    /// Number of edits of an origin and its copies.
+    #[must_use]
+    pub fn edit_count(&self, origin: Sequence) -> u16 {
+        self.edits.get(&origin).copied().unwrap_or(0)
+    }
+
+    /// The copy that waits under a sequence for one destination, or for all of its destinations together.
+    #[must_use]
+    pub fn waiting_copy(&self, at: DeadLetterKey) -> Option<WaitingCopy> {
+        let copy = |body, place| WaitingCopy { at, body, place };
+        if at.is_in_place(self.watermark) {
+            let slot = self.slot(at.sequence)?;
+            let place = match (slot.status, slot.given_up()) {
+                (Status::Filtered | Status::Cancelled | Status::Parked, _)
+                | (_, Some(GivenUp::Discarded)) => return None,
+                (_, Some(_)) => WaitingPlace::Failed,
+                (_, None) => WaitingPlace::Unreleased,
+            };
+            return Some(copy(slot.body, place));
+        }
+        if let Some(dead_letter) = self.dead_letters.get(at) {
+            let place = if dead_letter.parked {
+                WaitingPlace::Parked
+            } else {
+                WaitingPlace::Failed
+            };
+            return self
+                .dead_letters
+                .redriven_as(at)
+                .is_none()
+                .then(|| copy(dead_letter.body, place));
+        }
+        let number = at.destination?;
+        let destination = self.destination(number)?;
+        let head = destination.checkpoint.next();
+        let slot = self
+            .slot(at.sequence)
+            .filter(|it| it.is_message_for(number))?;
+        let edited = destination.edited.filter(|_| at.sequence == head);
+        (head..=self.watermark).contains(&at.sequence).then(|| {
+            copy(
+                edited.map_or(slot.body, |it| it.body),
+                WaitingPlace::Released,
+            )
+        })
+    }
+
+    /// The set of the destinations that it has.
+    #[must_use]
+    pub fn all_destinations(&self) -> DestinationSet {
+        (0..self.destinations.len())
+            .map(super::destination_number)
+            .collect()
+    }
+}
