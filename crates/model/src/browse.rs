@@ -202,6 +202,11 @@ impl Listing {
         !page.continue_cursor.is_empty()
     }
 
+    /// Removes the rows so far from the page, for a caller that goes through more than it can keep.
+    pub fn take_rows(&mut self) -> Vec<ListedMessage> {
+        std::mem::take(&mut self.page.messages)
+    }
+
     /// Ends the calls.
     pub fn into_page(self) -> Page {
         self.page

@@ -27,6 +27,10 @@ const READ_FOR_REASONS_MAX: u64 = 5_000;
 /// Exact reasons that a table of several groups shows for each.
 const REASONS_SHOWN_MAX: usize = 5;
 
+/// Applies to a key hold that is resolved from the original.
+pub const PARKED_KEEP_RESULTS: &str = "The parked messages of this key do not pass the stages again. If the same fault \
+                                       has affected them, repair them with `ordo resend --reprocess`.";
+
 /// The edit that starts a message from its original, at the first stage.
 pub fn from_original() -> proto::MessageEdit {
     proto::MessageEdit {

@@ -1,353 +1,568 @@
-//! Resends or reprocesses many messages: first a plan that can be shown and kept, then its execution.
+//! Resends, reprocesses or edits messages of many interfaces: first a plan that can be shown, then its execution.
+//!
+//! The leader plans each interface. The plan's id is also the repair's id there, so executing it again only continues it.
+
+mod before_level_6;
+mod report;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use ordo_client::proto::{OutcomeFilter, ReprocessMessagesRequest, ResendMessagesRequest};
-use ordo_client::{Admin, CallError};
+use futures_util::{StreamExt, TryStreamExt, stream};
+use ordo_client::proto::{
+    MessageEdit, OutcomeFilter, RepairKind, RepairMessagesRequest, RepairMessagesResponse,
+    RepairSelection,
+};
+use ordo_client::{Admin, CallError, Reason, Uuid};
+use ordo_core::REPAIR_HOLD_REASON;
 use ordo_wire::status::Failure;
-use ordo_wire::units::counted;
-use serde::Serialize;
 
-use crate::browse::{Filter, ListedMessage, Page, Paging};
-use crate::calls::is_futile;
-use crate::{instance, refused};
+pub use self::report::{Report, Step, reason_text};
+use crate::browse::{Filter, Listing, Paging};
+use crate::calls::{self, is_futile};
+use crate::{instance, iso_time, refused};
 
 /// Most messages that one plan selects.
-pub const MESSAGES_MAX: u32 = 10_000;
+pub const MESSAGES_MAX: u32 = ordo_core::limits::REPAIR_SEQUENCES_MAX as u32;
+/// Interfaces that are planned or repaired at once.
+const INTERFACES_AT_ONCE: usize = 64;
+/// The time-out from which that of a dry run for warnings is derived.
+const WARNED_WITHIN: Duration = Duration::from_secs(1);
+/// Calls that the repair of one interface may take.
+const CALLS_MAX: usize = 1_000;
 
-const HAS_LATER_COPY: &str = "a later copy of them is selected too";
+/// What an operator asks for, apart from the messages.
+#[derive(Clone, Debug, Default)]
+pub struct Repair {
+    /// What is sent.
+    pub kind: RepairKind,
+    /// Where to; empty for all destinations.
+    pub destinations: Vec<String>,
+    /// Also send the later delivered messages of each affected key again.
+    pub repeat_later: bool,
+    /// The new contents of an edit.
+    pub edit: MessageEdit,
+    /// The id of the plan that is confirmed or continued. Planning fails if the plan is another one by now.
+    pub plan_id: Option<String>,
+}
 
-/// The sequences of one interface, in order.
+impl From<RepairKind> for Repair {
+    fn from(kind: RepairKind) -> Self {
+        Self {
+            kind,
+            ..Self::default()
+        }
+    }
+}
+
+/// The sequences of one interface.
 #[derive(Debug, Default)]
 pub struct Selected {
     /// Name of the interface.
     pub interface: String,
-    /// The instance in which they were found; empty for the current one.
+    /// The instance in which they were found.
     pub instance: String,
     /// The sequences.
     pub sequences: Vec<u64>,
 }
 
 /// What will be sent again.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default)]
 pub struct Plan {
-    /// True if the originals pass the stages again.
-    pub reprocess: bool,
-    /// Number of selected messages.
-    pub selected: u64,
-    /// One for each call.
-    pub steps: Vec<Step>,
-    /// Numbers of selected messages that are left out, by the reason.
-    pub left_out: BTreeMap<&'static str, u64>,
+    /// What was asked for.
+    pub repair: Repair,
+    /// Identifies what the receivers get, and the time range of the selected messages.
+    pub id: String,
+    /// One for each interface, in order of their names.
+    pub parts: Vec<Part>,
     /// What the search could not examine.
-    pub notes: Vec<String>,
+    notes: Vec<String>,
+    has_level_6: bool,
 }
 
-/// One call: for a resend about one interface and destination, and otherwise about one interface.
-#[derive(Debug, Default, Serialize)]
-pub struct Step {
-    /// Name of the interface.
-    pub interface: String,
-    /// The call is refused on any other instance of it.
-    pub instance: String,
-    /// Where the messages go.
-    pub destinations: Vec<String>,
-    /// Their number.
-    pub messages: u64,
-    /// For each destination, how many of them it has already.
-    pub already_delivered: Vec<u64>,
-    /// The first new sequence; 0 until the call has succeeded.
-    pub first_sequence: u64,
-    /// Later messages of the same keys that the destination gets before a resend.
-    pub overtaken_by_key: u64,
-    /// Why the call failed or was not made; empty otherwise.
-    pub error: String,
-    /// True if the call that failed may have been executed.
-    pub unknown: bool,
-    #[serde(skip)]
+/// The plan of one interface, and what has come of it.
+#[derive(Debug, Default)]
+pub struct Part {
+    /// The call that executes it.
+    pub request: RepairMessagesRequest,
+    /// What the leader has planned, and how much of that is appended.
+    pub response: RepairMessagesResponse,
+    instance: String,
+    /// Messages that an earlier run has appended.
+    appended_before: u64,
+    /// Why it is not finished; empty otherwise.
+    error: String,
+    /// True if more may have been appended than `response` says.
+    is_unknown: bool,
+}
+
+/// The times of the first selected message and just after the last, if a plan's id has them.
+pub fn time_range_of(plan_id: &str) -> Option<(u64, u64)> {
+    let mut parts = plan_id.split_once('@')?.0.split('-').skip(1);
+    let mut next = || u64::from_str_radix(parts.next()?, 16).ok();
+    let from = next()?;
+    Some((from, from.checked_add(next()?)?))
+}
+
+/// Warns of named sequences that are outdated, for a caller that sends them by the calls without an id.
+pub async fn outdated(
+    admin: &Admin,
+    interface: &str,
     sequences: Vec<u64>,
+    kind: RepairKind,
+    destinations: Vec<String>,
+) -> Vec<String> {
+    let selected = Selected {
+        interface: interface.to_owned(),
+        instance: String::new(),
+        sequences,
+    };
+    let mut plan = Plan {
+        repair: Repair {
+            kind,
+            destinations,
+            ..Repair::default()
+        },
+        has_level_6: true,
+        ..Plan::default()
+    };
+    // The call itself reports a cluster that is down, in its usual time.
+    match plan
+        .add(
+            &admin.clone().timeout(WARNED_WITHIN),
+            vec![selected],
+            RepairSelection::Named,
+        )
+        .await
+    {
+        Ok(()) => plan.outdated(),
+        Err(error) if error.refusal().code == tonic::Code::Unimplemented => Vec::new(),
+        Err(error) => vec![format!(
+            "It was not checked whether the messages are outdated: {error}"
+        )],
+    }
 }
 
 impl Plan {
-    /// Plans for all messages that a filter matches, and fails if those are more than [`MESSAGES_MAX`]. A resend without
-    /// `destinations` goes to all that have accepted the message. With one destination, the filter's outcome refers to it.
+    /// Plans for all messages that a filter matches, and fails if those are more than [`MESSAGES_MAX`]. With one
+    /// destination, the filter's outcome refers to it.
     pub async fn matching(
         admin: &Admin,
         mut filter: Filter,
-        destinations: &[String],
-        reprocess: bool,
+        repair: Repair,
         calls_max: usize,
     ) -> Result<Self, CallError> {
         // A wrong stage may have routed a message elsewhere, so that alone does not keep it from being reprocessed.
-        if let [only] = destinations
+        if let [only] = &repair.destinations[..]
             && filter.destination.is_empty()
-            && (!reprocess || filter.outcome != OutcomeFilter::Unspecified)
+            && (repair.kind == RepairKind::Resend || filter.outcome != OutcomeFilter::Unspecified)
         {
             filter.destination.clone_from(only);
         }
-        let paging = Paging {
-            limit: MESSAGES_MAX + 1,
-            ..Paging::default()
-        };
-        // Each list of keys would leave an audit row.
-        let reader = match filter.has_contents() {
-            true => admin.clone(),
-            false => admin.clone().without_contents(),
-        };
-        let mut page = Page::fetch(&reader, &filter, &paging, calls_max).await?;
-        if page.messages.len() > MESSAGES_MAX as usize {
-            let text = format!(
-                "more than {MESSAGES_MAX} messages match, and at most {MESSAGES_MAX} are allowed at once; narrow the \
-                 time range, and begin with the oldest part"
-            );
-            return Err(refused(Failure::field("filter", text)));
-        }
-        if !page.continue_cursor.is_empty() {
-            let text = "The search stopped before the end of the time range, so older messages may match as well. \
-                        Narrow the time range.";
-            page.notes.push(text.to_owned());
-        }
-        page.messages
-            .sort_by(|a, b| (&a.interface, a.sequence).cmp(&(&b.interface, b.sequence)));
-        let by_interface = page.messages.chunk_by(|a, b| a.interface == b.interface);
-        let mut plan = Self::default();
-        if reprocess {
-            let selected = by_interface.map(|rows| Selected {
-                interface: rows[0].interface.clone(),
-                instance: rows[0].instance.clone(),
-                sequences: rows.iter().map(|it| it.sequence).collect(),
-            });
-            let selected = selected.collect();
-            plan = Self::reprocessing(admin, selected, destinations).await?;
-        } else if page
-            .messages
-            .iter()
-            .any(|it| it.results.is_empty() && !it.outcome.destinations.is_empty())
+        // Neither new messages nor the repair's own copies join a confirmed plan.
+        let confirmed = repair.plan_id.as_deref().and_then(time_range_of);
+        if let Some((from, before)) =
+            confirmed.filter(|(_, before)| filter.accepted_from_ms < *before)
         {
-            let text =
-                "resending by a filter needs nodes of version 0.4; upgrade the cluster first";
-            return Err(refused(Failure::field("filter", text)));
-        } else {
-            by_interface.for_each(|rows| plan.add_resends(rows, destinations));
+            filter.accepted_from_ms = filter.accepted_from_ms.max(from);
+            if !(from + 1..before).contains(&filter.accepted_before_ms) {
+                filter.accepted_before_ms = before;
+            }
         }
-        plan.notes = page.notes;
+        let found = Matches::find(admin, &filter, calls_max).await?;
+        let selection = match filter.outcome {
+            OutcomeFilter::Unspecified | OutcomeFilter::Delivered => RepairSelection::Unspecified,
+            OutcomeFilter::Rejected => RepairSelection::Rejected,
+            OutcomeFilter::Unacknowledged => RepairSelection::Unacknowledged,
+            _ => RepairSelection::NotAccepted,
+        };
+        let mut plan = Self::new(admin, repair).await?;
+        plan.notes = found.notes;
+        plan.add(admin, found.by_interface.into_values().collect(), selection)
+            .await?;
+        let range = confirmed.or(found.time_range);
+        if plan.has_level_6 && confirmed.is_some() && plan.identify(range).is_err() {
+            // What an earlier run has repaired may no longer match.
+            let planned =
+                BTreeSet::from_iter(plan.parts.iter().map(|it| it.request.interface.clone()));
+            let others = in_scope(admin, &filter, |it| !planned.contains(&it.name)).await?;
+            plan.add(admin, others, selection).await?;
+        }
+        plan.identify(range)?;
         Ok(plan)
     }
 
-    /// Plans to reprocess messages for those of the `destinations` that their interface has.
-    pub async fn reprocessing(
+    /// Plans for sequences that an operator has named.
+    pub async fn named(
         admin: &Admin,
         selected: Vec<Selected>,
-        destinations: &[String],
+        repair: Repair,
     ) -> Result<Self, CallError> {
-        let mut plan = Self {
-            reprocess: true,
-            ..Self::default()
-        };
-        let mut unknown = BTreeSet::from_iter(destinations);
-        for Selected {
-            interface,
-            instance,
-            mut sequences,
-        } in selected
-        {
-            let there = admin.get_interface(&interface).await?;
-            if !instance.is_empty() {
-                instance::check(&instance, &there)?;
-            }
-            let named = there
-                .destinations
-                .iter()
-                .filter(|it| destinations.contains(&it.name));
-            let count = sequences.len() as u64;
-            plan.selected += count;
-            let Some(done_through) = named.clone().map(|it| it.checkpoint).min() else {
-                plan.leave_out("their interface has none of these destinations", count);
-                continue;
-            };
-            sequences.retain(|it| *it <= done_through);
-            let finished = sequences.len() as u64;
-            plan.leave_out("a destination is not done with them", count - finished);
-            let mut step = Step {
-                interface,
-                instance: instance::of(&there),
-                destinations: named.map(|it| it.name.clone()).collect(),
-                sequences,
-                ..Step::default()
-            };
-            unknown.retain(|name| !step.destinations.contains(name));
-            if finished == 0 {
-                continue;
-            }
-            let tried = admin.reprocess_messages(step.reprocess_request(true)).await;
-            let tried = tried.map_err(|error| match error {
-                CallError::Refused(mut refusal) => {
-                    refusal.text = format!("{}: {}", step.interface, refusal.text);
-                    CallError::Refused(refusal)
-                }
-                error => error,
-            })?;
-            plan.leave_out("they were canceled or corrected", tried.cancelled);
-            plan.leave_out(
-                "they have a dead letter; redrive that from its original",
-                tried.dead_letters,
-            );
-            let others = tried.messages + tried.cancelled + tried.dead_letters;
-            plan.leave_out(HAS_LATER_COPY, finished.saturating_sub(others));
-            (step.messages, step.already_delivered) = (tried.messages, tried.already_delivered);
-            plan.steps.extend((step.messages > 0).then_some(step));
-        }
-        if let Some(name) = unknown.first().filter(|_| plan.selected > 0) {
-            let text =
-                format!("no interface of the selected messages has the destination {name:?}");
-            return Err(refused(Failure::field("destination", text)));
-        }
+        Self::of(admin, selected, RepairSelection::Named, repair).await
+    }
+
+    /// Plans for sequences that stand for a kind of selection.
+    pub async fn of(
+        admin: &Admin,
+        selected: Vec<Selected>,
+        selection: RepairSelection,
+        repair: Repair,
+    ) -> Result<Self, CallError> {
+        let mut plan = Self::new(admin, repair).await?;
+        plan.add(admin, selected, selection).await?;
+        plan.identify(None)?;
         Ok(plan)
     }
 
-    /// Adds the messages of one interface, which are in order. A destination gets each origin once.
-    fn add_resends(&mut self, rows: &[ListedMessage], destinations: &[String]) {
-        let (mut by_destination, mut origins) =
-            (BTreeMap::<&str, Vec<u64>>::new(), BTreeSet::new());
-        for row in rows.iter().rev() {
-            let delivered = row.results.iter().filter(|it| it.state == "delivered");
-            let names = delivered.map(|it| &it.destination);
-            let (mut why, mut is_sent) = ("they were not delivered", false);
-            for name in names.filter(|it| destinations.is_empty() || destinations.contains(it)) {
-                if !origins.insert((row.origin, name)) {
-                    why = HAS_LATER_COPY;
-                } else if row.edited_for.contains(name) {
-                    why = "they were edited for their destination, and that version is not kept";
-                } else {
-                    by_destination.entry(name).or_default().push(row.sequence);
-                    is_sent = true;
-                }
+    /// Plans the rest of the repairs that have begun on the interface or prefix of a filter.
+    pub async fn unfinished(admin: &Admin, scope: &Filter) -> Result<Self, CallError> {
+        let held = in_scope(admin, scope, |interface| {
+            interface
+                .destinations
+                .iter()
+                .flat_map(|it| &it.operator_holds)
+                .any(|it| it.reason == REPAIR_HOLD_REASON)
+        });
+        let mut plan = Self {
+            has_level_6: true,
+            ..Self::default()
+        };
+        plan.add(admin, held.await?, RepairSelection::Unspecified)
+            .await?;
+        Ok(plan)
+    }
+
+    async fn new(admin: &Admin, repair: Repair) -> Result<Self, CallError> {
+        Ok(Self {
+            repair,
+            has_level_6: admin.has_repairs().await?,
+            ..Self::default()
+        })
+    }
+
+    async fn add(
+        &mut self,
+        admin: &Admin,
+        selected: Vec<Selected>,
+        selection: RepairSelection,
+    ) -> Result<(), CallError> {
+        let repair = &self.repair;
+        let planning = Vec::from_iter(selected.into_iter().map(|it| Part {
+            request: RepairMessagesRequest {
+                interface: it.interface,
+                kind: repair.kind.into(),
+                destinations: repair.destinations.clone(),
+                sequences: it.sequences,
+                selection: selection.into(),
+                repeat_later: repair.repeat_later,
+                payload: repair.edit.payload.clone(),
+                headers: repair.edit.headers.clone(),
+                id: repair.plan_id.clone().unwrap_or_default(),
+                finish: repair.kind == RepairKind::Unspecified,
+                ..RepairMessagesRequest::default()
+            },
+            instance: it.instance,
+            ..Part::default()
+        }));
+        let has_level_6 = self.has_level_6;
+        let planned = stream::iter(planning).map(|part| part.planned(admin, has_level_6));
+        let planned: Vec<_> = planned
+            .buffer_unordered(INTERFACES_AT_ONCE)
+            .try_collect()
+            .await?;
+        self.parts.extend(
+            planned
+                .into_iter()
+                .filter(|it| it.response.was_known || !it.request.sequences.is_empty()),
+        );
+        self.parts
+            .sort_by(|a, b| a.request.interface.cmp(&b.request.interface));
+        let known = BTreeSet::from_iter(
+            self.parts
+                .iter()
+                .flat_map(|it| &it.response.destinations)
+                .map(|it| &it.name),
+        );
+        match repair
+            .destinations
+            .iter()
+            .find(|it| !known.contains(it) && !self.parts.is_empty())
+        {
+            None => Ok(()),
+            Some(name) => {
+                let text =
+                    format!("no interface of the selected messages has the destination {name:?}");
+                Err(refused(Failure::field("destination", text)))
             }
-            self.leave_out(why, u64::from(!is_sent));
-        }
-        self.selected += rows.len() as u64;
-        for (name, mut sequences) in by_destination {
-            sequences.reverse();
-            self.steps.push(Step {
-                interface: rows[0].interface.clone(),
-                instance: rows[0].instance.clone(),
-                destinations: vec![name.to_owned()],
-                messages: sequences.len() as u64,
-                already_delivered: vec![sequences.len() as u64],
-                sequences,
-                ..Step::default()
-            });
         }
     }
 
-    fn leave_out(&mut self, why: &'static str, count: u64) {
-        if count > 0 {
-            *self.left_out.entry(why).or_default() += count;
+    /// Sets its id, and fails if another one was confirmed.
+    fn identify(&mut self, time_range: Option<(u64, u64)>) -> Result<(), CallError> {
+        let repair = &self.repair;
+        let payload = Uuid::new_v5(&Uuid::nil(), &repair.edit.payload);
+        let what = format!(
+            "{:?}",
+            (
+                repair.kind,
+                repair.repeat_later,
+                payload,
+                &repair.edit.headers
+            )
+        );
+        let parts = self
+            .parts
+            .iter()
+            .filter(|it| it.response.was_known || it.response.messages > 0);
+        self.id = instance::plan_id(parts.map(|it| {
+            (
+                it.instance.as_str(),
+                format!("{what} {}", it.response.preview),
+            )
+        }));
+        if let Some((from, before)) = time_range {
+            self.id = self
+                .id
+                .replace('@', &format!("-{from:x}-{:x}@", before - from));
         }
+        instance::check_plan(repair.plan_id.as_deref(), &self.id).map_err(|error| match (self.appended_before(), time_range) {
+            (0, _) | (_, None) => error,
+            (appended, Some((_, before))) => refused(Failure::new(Reason::Stale, format!(
+                "an earlier run of this plan has sent {appended} messages, but the rest or the options have changed since; \
+                 nothing more was sent. Run `ordo resend --finish`, then a new dry run for the messages before {}",
+                iso_time(before)
+            ))),
+        })
     }
 
     /// Number of selected messages that it sends.
     pub fn messages(&self) -> u64 {
-        self.selected - self.left_out.values().sum::<u64>()
+        self.parts.iter().map(|it| it.response.messages).sum()
     }
 
-    /// Identifies the instances, destinations and sequences.
-    pub fn id(&self) -> String {
-        instance::plan_id(self.steps.iter().map(|it| {
-            let what = (self.reprocess, &it.destinations, &it.sequences, it.messages);
-            (it.instance.as_str(), format!("{what:?}"))
-        }))
+    /// Number of messages that earlier runs of it have appended.
+    pub fn appended_before(&self) -> u64 {
+        self.parts.iter().map(|it| it.appended_before).sum()
     }
 
-    /// Says what is left out, and what the search could not examine.
-    pub fn omissions(&self) -> Vec<String> {
-        let left_out = self.left_out.iter();
-        let left_out = left_out.map(|(why, count)| {
-            format!("Left out, because {why}: {}.", counted(*count, "message"))
-        });
-        left_out.chain(self.notes.iter().cloned()).collect()
+    /// Returns true if executing it again under its id sends nothing twice.
+    pub const fn can_be_continued(&self) -> bool {
+        self.has_level_6
     }
 
-    /// What an operator has to know before it is executed.
-    pub fn warnings(&self) -> Vec<String> {
-        let mut has = BTreeMap::<&str, u64>::new();
-        for step in &self.steps {
-            for (name, count) in step.destinations.iter().zip(&step.already_delivered) {
-                *has.entry(name).or_default() += count;
-            }
+    /// Number of interfaces with work left.
+    pub fn interfaces_left(&self) -> usize {
+        self.parts
+            .iter()
+            .filter(|it| !it.response.is_finished)
+            .count()
+    }
+
+    /// Repairs the interfaces, and returns the first error. A refusal does not stop the others. `goes_on` is called after
+    /// each interface; once it has returned false, no other one is begun.
+    ///
+    /// With `as_previewed`, an interface whose messages have changed since the plan is refused.
+    pub async fn execute(
+        &mut self,
+        admin: &Admin,
+        as_previewed: bool,
+        mut goes_on: impl FnMut() -> bool,
+    ) -> Result<(), CallError> {
+        let has_level_6 = self.has_level_6;
+        let mut parts = Vec::from_iter(self.parts.iter_mut().filter(|it| !it.response.is_finished));
+        for part in &mut parts {
+            part.request.id.clone_from(&self.id);
+            part.request.preview.clone_from(&part.response.preview);
+            part.request.only_as_previewed = as_previewed;
+            "not attempted".clone_into(&mut part.error);
         }
-        let has = has.into_iter().filter(|(_, count)| *count > 0);
-        let mut warnings = Vec::from_iter(has.map(|(name, count)| {
-            format!(
-                "{name} already has {count} of these messages. It gets them a second time, possibly after later \
-                 messages about the same patient or order."
-            )
-        }));
-        if self.reprocess {
-            warnings.push("The stages run again, so their side effects happen again.".to_owned());
+        let mut results = Vec::new();
+        calls::run(
+            parts.len(),
+            INTERFACES_AT_ONCE,
+            |index| parts[index].run(admin, has_level_6),
+            |index, (response, result): (_, Result<(), CallError>)| {
+                let stops = !goes_on() || result.as_ref().is_err_and(is_futile);
+                results.push((index, response, result));
+                stops
+            },
+        )
+        .await;
+        let mut first = Ok(());
+        for (index, response, result) in results {
+            let part = &mut *parts[index];
+            part.response = response;
+            part.is_unknown = result.as_ref().is_err_and(is_futile);
+            part.error = result
+                .as_ref()
+                .err()
+                .map(CallError::to_string)
+                .unwrap_or_default();
+            first = first.and(result);
         }
-        warnings.extend(self.omissions());
-        warnings
-    }
-
-    /// Makes the calls, and notes each result in its step. Returns the first error. A refusal does not stop the others.
-    pub async fn execute(&mut self, admin: &Admin) -> Result<(), CallError> {
-        let (mut first, mut is_stopped) = (None, false);
-        for step in &mut self.steps {
-            if is_stopped {
-                "not attempted after an earlier call had failed".clone_into(&mut step.error);
-            } else if let Err(error) = step.run(admin, self.reprocess).await {
-                is_stopped = is_futile(&error);
-                step.unknown = matches!(error, CallError::OutcomeUnknown(_));
-                step.error = error.to_string();
-                first.get_or_insert(error);
-            }
-        }
-        first.map_or(Ok(()), Err)
+        first
     }
 }
 
-impl Step {
-    fn reprocess_request(&self, dry_run: bool) -> ReprocessMessagesRequest {
-        ReprocessMessagesRequest {
-            interface: self.interface.clone(),
-            destinations: self.destinations.clone(),
-            sequences: self.sequences.clone(),
-            dry_run,
-        }
-    }
-
-    async fn run(&mut self, admin: &Admin, reprocess: bool) -> Result<(), CallError> {
-        let admin = admin.clone().for_instance(&self.interface, &self.instance);
-        if reprocess {
-            let answer = admin
-                .reprocess_messages(self.reprocess_request(false))
-                .await?;
-            (self.messages, self.first_sequence) = (answer.messages, answer.first_sequence);
-            return Ok(());
-        }
-        let request = ResendMessagesRequest {
-            interface: self.interface.clone(),
-            destination: self.destinations[0].clone(),
-            sequences: self.sequences.clone(),
-            ..ResendMessagesRequest::default()
+impl Part {
+    async fn planned(mut self, admin: &Admin, has_level_6: bool) -> Result<Self, CallError> {
+        let request = RepairMessagesRequest {
+            dry_run: true,
+            ..self.request.clone()
         };
-        let answer = admin.resend_messages(request).await?;
-        (self.messages, self.first_sequence) = (answer.messages, answer.first_sequence);
-        self.overtaken_by_key = answer.overtaken_by_key;
-        Ok(())
+        let response = if has_level_6 {
+            admin.repair_messages(request).await
+        } else {
+            before_level_6::plan(admin, request).await
+        };
+        self.response = response.map_err(|mut error| {
+            if let CallError::Refused(refusal) = &mut error {
+                refusal.text = format!("{}: {}", self.request.interface, refusal.text);
+            }
+            error
+        })?;
+        self.appended_before = self.response.appended;
+        Ok(self)
     }
 
-    /// Formats as `3 messages of LAB for lis`, followed by the first new sequence once there is one.
-    pub fn sentence(&self) -> String {
-        let (messages, names) = (
-            counted(self.messages, "message"),
-            self.destinations.join(", "),
+    /// Returns the response with what is known to be appended, also after an error.
+    async fn run(
+        &self,
+        admin: &Admin,
+        has_level_6: bool,
+    ) -> (RepairMessagesResponse, Result<(), CallError>) {
+        let admin = admin
+            .clone()
+            .for_instance(&self.request.interface, &self.instance);
+        let mut response = self.response.clone();
+        let result = if has_level_6 {
+            self.call_until_finished(&admin, &mut response).await
+        } else {
+            before_level_6::execute(&admin, &self.request, &mut response).await
+        };
+        (response, result)
+    }
+
+    async fn call_until_finished(
+        &self,
+        admin: &Admin,
+        response: &mut RepairMessagesResponse,
+    ) -> Result<(), CallError> {
+        for _ in 0..CALLS_MAX {
+            let next = admin.repair_messages(self.request.clone()).await?;
+            if next.was_known || self.request.finish {
+                // Its other counts are only about the rest.
+                response.is_finished = next.is_finished;
+                response.appended = response.appended.max(next.appended);
+                for planned in &mut response.destinations {
+                    let done = next.destinations.iter().find(|it| it.name == planned.name);
+                    planned.first_sequence = done.map_or(0, |it| it.first_sequence);
+                }
+            } else {
+                *response = next;
+            }
+            if response.is_finished {
+                return Ok(());
+            }
+        }
+        let text = format!(
+            "the repair is not finished after {CALLS_MAX} calls, because its messages keep changing"
         );
-        let text = format!("{messages} of {} for {names}", self.interface);
-        match self.first_sequence {
-            0 => text,
-            first => format!("{text}, from #{first} on"),
+        Err(refused(Failure::new(Reason::Stale, text)))
+    }
+}
+
+/// What a filter has matched.
+#[derive(Default)]
+struct Matches {
+    by_interface: BTreeMap<String, Selected>,
+    time_range: Option<(u64, u64)>,
+    notes: Vec<String>,
+}
+
+impl Matches {
+    async fn find(admin: &Admin, filter: &Filter, calls_max: usize) -> Result<Self, CallError> {
+        // Each list of keys would leave an audit row.
+        let reader = if filter.has_contents() {
+            admin.clone()
+        } else {
+            admin.clone().without_contents()
+        };
+        let mut listing = Listing::new(
+            filter,
+            &Paging {
+                limit: u32::MAX,
+                ..Paging::default()
+            },
+        )?;
+        let mut found = Self::default();
+        let mut count = 0;
+        for _ in 0..calls_max {
+            let has_more = listing.advance(&reader).await?;
+            for row in listing.take_rows() {
+                let at = row.listed_at_ms();
+                found.time_range = Some(found.time_range.map_or((at, at + 1), |(from, before)| {
+                    (from.min(at), before.max(at + 1))
+                }));
+                let new = Selected {
+                    interface: row.interface.clone(),
+                    instance: row.instance,
+                    sequences: Vec::new(),
+                };
+                found
+                    .by_interface
+                    .entry(row.interface)
+                    .or_insert(new)
+                    .sequences
+                    .push(row.sequence);
+                count += 1;
+            }
+            if count > MESSAGES_MAX {
+                let text = format!(
+                    "more than {MESSAGES_MAX} messages match, and at most {MESSAGES_MAX} are allowed at once; select fewer \
+                     interfaces, or narrow the time range and begin with the oldest part"
+                );
+                return Err(refused(Failure::field("filter", text)));
+            }
+            if !has_more {
+                break;
+            }
+        }
+        let page = listing.into_page();
+        found.notes = page.notes;
+        if !page.continue_cursor.is_empty() {
+            let text = "The search stopped before the end of the time range, so older messages may match as well. \
+                        Narrow the time range.";
+            found.notes.push(text.to_owned());
+        }
+        Ok(found)
+    }
+}
+
+/// Some of the interfaces that a filter covers, without sequences.
+async fn in_scope(
+    admin: &Admin,
+    filter: &Filter,
+    is_wanted: impl Fn(&ordo_client::proto::Interface) -> bool,
+) -> Result<Vec<Selected>, CallError> {
+    let interfaces = match filter.interface.as_str() {
+        "" => admin.all_interfaces(&filter.prefix).await?,
+        name => vec![admin.get_interface(name).await?],
+    };
+    Ok(interfaces
+        .into_iter()
+        .filter(is_wanted)
+        .map(|it| Selected::of(&it, Vec::new()))
+        .collect())
+}
+
+impl Selected {
+    /// Sequences of an interface that was read.
+    pub fn of(interface: &ordo_client::proto::Interface, sequences: Vec<u64>) -> Self {
+        Self {
+            interface: interface.name.clone(),
+            instance: instance::of(interface),
+            sequences,
         }
     }
 }

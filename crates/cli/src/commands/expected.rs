@@ -74,6 +74,11 @@ impl ExpectedPlan {
         Ok(instance::check_plan(self.plan_id.as_deref(), plan_id)?)
     }
 
+    /// The id, if the option is given.
+    pub fn id(&self) -> Option<String> {
+        self.plan_id.clone()
+    }
+
     /// Returns true if the option is given.
     pub const fn is_given(&self) -> bool {
         self.plan_id.is_some()

@@ -11,7 +11,7 @@ use ordo_client::proto::{
     ResolveMessageRequest, ResolveMessageResponse,
 };
 use ordo_client::{Admin, MessageSelector, proto};
-use ordo_model::dead_letters::from_original;
+use ordo_model::dead_letters::{PARKED_KEEP_RESULTS, from_original};
 use serde_json::json;
 
 use super::needs_reader;
@@ -277,6 +277,7 @@ async fn resolve_key(
         }
         Decision::Retry | Decision::Skip => None,
     };
+    let keeps_mapping = held.behind > 0 && edit.as_ref().is_some_and(|it| it.from_original);
     let request = ResolveKeyRequest {
         interface: interface.to_owned(),
         key: key.clone(),
@@ -295,6 +296,9 @@ async fn resolve_key(
         "first_sequence": answer.first_sequence,
         "messages": answer.messages,
     });
+    if keeps_mapping {
+        crate::output::note(&format!("warning: {PARKED_KEEP_RESULTS}"));
+    }
     output.done(&key_sentence(interface, &held, kind, &answer), &object)
 }
 
@@ -420,7 +424,7 @@ pub async fn edited_dead_letter(
 }
 
 /// Reads a new payload. An empty one usually means that the command before it in a pipeline failed.
-fn read(path: &Path) -> Result<Bytes> {
+pub fn read(path: &Path) -> Result<Bytes> {
     let payload = input::payload(path)?;
     if payload.is_empty() && path != Path::new("/dev/null") {
         bail!(UsageError(format!(
@@ -432,7 +436,7 @@ fn read(path: &Path) -> Result<Bytes> {
 }
 
 /// Sets headers by their names; an empty value removes one.
-fn merged(mut headers: Vec<Header>, changes: Vec<Header>) -> Vec<Header> {
+pub fn merged(mut headers: Vec<Header>, changes: Vec<Header>) -> Vec<Header> {
     for change in changes {
         headers.retain(|header| header.name != change.name);
         if !change.value.is_empty() {

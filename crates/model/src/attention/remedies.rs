@@ -159,6 +159,13 @@ impl Commands<'_> {
                 ]
             }
             ProblemKind::HeadHeld => self.retry().into_iter().chain([self.held()]).collect(),
+            ProblemKind::OperatorHold if self.problem.reason == ordo_core::REPAIR_HOLD_REASON => {
+                let command = format!("ordo resend --finish{}", option("prefix", self.prefix));
+                vec![Remedy::new(
+                    "Unless its command is still running, complete the repair",
+                    command,
+                )]
+            }
             ProblemKind::OperatorHold => vec![self.end_hold()],
             ProblemKind::OrdersExpired => vec![self.held()],
             ProblemKind::ReceiverAhead => {
@@ -298,12 +305,12 @@ impl Commands<'_> {
             let oldest = format!(" {}{destination}{instance}", self.first.sequence);
             remedies.extend([
                 self.for_first(
-                    "Once the cause is fixed, resend the oldest",
+                    "Once the cause is fixed, resend them",
                     "resend",
-                    &oldest,
+                    &format!("{list}{instance}"),
                 ),
                 self.for_first(
-                    "Or record that it needs no resend",
+                    "Or record that the oldest needs no resend",
                     "delivery dismiss",
                     &oldest,
                 ),

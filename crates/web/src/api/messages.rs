@@ -2,8 +2,10 @@
 
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::{IntoResponse, Response};
+use ordo_client::proto::RepairKind;
 use ordo_client::{Header, MessageSelector, proto};
 use ordo_model::Message;
+use ordo_model::resend::{Plan, Repair, Report, Selected, outdated};
 use ordo_model::search::{MessageContents, SearchResults};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -17,6 +19,9 @@ use super::{Answer, values};
 use crate::app::App;
 use crate::problem::Problem;
 
+/// Most sequences of a resend without a plan.
+const SEQUENCES_MAX: usize = 10_000;
+
 pub(super) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::default()
         .routes(routes!(get_message))
@@ -27,6 +32,7 @@ pub(super) fn routes() -> OpenApiRouter<App> {
         .routes(routes!(cancel_message))
         .routes(routes!(resend_messages))
         .routes(routes!(reprocess_messages))
+        .routes(routes!(repair_messages))
 }
 
 words! {
@@ -352,6 +358,8 @@ struct MessagesResent {
     messages: u64,
     /// Later messages of the same keys that the destination receives before them.
     overtaken_by_key: u64,
+    /// Says which of the messages are outdated.
+    warnings: Vec<String>,
 }
 
 /// Send delivered messages to a destination again
@@ -362,6 +370,18 @@ async fn resend_messages(
     Json(body): Json<ResendMessages>,
 ) -> Answer<MessagesResent> {
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
+    let range = (body.from_sequence.max(1)..=body.through_sequence).take(SEQUENCES_MAX);
+    let sequences = range.chain(body.sequences.iter().copied()).collect();
+    let destinations =
+        vec![ordo_wire::request::destination_or_default(&body.destination).to_owned()];
+    let warnings = outdated(
+        &admin,
+        &body.interface,
+        sequences,
+        RepairKind::Resend,
+        destinations,
+    )
+    .await;
     let request = proto::ResendMessagesRequest {
         interface: body.interface,
         destination: body.destination,
@@ -374,6 +394,7 @@ async fn resend_messages(
         first_sequence: answer.first_sequence,
         messages: answer.messages,
         overtaken_by_key: answer.overtaken_by_key,
+        warnings,
     }))
 }
 
@@ -406,6 +427,10 @@ struct MessagesReprocessed {
     cancelled: u64,
     /// Left out, because they have a dead letter, which has to be redriven instead.
     dead_letters: u64,
+    /// Later messages of the same keys that the destinations receive before them.
+    overtaken_by_key: u64,
+    /// Says which of the messages are outdated.
+    warnings: Vec<String>,
 }
 
 /// Send the originals of finished messages through the stages again
@@ -418,6 +443,14 @@ async fn reprocess_messages(
     Json(body): Json<ReprocessMessages>,
 ) -> Answer<MessagesReprocessed> {
     let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
+    let warnings = outdated(
+        &admin,
+        &body.interface,
+        body.sequences.clone(),
+        RepairKind::Reprocess,
+        body.destinations.clone(),
+    )
+    .await;
     let request = proto::ReprocessMessagesRequest {
         interface: body.interface,
         destinations: body.destinations,
@@ -432,5 +465,67 @@ async fn reprocess_messages(
         already_delivered: answer.already_delivered,
         cancelled: answer.cancelled,
         dead_letters: answer.dead_letters,
+        overtaken_by_key: answer.overtaken_by_key,
+        warnings,
     }))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct RepairMessages {
+    interface: String,
+    /// The interface's `instance` as it was read. The call fails with 409 if the interface has since been deleted and
+    /// created again, or restored.
+    instance: Option<String>,
+    /// Empty for all.
+    destinations: Vec<String>,
+    /// At most 200,000, and one for new contents.
+    sequences: Vec<u64>,
+    /// Without it the messages are resent. With `from_original` they are reprocessed, also if they wait, are parked or
+    /// have failed. With a payload, one delivered message is edited and resent.
+    edit: Option<values::ContentsEdit>,
+    /// Also send the later delivered messages of each affected key again.
+    #[serde(default)]
+    repeat_later: bool,
+    /// Also send what an operator has withdrawn or replaced, with a warning, as the command line does for named sequences.
+    #[serde(default)]
+    even_if_outdated: bool,
+    /// Change nothing, and only say what it would do.
+    #[serde(default)]
+    dry_run: bool,
+    /// The id that a dry run has returned. With it the call does only that, or fails with 409, and can be repeated.
+    plan_id: Option<String>,
+}
+
+/// Resend, reprocess or edit messages, and keep later ones behind them
+///
+/// It considers what has become of each message at each destination. Needs feature level 6.
+#[utoipa::path(post, path = "/api/v1/messages/repair", tag = "messages", request_body = RepairMessages,
+    responses((status = 200, description = "What is sent, and what is left out.", body = Report)))]
+async fn repair_messages(caller: Caller, Json(body): Json<RepairMessages>) -> Answer<Report> {
+    let admin = caller.admin_for(&body.interface, body.instance.as_deref())?;
+    let edit = values::edit(body.edit)?;
+    let is_confirmed = body.plan_id.is_some();
+    let repair = Repair {
+        kind: match &edit {
+            None => RepairKind::Resend,
+            Some(edit) if edit.from_original => RepairKind::Reprocess,
+            Some(_) => RepairKind::Edit,
+        },
+        destinations: body.destinations,
+        repeat_later: body.repeat_later,
+        edit: edit.unwrap_or_default(),
+        plan_id: body.plan_id,
+    };
+    let selection = if body.even_if_outdated {
+        proto::RepairSelection::Named
+    } else {
+        proto::RepairSelection::Unspecified
+    };
+    let selected = Selected::of(&admin.get_interface(&body.interface).await?, body.sequences);
+    let mut plan = Plan::of(&admin, vec![selected], selection, repair).await?;
+    if !body.dry_run {
+        plan.execute(&admin, is_confirmed, || true).await?;
+    }
+    Ok(Json(plan.report()))
 }

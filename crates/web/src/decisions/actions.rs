@@ -15,7 +15,6 @@ mod interface;
 mod operator_holds;
 mod outcome;
 mod resend;
-mod resend_many;
 mod subject;
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -29,6 +28,7 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use futures_util::future::BoxFuture;
 use ordo_client::Admin;
+use ordo_client::proto::RepairKind::{Reprocess, Resend};
 use ordo_client::proto::{Interface, Role};
 use ordo_model::dead_letters::Action::{Discard, Redrive};
 use ordo_model::holds::HoldAction;
@@ -232,10 +232,10 @@ async fn ticked(
     Posted(form): Posted<Vec<(String, String)>>,
 ) -> Response {
     let action = match uri.path().trim_start_matches("/actions/") {
-        "resend-selected" => resend::ticked(&visitor, &uri, &form).await,
-        "reprocess-selected" => resend_many::reprocess_ticked(&visitor, &uri, &form).await,
-        "resend-matching" => resend_many::matching(&visitor, &uri, None).await,
-        "reprocess-matching" => resend_many::matching(&visitor, &uri, Some(&form)).await,
+        "resend-selected" => resend::ticked(&visitor, &uri, &form, Resend).await,
+        "reprocess-selected" => resend::ticked(&visitor, &uri, &form, Reprocess).await,
+        "resend-matching" => resend::matching(&visitor, &uri, &form, Resend).await,
+        "reprocess-matching" => resend::matching(&visitor, &uri, &form, Reprocess).await,
         _ => dead_letters::ticked(&visitor, &uri, &form).await,
     };
     let address = action.map(|action| action.keep(&visitor));
@@ -269,8 +269,8 @@ async fn prepared(visitor: &Visitor, name: &str, uri: &Uri) -> Result<Action, Fa
         "discard" => decide::discard(visitor, &target).await,
         "retry-holds" => holds::prepare(visitor, HoldAction::Retry, uri).await,
         "skip-holds" => holds::prepare(visitor, HoldAction::Skip, uri).await,
-        "resend" => resend::one(visitor, &target).await,
-        "reprocess" => resend_many::reprocess_one(visitor, &target).await,
+        "resend" => resend::one(visitor, &target, Resend.into()).await,
+        "reprocess" => resend::one(visitor, &target, Reprocess.into()).await,
         "redrive-original" => decide::retry_original(visitor, &target).await,
         "dismiss" => dismiss::prepare(visitor, &target).await,
         "cancel" => cancel::prepare(visitor, &target).await,

@@ -9,14 +9,17 @@ use anyhow::{Context, Result, bail};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use ordo_client::proto::{
     self, CancelMessageRequest, DeliveryState, DiscardDeadLettersRequest, FindMessagesRequest,
-    Interface, MessagePart, MessageStatus, ReadMessageRequest,
+    Interface, MessagePart, MessageStatus, ReadMessageRequest, RepairKind, RepairMessagesRequest,
+    RepairReason,
 };
-use ordo_client::{Admin, CallError, Message, Producer, Receipt, Uuid};
+use ordo_client::{Admin, CallError, Message, MessageSelector, Producer, Receipt, Uuid};
 use ordo_model::changes::undelivered;
 use ordo_model::first_sequences::has_had_consumer;
 use ordo_model::instance;
+use ordo_model::resend::{MESSAGES_MAX, reason_text};
 use ordo_wire::units::counted;
 use serde_json::json;
+use tonic::Code;
 
 use super::bulk::Selection;
 use crate::args::{self, Global};
@@ -65,6 +68,9 @@ impl HandBack {
         interfaces.retain(|it| !is_empty(it));
         let sources = stream::iter(interfaces).map(|it| Source::list(admin, it));
         let sources: Vec<_> = sources.buffered(INTERFACES_AT_ONCE).try_collect().await?;
+        let checks = stream::iter(&sources).map(|it| it.check_originals(admin, &self.to));
+        let overtaken: Vec<u64> = checks.buffered(INTERFACES_AT_ONCE).try_collect().await?;
+        let overtaken_by_key: u64 = overtaken.iter().sum();
         let dry_run = self.selection.dry_run;
         if dry_run {
             let all = sources
@@ -91,14 +97,23 @@ impl HandBack {
             emptied.context("all messages are copied; keep the hold, and run the command again")?;
         }
         let messages: u64 = sources.iter().map(|it| it.messages.len() as u64).sum();
-        let sentence = format!(
+        let mut sentence = format!(
             "{} {} of {} to {}",
             if dry_run { "would move" } else { "moved" },
             counted(messages, "message"),
             counted(sources.len() as u64, "interface"),
             self.to
         );
-        let object = json!({ "dry_run": dry_run, "to": self.to, "interfaces": sources.len(), "messages": messages });
+        if overtaken_by_key > 0 {
+            sentence += &format!("\n{}", crate::views::overtaken(overtaken_by_key));
+        }
+        let object = json!({
+            "dry_run": dry_run,
+            "to": self.to,
+            "interfaces": sources.len(),
+            "messages": messages,
+            "overtaken_by_key": overtaken_by_key,
+        });
         output.done(&sentence, &object)
     }
 }
@@ -187,7 +202,10 @@ impl Source {
                         it.sequence, it.destination
                     )));
                 }
-                messages.entry(it.origin).or_default().push(it.sequence);
+                // The redrive stands for it, and may have been canceled or replaced.
+                if it.redriven_as == 0 {
+                    messages.entry(it.origin).or_default().push(it.sequence);
+                }
                 after = it.sequence;
             }
             if !page.more {
@@ -197,6 +215,76 @@ impl Source {
                 });
             }
         }
+    }
+
+    /// Fails if an original would undo an operator's decision, or reach a destination that does not wait for it. Returns
+    /// the number of later messages of the same keys that are delivered already.
+    async fn check_originals(&self, admin: &Admin, to: &str) -> Result<u64> {
+        let name = &self.interface.name;
+        let origins = BTreeMap::from_iter(
+            self.messages
+                .iter()
+                .flat_map(|(origin, sequences)| sequences.iter().map(|it| (*it, *origin))),
+        );
+        let mut overtaken = 0;
+        for sequences in Vec::from_iter(
+            self.messages
+                .values()
+                .filter_map(|it| it.iter().max().copied()),
+        )
+        .chunks(MESSAGES_MAX as usize)
+        {
+            let request = RepairMessagesRequest {
+                interface: name.clone(),
+                kind: RepairKind::HandBack.into(),
+                sequences: sequences.to_vec(),
+                dry_run: true,
+                ..RepairMessagesRequest::default()
+            };
+            let plan = match admin.repair_messages(request).await {
+                Err(error) if error.refusal().code == Code::Unimplemented => return Ok(0),
+                plan => plan?,
+            };
+            overtaken += plan
+                .destinations
+                .iter()
+                .map(|it| it.out_of_order)
+                .max()
+                .unwrap_or(0);
+            // Reading the original explains better why it is not kept.
+            for finding in plan
+                .left_out
+                .iter()
+                .chain(&plan.partly_left_out)
+                .filter(|it| it.reason() != RepairReason::NotKept)
+            {
+                for sequence in &finding.sequences {
+                    // An interrupted run may have copied it, and then canceled it for some destinations.
+                    let copy = MessageSelector::Id(self.id_of_copy(origins[sequence]));
+                    if finding.reason() != RepairReason::Cancelled
+                        || admin
+                            .clone()
+                            .without_contents()
+                            .get_message(to, copy)
+                            .await
+                            .is_err()
+                    {
+                        bail!(Conflict(format!(
+                            "nothing was changed: {} of {name}, the first #{sequence}, cannot be handed back, because {}; \
+                             deliver them from here, or cancel them for every destination",
+                            counted(finding.messages, "message"),
+                            reason_text(finding.reason())
+                        )));
+                    }
+                }
+            }
+        }
+        Ok(overtaken)
+    }
+
+    fn id_of_copy(&self, origin: u64) -> Uuid {
+        let name = format!("{} {origin}", instance::of(&self.interface));
+        Uuid::new_v5(&Uuid::nil(), name.as_bytes())
     }
 
     /// Reads a message as it was ingested, with at most `payload_bytes_max` bytes unless that is 0.
@@ -217,9 +305,8 @@ impl Source {
         let read = admin.read_message(request).await;
         let read =
             read.with_context(|| format!("cannot read the original of {name} #{sequence}"))?;
-        let id = format!("{} {origin}", instance::of(&self.interface));
         Ok(Message {
-            message_id: Some(Uuid::new_v5(&Uuid::nil(), id.as_bytes())),
+            message_id: Some(self.id_of_copy(origin)),
             payload: read.payload,
             headers: read.headers,
             key: read.key,
@@ -284,13 +371,13 @@ impl Source {
     }
 }
 
-/// True if a message is in a stage or ready, and not cancelled. A failed one counts as long as it has a dead letter.
+/// True if a message is in a stage or ready, and not cancelled or replaced. A failed one counts as long as it has a dead letter.
 fn is_waiting(message: &proto::Message) -> bool {
     let results = &message.results;
     let is_cancelled = !results.is_empty()
         && results
             .iter()
-            .all(|it| it.state() == DeliveryState::Cancelled);
+            .all(|it| matches!(it.state(), DeliveryState::Cancelled | DeliveryState::Parked));
     matches!(
         message.status(),
         MessageStatus::Pending | MessageStatus::Ready

@@ -64,6 +64,11 @@ fn timestamp(text: &str) -> Result<u64, &'static str> {
 }
 
 impl Filters {
+    /// Returns true if the start of the time range depends on when the command runs.
+    pub const fn has_relative_start(&self) -> bool {
+        self.newer_than.is_some()
+    }
+
     /// The filter for all interfaces and destinations, by this machine's clock.
     pub fn filter(&self) -> Result<Filter> {
         let now = now();

@@ -5,7 +5,7 @@ use ordo_client::proto::{
     RedriveDeadLetterRequest, ResolveKeyRequest, ResolveMessageRequest,
 };
 use ordo_client::{Admin, CallError};
-use ordo_model::dead_letters::from_original;
+use ordo_model::dead_letters::{PARKED_KEEP_RESULTS, from_original};
 
 use super::forecast::{self, KEY_ORDER_UNKNOWN};
 use super::subject::{State, Subject, Target};
@@ -37,6 +37,9 @@ pub(super) async fn retry_original(visitor: &Visitor, target: &Target) -> Result
         preview.effects = vec!["It keeps its own sequence, and so the order.".to_owned()];
     }
     preview.warnings.push(FROM_ORIGINAL.to_owned());
+    if matches!(&subject.state, State::Key(hold) if hold.behind > 0) {
+        preview.warnings.push(PARKED_KEEP_RESULTS.to_owned());
+    }
     preview.command = subject.command("edit --from-original", Some("redrive --from-original"));
     Ok(deciding(
         preview,
@@ -72,7 +75,7 @@ pub(super) async fn retry_preview(
         State::Unreleased(message) if message.status() == MessageStatus::Pending => {
             "It runs now instead of after its delay. The order is kept.".to_owned()
         }
-        State::Unreleased(_) => return Err(has_not_failed(subject)),
+        State::Unreleased(_) | State::Delivered => return Err(has_not_failed(subject)),
         State::Head(destination, _) => {
             if destination.repeats > 0 {
                 let text = "An earlier attempt may have reached the receiver, which would then get it twice.";
@@ -143,7 +146,7 @@ pub(super) async fn skip(visitor: &Visitor, target: &Target) -> Result<Action, F
             );
             return Err(nothing_to_do(text));
         }
-        State::Unreleased(_) => return Err(has_not_failed(&subject)),
+        State::Unreleased(_) | State::Delivered => return Err(has_not_failed(&subject)),
     };
     let kept = "It is kept as a dead letter. A later redrive delivers it after the messages that went ahead.";
     preview.effects.push(kept.to_owned());

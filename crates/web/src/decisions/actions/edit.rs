@@ -4,13 +4,14 @@ use std::sync::{Arc, Mutex};
 
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use ordo_client::proto::{Decision, MessageEdit, ReadMessageRequest, Role};
+use ordo_client::proto::{Decision, MessageEdit, ReadMessageRequest, RepairKind, Role};
+use ordo_model::resend::Repair;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::decide::{deciding, retry_preview};
-use super::nothing_to_do;
 use super::subject::{State, Subject, Target};
+use super::{Action, nothing_to_do, resend};
 use crate::console::{Failure, Page, link, parse_query, respond};
 use crate::decisions::editable::{self, Editable};
 use crate::decisions::{diff, expired, masked, redirect, require};
@@ -33,6 +34,7 @@ pub(super) struct Texts {
     draft: String,
     payload: String,
     headers: String,
+    repeat_later: bool,
 }
 
 #[derive(Deserialize)]
@@ -72,7 +74,7 @@ async fn opened(visitor: &Visitor, uri: &Uri) -> Result<String, Failure> {
             let dead_letter = dead_letter.await?;
             (!dead_letter.withheld).then_some((dead_letter.payload, dead_letter.headers))
         }
-        State::Head(..) | State::Unreleased(_) => {
+        State::Head(..) | State::Unreleased(_) | State::Delivered => {
             let request = ReadMessageRequest {
                 interface: interface.clone(),
                 sequence: subject.sequence,
@@ -94,6 +96,7 @@ async fn opened(visitor: &Visitor, uri: &Uri) -> Result<String, Failure> {
     })?;
     let original = Texts {
         draft: String::new(),
+        repeat_later: true,
         payload: payload.text(),
         headers: editable::headers_text(&headers),
     };
@@ -119,22 +122,53 @@ pub(super) async fn preview(visitor: Visitor, Posted(texts): Posted<Texts>) -> R
         }
     };
     let editor = editor_link(&texts.draft);
+    let is_empty = edit.payload.is_empty();
+    let action = action(&visitor, draft.subject.clone(), edit, texts.repeat_later).await;
     *lock(&draft.edited) = texts;
-    let subject = draft.subject.clone();
-    let admin = masked(&visitor).for_instance(&subject.interface, &subject.instance);
-    let preview = retry_preview(&admin, &subject, "Edit and retry").await;
-    let address = preview.map(|mut preview| {
-        let effect = "The original contents stay in its history, and its idempotency key changes.";
-        preview.effects.push(effect.to_owned());
-        if edit.payload.is_empty() {
+    let address = action.map(|mut action| {
+        let preview = &mut action.preview;
+        if is_empty {
             preview
                 .warnings
                 .push("The new payload is empty.".to_owned());
         }
-        (preview.diffs, preview.editor, preview.again) = (diffs, editor, subject.link("edit"));
-        deciding(preview, subject, Decision::Edit, Some(edit)).keep(&visitor)
+        (preview.diffs, preview.editor, preview.again) =
+            (diffs, editor, draft.subject.link("edit"));
+        action.keep(&visitor)
     });
     redirect(&visitor, address.map_err(Failure::no_retry))
+}
+
+async fn action(
+    visitor: &Visitor,
+    subject: Subject,
+    edit: MessageEdit,
+    repeat_later: bool,
+) -> Result<Action, Failure> {
+    if matches!(subject.state, State::Delivered) {
+        let target = Target {
+            interface: subject.interface,
+            instance: subject.instance,
+            sequence: Some(subject.sequence),
+            destination: subject.destination,
+            ..Target::default()
+        };
+        return resend::one(
+            visitor,
+            &target,
+            Repair {
+                edit,
+                repeat_later,
+                ..RepairKind::Edit.into()
+            },
+        )
+        .await;
+    }
+    let admin = masked(visitor).for_instance(&subject.interface, &subject.instance);
+    let mut preview = retry_preview(&admin, &subject, "Edit and retry").await?;
+    let effect = "The original contents stay in its history, and its idempotency key changes.";
+    preview.effects.push(effect.to_owned());
+    Ok(deciding(preview, subject, Decision::Edit, Some(edit)))
 }
 
 type Diffs = Vec<(&'static str, Vec<diff::Line>)>;
@@ -156,7 +190,8 @@ impl Draft {
         diffs.retain(|(_, lines)| !lines.is_empty());
         match diffs.is_empty() {
             true => Err(
-                "Nothing is changed. To run the message as it is, retry or redrive it.".to_owned(),
+                "Nothing is changed. To run the message as it is, retry, redrive or resend it."
+                    .to_owned(),
             ),
             false => Ok((edit, diffs)),
         }
@@ -171,7 +206,7 @@ async fn find(visitor: &Visitor, target: &Target) -> Result<Subject, Failure> {
         return Err(nothing_to_do(text));
     }
     // Refuses what could not be retried, before anyone has typed an edit.
-    retry_preview(&masked(visitor), &subject, "").await?;
+    action(visitor, subject.clone(), MessageEdit::default(), false).await?;
     Ok(subject)
 }
 
@@ -190,6 +225,7 @@ fn page(subject: &Subject, draft: Option<(&str, &Texts)>, error: &str) -> Page {
     let values = json!({
         "preview": subject.preview("Edit"),
         "address": subject.link("edit"),
+        "is_delivered": matches!(subject.state, State::Delivered),
         "draft": draft.map(|(id, _)| id),
         "texts": draft.map(|(_, texts)| texts),
         "error": error,
@@ -221,6 +257,7 @@ mod tests {
 
     fn texts(payload: &str, headers: &str) -> Texts {
         Texts {
+            repeat_later: false,
             draft: String::new(),
             payload: payload.to_owned(),
             headers: headers.to_owned(),

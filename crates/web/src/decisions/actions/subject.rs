@@ -32,6 +32,8 @@ pub(super) struct Target {
     pub(super) turn: Option<u32>,
     /// For the end of an operator hold: its reason.
     pub(super) hold: String,
+    /// An edit is of a message that its destination has received.
+    pub(super) delivered: bool,
 }
 
 /// A message as it was when an action was prepared.
@@ -56,6 +58,8 @@ pub(super) enum State {
     Head(DestinationState, u64),
     /// Not released, and without a dead letter.
     Unreleased(Message),
+    /// Its destination has received it.
+    Delivered,
 }
 
 impl Target {
@@ -100,6 +104,9 @@ impl Subject {
             destination: destination.to_owned(),
             state,
         };
+        if target.delivered && destination.is_some() && sequence < head {
+            return Ok(subject(&target.destination, State::Delivered));
+        }
         let mut dead_letters = dead_letters_of(&admin, &interface.name, sequence).await?;
         if dead_letters.len() > 1 || destination.is_some() {
             dead_letters.retain(|dead_letter| dead_letter.destination == target.destination);
@@ -143,7 +150,7 @@ impl Subject {
     /// The turn that a decision names; 0 if it names none.
     pub(super) fn turn(&self) -> u32 {
         match &self.state {
-            State::Key(_) => 0,
+            State::Key(_) | State::Delivered => 0,
             State::DeadLetter(dead_letter) => dead_letter.turn,
             State::Head(destination, _) => destination.turn,
             State::Unreleased(message) => message.turn,
@@ -155,7 +162,7 @@ impl Subject {
         match &self.state {
             State::DeadLetter(dead_letter) => dead_letter.turn != 0,
             State::Unreleased(message) => message.status() == MessageStatus::Failed,
-            State::Key(_) | State::Head(..) => false,
+            State::Key(_) | State::Head(..) | State::Delivered => false,
         }
     }
 
@@ -171,6 +178,14 @@ impl Subject {
             ("sequence", &sequence),
             ("destination", &self.destination),
             ("generation", &generation),
+            (
+                "delivered",
+                if matches!(self.state, State::Delivered) {
+                    "true"
+                } else {
+                    ""
+                },
+            ),
             ("instance", &self.instance),
         ];
         link(&format!("/actions/{action}"), &parameters)
@@ -189,6 +204,12 @@ impl Subject {
         match (&self.state, dlq) {
             (State::DeadLetter(_), Some(dlq)) => about(
                 &format!("dlq {dlq}"),
+                interface,
+                &format!(" {sequence}"),
+                &options,
+            ),
+            (State::Delivered, _) => about(
+                "resend --payload FILE",
                 interface,
                 &format!(" {sequence}"),
                 &options,
@@ -225,6 +246,7 @@ impl Subject {
                 ("Reason", destination.reason.clone()),
                 ("Waiting behind it", number(*behind)),
             ]),
+            State::Delivered => facts.push(("State", "delivered".to_owned())),
             State::Unreleased(message) => {
                 let message = ordo_model::Message::from(message.clone());
                 facts.push(("State", message.standing()));
