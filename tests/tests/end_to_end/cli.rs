@@ -8,6 +8,7 @@ mod demos;
 mod exec;
 mod input;
 mod migration;
+mod repairs;
 mod scripting;
 mod search;
 mod status;

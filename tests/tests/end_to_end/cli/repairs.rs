@@ -1,0 +1,5 @@
+//! Repairs, as their receivers see them.
+
+mod ledger;
+mod property;
+mod ward;

@@ -1,0 +1,165 @@
+//! What the receivers may get, from what was sent, decided and announced. It knows nothing of copies or sequences.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+pub const DESTINATIONS: [&str; 2] = ["lis", "archive"];
+
+/// A payload.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Order {
+    pub number: usize,
+    pub patient: u8,
+    pub is_cancellation: bool,
+    /// When an operator edited it and when the stage mapped it, by the ledger's clock; 0 for never.
+    pub edited_at: u64,
+    pub mapped_at: u64,
+    pub is_wrong: bool,
+}
+
+/// What a receiver is to get next of an order.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Due {
+    /// The original, mapped at this time or later.
+    Original(u64),
+    /// The edit of this time.
+    Edit(u64),
+    /// What it has received before.
+    Repeat(Order),
+}
+
+/// An order at a destination.
+#[derive(Debug, Default)]
+pub struct Account {
+    pub due: Option<Due>,
+    pub is_withdrawn: bool,
+    pub is_edited: bool,
+    /// The sequence that its receiver has rejected after the delivery.
+    pub rejected: Option<u64>,
+    /// What a preview has let it pass: so many of the first receipts, or of the first orders.
+    pub passes_receipts: usize,
+    pub passes_orders: usize,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Receipt {
+    pub order: Order,
+    pub destination: &'static str,
+    pub sequence: u64,
+    pub epoch: u64,
+}
+
+#[derive(Default)]
+pub struct Ledger {
+    pub orders: Vec<Order>,
+    pub accounts: BTreeMap<(usize, &'static str), Account>,
+    pub receipts: Vec<Receipt>,
+    pub is_mapping_wrong: bool,
+    clock: u64,
+}
+
+impl Ledger {
+    pub fn tick(&mut self) -> u64 {
+        self.clock += 1;
+        self.clock
+    }
+
+    pub fn account(&mut self, order: usize, destination: &'static str) -> &mut Account {
+        self.accounts.entry((order, destination)).or_default()
+    }
+
+    /// The newest version of an order that a receiver has.
+    pub fn newest(&self, order: usize, destination: &str) -> Option<Order> {
+        let all = self
+            .receipts
+            .iter()
+            .filter(|it| (it.order.number, it.destination) == (order, destination));
+        all.map(|it| it.order)
+            .max_by_key(|it| it.edited_at.max(it.mapped_at))
+    }
+
+    /// The orders that a receiver has, and that come after one of these about the same patient.
+    pub fn later(&self, orders: &[usize], destination: &str) -> Vec<usize> {
+        let follows = |it: &&Order| {
+            orders
+                .iter()
+                .any(|first| *first < it.number && self.orders[*first].patient == it.patient)
+        };
+        let later = self.orders.iter().filter(follows).map(|it| it.number);
+        later
+            .filter(|it| self.newest(*it, destination).is_some())
+            .collect()
+    }
+
+    /// Notes what a preview has announced. Unless the operator has named it, that must undo no decision.
+    pub fn announce(&mut self, order: usize, destination: &'static str, due: Due, is_named: bool) {
+        let receipts = self.receipts.len();
+        let account = self.account(order, destination);
+        let is_original = matches!(due, Due::Original(_));
+        assert!(
+            is_named || !account.is_withdrawn,
+            "order {order} is revived for {destination}"
+        );
+        assert!(
+            is_named || !is_original || !account.is_edited,
+            "the edit of order {order} is undone for {destination}"
+        );
+        assert!(
+            is_original || account.due.is_none(),
+            "order {order} is doubled for {destination}"
+        );
+        account.change(due);
+        account.passes_receipts = receipts;
+        account.passes_orders = 0;
+    }
+
+    pub fn receive(&mut self, receipt: Receipt) {
+        let Receipt {
+            order, destination, ..
+        } = receipt;
+        let account = self
+            .accounts
+            .entry((order.number, destination))
+            .or_default();
+        let is_due = match account.due {
+            None => false,
+            Some(Due::Original(at)) => order.edited_at == 0 && order.mapped_at >= at,
+            Some(Due::Edit(at)) => order.edited_at == at,
+            Some(Due::Repeat(same)) => order == same,
+        };
+        assert!(is_due, "not announced: {receipt:?}, with {account:?}");
+        let passed = self.receipts[account.passes_receipts..].iter().find(|it| {
+            (it.destination, it.order.patient) == (destination, order.patient)
+                && it.order.number > order.number
+                && it.order.number >= account.passes_orders
+        });
+        assert!(
+            passed.is_none(),
+            "no preview counted that {receipt:?} comes after {passed:?}"
+        );
+        account.due = None;
+        account.rejected = None;
+        self.receipts.push(receipt);
+    }
+}
+
+impl Account {
+    pub fn change(&mut self, due: Due) {
+        self.due = Some(due);
+        self.is_withdrawn = false;
+        self.is_edited = match due {
+            Due::Original(_) => false,
+            Due::Edit(_) => true,
+            Due::Repeat(_) => self.is_edited,
+        };
+    }
+
+    /// Giving up a repeat leaves the order as the receiver has it.
+    pub fn withdraw(&mut self) {
+        self.is_withdrawn |= self
+            .due
+            .take()
+            .is_some_and(|it| !matches!(it, Due::Repeat(_)));
+    }
+}
