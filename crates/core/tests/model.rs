@@ -1,8 +1,8 @@
 //! Random command sequences against the naive model.
 #![allow(clippy::unwrap_used, reason = "a test may stop at the first surprise")]
 
-use ordo_core::Sequence;
 use ordo_core::limits::FIRST_SEQUENCE_MAX;
+use ordo_core::{FeatureLevel, Sequence};
 use ordo_test_support::state_machine::bench::Replica;
 use ordo_test_support::state_machine::chains::Chains;
 use ordo_test_support::state_machine::driver::Driver;
@@ -255,10 +255,7 @@ fn migration_step() -> impl Strategy<Value = Step> {
         2 => any::<bool>().prop_map(Op::Forwarding),
         1 => any::<bool>().prop_map(drain),
     ];
-    (step(), op).prop_map(|(step, op)| Step {
-        ops: vec![(0, op)],
-        ..step
-    })
+    alone(op)
 }
 
 /// Messages of two keys, refusals of them, and decisions about their keys.
@@ -287,10 +284,7 @@ fn keyed_step() -> impl Strategy<Value = Step> {
         choice: Choice::Retry,
     });
     let op = prop_oneof![4 => ingest, 3 => report(), 4 => answer, 2 => resolve];
-    (step(), op).prop_map(|(step, op)| Step {
-        ops: vec![(0, op)],
-        ..step
-    })
+    alone(op)
 }
 
 /// Mostly reports, with the probes that end outages.
@@ -306,6 +300,77 @@ fn stage_step() -> impl Strategy<Value = Step> {
         ..step
     });
     prop_oneof![3 => keyed_step().boxed(), 2 => in_stage.boxed()]
+}
+
+/// An entry with one command for the first interface.
+fn alone(op: impl Strategy<Value = Op> + 'static) -> BoxedStrategy<Step> {
+    (step().boxed(), op)
+        .prop_map(|(step, op)| Step {
+            ops: vec![(0, op)],
+            ..step
+        })
+        .boxed()
+}
+
+/// Turns on settings of levels 3 to 5, each in three of four cases.
+fn later_rules() -> impl Strategy<Value = Op> {
+    any::<(u8, u8)>().prop_map(|(some, more)| Op::Update {
+        old: false,
+        release_held: true,
+        change: Change::LaterRules(some | more),
+    })
+}
+
+/// What operators can do from levels 3 to 5 on, and the late rejections and lost consumers that they deal with.
+fn repair() -> impl Strategy<Value = Op> {
+    let op = prop_oneof![
+        4 => (prop::option::of(destination()), any::<bool>()).prop_map(|(destination, end)| Op::Hold { destination, end }),
+        4 => (1u8..9, 0u8..4, 1u8..4).prop_map(|(destinations, back, count)| Op::Reprocess { destinations, back, count }),
+        3 => (destination(), 0u8..4, 1u8..3).prop_map(|(destination, back, count)| Op::Resend { destination, back, count }),
+        6 => (destination(), -2i8..=0).prop_map(|(destination, off)| Op::Note { destination, old: false, off }),
+        3 => (destination(), any::<Option<u16>>()).prop_map(|(destination, which)| Op::Dismiss { destination, which }),
+        6 => any::<u16>().prop_map(|which| Op::Redrive { which, in_place_only: false, off: false }),
+        2 => destination().prop_map(|destination| Op::GrantEnd { destination, old: false, excused: false }),
+        6 => destination().prop_map(|destination| Op::Grant { destination, position: None, incarnation: 1 }),
+        4 => (-2i8..2, destination()).prop_map(|(at, number)| Op::Cancel { at, destination: Some(number) }),
+        8 => decision().boxed(),
+        1 => later_rules(),
+    ];
+    (op, prop::bool::weighted(0.6), any::<bool>()).prop_map(|(mut op, of_level_5, is_audited)| {
+        if of_level_5 {
+            op = Op::OfLevel5(Box::new(op));
+        }
+        if is_audited {
+            op = Op::Operated(Box::new(op));
+        }
+        op
+    })
+}
+
+/// Reports that count, so that messages get through several stages, or fail in a later one and begin again.
+fn progress() -> impl Strategy<Value = Op> {
+    let complete = |named| What::Complete {
+        payload: true,
+        header: false,
+        named,
+        key: None,
+    };
+    let what = prop_oneof![4 => (0u8..4).prop_map(complete), 1 => Just(What::Reject)];
+    let report = (any::<u16>(), what).prop_map(|(which, what)| Op::Report {
+        which,
+        off: Off::Right,
+        what,
+    });
+    let choice = prop_oneof![Just(Choice::Retry), Just(Choice::Edit(false))];
+    let resolve = (any::<u16>(), choice).prop_map(|(which, choice)| {
+        let turn = Named::Current;
+        Op::OfLevel5(Box::new(Op::Resolve {
+            which,
+            turn,
+            choice,
+        }))
+    });
+    prop_oneof![4 => report, 1 => resolve]
 }
 
 proptest! {
@@ -330,6 +395,25 @@ proptest! {
         for step in &steps {
             driver.step(step);
         }
+        driver.finish();
+    }
+
+    #[test]
+    fn after_a_raise_the_state_machine_does_what_the_naive_model_does(
+        shapes in prop::array::uniform2(shape()),
+        before in prop::collection::vec(step(), 0..20),
+        level in prop_oneof![4 => Just(FeatureLevel::LATEST.0), 1 => 3..FeatureLevel::LATEST.0],
+        rules in alone(later_rules()),
+        steps in prop::collection::vec(
+            prop_oneof![1 => step().boxed(), 3 => keyed_step(), 2 => alone(repair()), 2 => alone(progress())],
+            1..300,
+        ),
+    ) {
+        let mut driver = Driver::new(shapes);
+        before.iter().for_each(|step| driver.step(step));
+        driver.raise_level(FeatureLevel(level));
+        driver.step(&rules);
+        steps.iter().for_each(|step| driver.step(step));
         driver.finish();
     }
 

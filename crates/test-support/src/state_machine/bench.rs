@@ -1,5 +1,5 @@
 //! Runs the state machine, its store, the naive model and a second replica in lockstep: every entry is applied to all
-//! of them, and the results are compared. The naive model is that of feature level 2, and is left behind at a raise.
+//! of them, and the results are compared.
 
 use super::compare;
 use super::compare_store;
@@ -63,6 +63,8 @@ pub struct Bench {
     /// Log index of the last entry.
     pub index: u64,
     pub steps: FewSteps,
+    /// Compares with the model above the base level too. The model has no chains, migrations, restores or limits on steps.
+    pub models_every_level: bool,
 }
 
 impl Bench {
@@ -84,7 +86,7 @@ impl Bench {
         let replies = self
             .state
             .apply(&self.steps, self.index, entry.clone(), &mut effects);
-        let is_modelled = self.state.level() == FeatureLevel::V2;
+        let is_modelled = self.models_every_level || self.state.level() == FeatureLevel::BASE;
         if is_modelled {
             assert_eq!(replies, self.model.apply(entry), "replies to {entry:?}");
         }
@@ -96,6 +98,7 @@ impl Bench {
         now.resumed_by(&self.state.resume());
         self.store.take(&mut self.state);
         if is_modelled {
+            compare::follow_closed_rejections(&self.state, &mut self.model);
             compare::state(&self.state, &self.model);
             compare_store::store(&self.store, &self.state, &self.model);
             self.account

@@ -62,6 +62,23 @@ pub fn state(state: &State, model: &Model) {
     }
 }
 
+/// Closes in the model the late rejections that the state has closed, if a later copy of the message may have done that.
+/// The model leaves open at which point of the copy's way it happens.
+pub fn follow_closed_rejections(state: &State, model: &mut Model) {
+    for modelled in &mut model.interfaces {
+        let interface = state.interface(modelled.id).expect("the model has it");
+        for (number, expected) in modelled.destinations.iter_mut().enumerate() {
+            let open = &interface.destinations[number].extension.replies.late;
+            expected.rejected_late.retain(|sequence| {
+                let (before, later) = modelled.messages.split_at(*sequence as usize);
+                let is_copy =
+                    |m: &model::Message| before.last().is_some_and(|it| it.root == m.root);
+                open.iter().any(|it| it.0.0 == *sequence) || !later.iter().any(is_copy)
+            });
+        }
+    }
+}
+
 fn counters(interface: &Interface, modelled: &InterfaceModel) {
     let of = |status: fn(&model::Status) -> bool| {
         let released = modelled.messages.iter().filter(|m| m.released);
@@ -169,10 +186,11 @@ fn stages(interface: &Interface, modelled: &InterfaceModel, now: ClusterTime) {
 }
 
 fn held_keys(interface: &Interface, modelled: &InterfaceModel) {
-    assert_eq!(interface.held_keys.len(), modelled.held.len(), "held keys");
+    assert_eq!(interface.held_key_count(), modelled.held.len(), "held keys");
     for expected in &modelled.held {
+        let scope = expected.scope.map(DestinationNumber);
         let held = interface
-            .held_keys
+            .holds(scope)
             .get(&expected.key)
             .expect("the key is held");
         let seen = (held.generation, held.failed.0);
@@ -181,16 +199,14 @@ fn held_keys(interface: &Interface, modelled: &InterfaceModel) {
             (expected.generation, expected.failed),
             "hold of a key"
         );
-        let dead_letters = modelled.dead_letters.iter();
-        let parked =
-            dead_letters.filter(|l| l.parked && l.message.key.as_ref() == Some(&expected.key));
-        let mut parked: Vec<_> = parked.map(|l| (l.message.root, l.key.0)).collect();
-        parked.sort_unstable();
-        let parked: Vec<_> = parked.into_iter().map(|(_, sequence)| sequence).collect();
-        let seen: Vec<_> = interface.parked(None, &expected.key).map(|s| s.0).collect();
+        let parked = modelled.parked(expected);
+        let seen: Vec<_> = interface
+            .parked(scope, &expected.key)
+            .map(|s| s.0)
+            .collect();
         assert_eq!(seen, parked, "parked messages in order of their origins");
         assert_eq!(
-            interface.parked_count(None, &expected.key),
+            interface.parked_count(scope, &expected.key),
             parked.len(),
             "number of them"
         );
@@ -217,6 +233,9 @@ fn details(details: Option<&Details>, message: &model::Message, at: &str) {
     assert_eq!(details.key, message.key, "key {at}");
     let resend_of = details.resend_of.map(|s| s.0);
     assert_eq!(resend_of, message.resend_of, "resend_of {at}");
+    let only_for: Vec<_> = details.only_for.numbers().map(|d| d.0).collect();
+    let named = message.only_for.as_deref().unwrap_or_default();
+    assert_eq!(only_for, named, "only_for {at}");
     let ledgers = (u32::from(details.timeouts), details.deferrals);
     let expected = (message.timeouts, message.deferrals);
     assert_eq!(ledgers, expected, "time-outs and deferrals {at}");
@@ -252,7 +271,7 @@ fn slots(interface: &Interface, modelled: &InterfaceModel) {
         assert_eq!(usize::from(slot.stage.0), message.stage, "{}", at("stage"));
         assert_eq!(
             slot.stage_times().len(),
-            if message.resend_of.is_some() {
+            if message.skipped_stages {
                 0
             } else {
                 message.stage
@@ -341,6 +360,16 @@ fn destinations(interface: &Interface, modelled: &InterfaceModel) {
         assert_eq!(edits, edited, "{}", at("edit"));
         assert_eq!(there.delivered, expected.delivered, "{}", at("delivered"));
         assert_eq!(there.skipped, expected.skipped, "{}", at("skipped"));
+        let more = &there.extension;
+        assert_eq!(more.losses, expected.losses, "{}", at("losses"));
+        let failures = more.failures_in_a_row;
+        assert_eq!(failures, expected.failures, "{}", at("failures"));
+        let holds = Vec::from_iter(more.operator_holds.iter().map(|it| it.reason.clone()));
+        assert_eq!(holds, expected.operator_holds, "{}", at("holds"));
+        let late = BTreeSet::from_iter(more.replies.late.iter().map(|it| it.0.0));
+        assert_eq!(late, expected.rejected_late, "{}", at("late rejections"));
+        let sendable = interface.sendable_through(DestinationNumber(number as u8));
+        assert_eq!(sendable.0, modelled.sendable(number), "{}", at("sendable"));
     }
 }
 

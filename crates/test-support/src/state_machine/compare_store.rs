@@ -15,6 +15,16 @@ pub fn store(store: &Store, state: &State, model: &Model) {
     for modelled in &model.interfaces {
         let interface = state.interface(modelled.id).expect("the model has it");
         expected.extend(bodies(modelled));
+        for message in &modelled.messages {
+            if let Some(original) = &message.original
+                && modelled.is_stored(message.root)
+            {
+                let body = BodyId::of(Sequence(message.root)).original();
+                let stored = store.body(modelled.id, body, 0).map(|it| it.0);
+                assert_eq!(stored.as_ref(), Some(original), "original of {body}");
+                expected.insert(Key::Payload(modelled.id, body));
+            }
+        }
         for (sequence, slot) in interface.slots() {
             let message = modelled.message(sequence.0).expect("in range");
             // The body of a skipped message is its dead letter's, and a message made of it may be changing it.
@@ -110,11 +120,7 @@ fn is_stored(store: &Store, modelled: &InterfaceModel, contents: Contents, expec
 fn history(store: &Store, modelled: &InterfaceModel) {
     for sequence in 1..=modelled.last() {
         let message = modelled.message(sequence).expect("in range");
-        let has_dead_letter = modelled
-            .dead_letters
-            .iter()
-            .any(|dead_letter| dead_letter.key.0 == sequence);
-        let forgotten = sequence <= modelled.forgotten && !has_dead_letter;
+        let forgotten = !modelled.has_history(sequence);
         let record = store.record(modelled.id, Sequence(sequence));
         assert_eq!(
             record.is_some(),

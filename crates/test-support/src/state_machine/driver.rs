@@ -6,7 +6,8 @@ use super::ops::{Op, Place, Shape, Step};
 use super::scenario::id_of;
 use ordo_core::{
     ClusterTime, Command, ConsumerId, CreateInterface, DestinationConfig, DestinationNumber, Entry,
-    Grant, InterfaceConfig, InterfaceId, OnFailure, RunPosition, StageConfig, WallTime,
+    FeatureLevel, Grant, InterfaceConfig, InterfaceId, OnFailure, RaiseLevel, RunPosition,
+    StageConfig, WallTime,
 };
 
 pub fn config(shape: Shape) -> InterfaceConfig {
@@ -111,6 +112,14 @@ impl Driver {
         driver
     }
 
+    /// Raises the level of the state machine and of the model.
+    pub fn raise_level(&mut self, level: FeatureLevel) {
+        self.bench.models_every_level = true;
+        let raise = vec![Command::RaiseLevel(RaiseLevel { level })];
+        let position = self.bench.next_position();
+        self.entry(position, self.time, raise, Replica::Writes);
+    }
+
     /// The interface's id; where there is none, one that no interface has had.
     pub fn id(&self, index: u8) -> InterfaceId {
         let there = self.bench.state.interface_named(&format!("lane/{index}"));
@@ -130,7 +139,7 @@ impl Driver {
             wall_time: WallTime(1_700_000_000_000 + time),
             position,
             commands,
-            level: ordo_core::FeatureLevel::BASE,
+            level: FeatureLevel::BASE,
         };
         self.entries += 1;
         self.bench.apply(&entry, replica)

@@ -1,6 +1,7 @@
 //! What the driver's choices stand for in the state that they meet.
 
 use super::driver::{Driver, config, set_rules};
+use super::driver_repairs::{of_level_5, original};
 use super::driver_reports::{complete_headers, pick_slot, report_command};
 use super::ops::{Change, Choice, DERIVED, How, Named, Op, Part, Shape};
 use super::scenario::{digest_of, id_of};
@@ -8,13 +9,14 @@ use ordo_core::limits::HOLD_MS;
 use ordo_core::{
     AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, Cancel, Command, ConsumerId,
     CreateInterface, DeadLetterKey, Decision, DeleteInterface, DestinationConfig,
-    DestinationNumber, DiscardDeadLetter, Edit, EndDeliveryHold, Epoch, ExpireDeadline,
-    ExpireOrder, FinishOrder, ForgetFinished, Grant, GrantEnd, Header, HoldDelivery, Incarnation,
-    Ingest, Interface, InterfaceConfig, InterfaceId, MessageId, MessageKey, NewItem, NoteDelivery,
-    Operate, ProbeStage, ProducerSession, RecordAction, RedriveDeadLetter, RedriveDeadLetters,
-    RefuseIngest, Resend, ResendMessage, Resolve, ResolveKey, ResumeDelivery, Sequence,
-    SetFirstSequence, SetForwarding, SetProducerSequence, SkipDelivery, Slot, StageNumber,
-    StageState, Status, Turn, UpdateInterface,
+    DestinationNumber, DiscardDeadLetter, DismissRejections, Edit, EndDeliveryHold, Epoch,
+    ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished, Grant, GrantEnd, Header,
+    HoldDelivery, Incarnation, Ingest, Interface, InterfaceConfig, InterfaceId, MessageId,
+    MessageKey, NewItem, NoteDelivery, OnFailure, Operate, ProbeStage, ProducerSession,
+    RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, Reprocess, Resend,
+    ResendMessage, Resolve, ResolveKey, ResumeDelivery, Sequence, SetFirstSequence, SetForwarding,
+    SetProducerSequence, SkipDelivery, Slot, StageNumber, StageState, Status, Turn,
+    UpdateInterface,
 };
 use std::num::NonZeroU64;
 
@@ -274,7 +276,12 @@ impl Driver {
                 choice,
             } => {
                 let watermark = there?.watermark;
-                let failed = |slot: &Slot| matches!(slot.status, Status::Failed(_));
+                // A retry also ends a delay.
+                let now = self.bench.state.cluster_time();
+                let failed = |slot: &Slot| {
+                    matches!(slot.status, Status::Failed(_))
+                        || matches!(choice, Choice::Retry) && slot.not_before > now
+                };
                 let failed = there?
                     .slots()
                     .filter(|(s, slot)| *s > watermark && failed(slot));
@@ -376,6 +383,39 @@ impl Driver {
                     messages: messages.collect(),
                 })
             }
+            Op::Reprocess {
+                destinations,
+                back,
+                count,
+            } => {
+                let named = (0..4).filter(|number| destinations & (1 << number) != 0);
+                let from = there?.finished_through().0.saturating_sub((*back).into());
+                let messages = (from..from + u64::from(*count))
+                    .map(Sequence)
+                    .filter_map(|s| {
+                        let record = self.bench.store.record(interface, s)?;
+                        Some((ResendMessage::of(s, record), original()))
+                    });
+                Command::Reprocess(Reprocess {
+                    interface,
+                    destinations: named.map(|number| destination_of(there, number)).collect(),
+                    messages: messages.collect(),
+                })
+            }
+            Op::Dismiss { destination, which } => {
+                let destination = destination_of(there, *destination);
+                let open = there?
+                    .destination(destination)
+                    .into_iter()
+                    .flat_map(|d| &d.extension.replies.late);
+                let among: Vec<_> = open.map(|it| it.0).chain([Sequence(1)]).collect();
+                Command::DismissRejections(DismissRejections {
+                    interface,
+                    destination,
+                    sequences: Vec::from_iter(which.and_then(|which| pick(&among, which))),
+                })
+            }
+            Op::OfLevel5(op) => of_level_5(self.command(index, op)?),
             Op::Order { id, what, by_hand } => order(interface, there, *id, *what, *by_hand),
             Op::Hold { destination, end } => {
                 let destination = destination.map(|number| destination_of(there, number));
@@ -389,7 +429,7 @@ impl Driver {
                     false => Command::HoldDelivery(HoldDelivery {
                         interface,
                         destination,
-                        reason: format!("at {}", self.time),
+                        reason: format!("reason {}", self.time % 3),
                     }),
                 }
             }
@@ -623,6 +663,19 @@ fn changed(there: &Interface, change: Change) -> InterfaceConfig {
             config.stages = self::config(shape).stages;
         }
         Change::Rules(rules) => set_rules(&mut config, rules),
+        Change::LaterRules(rules) => {
+            for (number, destination) in config.destinations.iter_mut().enumerate() {
+                if rules & (1 << number.min(1)) != 0 {
+                    destination.on_failure = OnFailure::HoldKey;
+                }
+                destination.max_losses = if rules & 4 == 0 { 0 } else { 2 };
+                destination.halt_after_failures = if rules & 8 == 0 { 0 } else { 3 };
+            }
+            config.keep_original = rules & 16 != 0;
+            config.keep_payload_hours = if rules & 32 == 0 { 0 } else { 24 };
+            config.dead_letters_max = 6;
+            config.dead_letter_bytes_max = 60;
+        }
         Change::Draining(draining) => config.draining = draining,
         Change::Paused(paused) => config.paused = paused,
     }

@@ -3,14 +3,14 @@
 
 use super::bench::Replica;
 use super::driver::Driver;
+use super::driver_repairs::of_level_5;
 use super::ops::{Shape, Step};
 use super::store::dead_letters;
 use ordo_core::{
     Answer, AnswerKind, Cancel, Command, ConsumerId, Continue, Decision, DestinationNumber,
-    DiscardDeadLetter, Edit, FeatureLevel, ForgetFinished, Grant, IndexKey, Interface,
-    InterfaceConfig, InterfaceId, Key, MessageKey, OnFailure, RaiseLevel, ReceiverReply, Record,
-    Reply, Reprocess, Resolve, ResolveKey, Row, Sequence, SetFirstSequence, Slot, Status,
-    UpdateInterface,
+    DiscardDeadLetter, FeatureLevel, ForgetFinished, Grant, IndexKey, Interface, InterfaceConfig,
+    InterfaceId, Key, MessageKey, OnFailure, RaiseLevel, Record, Reply, ResolveKey, Row, Sequence,
+    SetFirstSequence, Slot, Status, UpdateInterface,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -106,7 +106,7 @@ impl KeyOrder {
     }
 
     /// Turns some of the commands into their relatives of feature level 5.
-    fn of_level_5(&self, mut command: Command) -> Command {
+    fn of_level_5(&self, command: Command) -> Command {
         let is_turned = self
             .driver
             .bench
@@ -116,42 +116,11 @@ impl KeyOrder {
             .sum::<u64>()
             % 2
             == 0;
-        let original = || Edit {
-            payload: "original".into(),
-            headers: Vec::new(),
-            is_original: true,
-        };
-        match &mut command {
-            _ if !is_turned => {}
-            Command::Answer(answer) => {
-                answer.reply = Some(Box::new(ReceiverReply {
-                    code: "AR".to_owned(),
-                    is_absent: answer.sequence.0 % 2 == 0,
-                    ..ReceiverReply::default()
-                }));
-            }
-            Command::NoteDelivery(note) => note.is_rejection = true,
-            Command::RedriveDeadLetter(redrive) => redrive.edit = Some(original()),
-            Command::Resolve(Resolve { decision, .. })
-            | Command::ResolveKey(ResolveKey { decision, .. }) => {
-                if let Decision::Edit(edit) = decision {
-                    *edit = original();
-                }
-            }
-            Command::Resend(resend) => {
-                return Command::Reprocess(Reprocess {
-                    interface: resend.interface,
-                    destinations: [resend.destination].into_iter().collect(),
-                    messages: resend
-                        .messages
-                        .iter()
-                        .map(|it| (it.clone(), original()))
-                        .collect(),
-                });
-            }
-            _ => {}
+        if is_turned {
+            of_level_5(command)
+        } else {
+            command
         }
-        command
     }
 
     fn apply(&mut self, command: Command, replica: Replica) -> Reply {

@@ -29,14 +29,15 @@ use super::model_orders::OrderModel;
 use super::model_watch::ExpectedEvent;
 use bytes::Bytes;
 use ordo_core::{
-    ConsumerId, Digest, EventKind, FailCause, GivenUp, Header, InterfaceConfig, InterfaceId,
-    MessageId, MessageKey, OnFailure, RunPosition, TryKind,
+    ConsumerId, Digest, EventKind, FailCause, FeatureLevel, GivenUp, Header, InterfaceConfig,
+    InterfaceId, MessageId, MessageKey, OnFailure, RunPosition, TryKind,
 };
 use std::collections::BTreeSet;
 
 /// The whole state.
 #[derive(Clone, Debug, Default)]
 pub struct Model {
+    pub level: FeatureLevel,
     pub time: u64,
     pub wall: u64,
     pub position: RunPosition,
@@ -50,6 +51,7 @@ pub struct Model {
 /// An interface.
 #[derive(Clone, Debug)]
 pub struct InterfaceModel {
+    pub level: FeatureLevel,
     pub id: InterfaceId,
     pub name: String,
     pub version: u64,
@@ -111,6 +113,8 @@ pub struct Outage {
 /// A held key.
 #[derive(Clone, Debug)]
 pub struct Held {
+    /// The destination for which it is held; `None` after a failure in a stage.
+    pub scope: Option<u8>,
     pub key: MessageKey,
     pub generation: u64,
     pub failed: u64,
@@ -204,6 +208,17 @@ pub struct Message {
     pub named: Option<Vec<u8>>,
     /// The destinations for which it was cancelled after its release.
     pub cancelled_for: Vec<usize>,
+    pub parked_for: Vec<usize>,
+    /// The only destinations that its stages may choose, if it runs an original through them again.
+    pub only_for: Option<Vec<u8>>,
+    /// True if it began behind the last stage.
+    pub skipped_stages: bool,
+    /// The ingested payload, if that is kept.
+    pub original: Option<Bytes>,
+    /// True if it keeps the payloads of its root for as long as if they were its own.
+    pub keeps_root: bool,
+    /// When an operator gave it up, for as long as that keeps its id known.
+    pub retained_since: Option<u64>,
     /// Its fate at each destination.
     pub ends: Vec<Option<End>>,
     pub released: bool,
@@ -225,7 +240,7 @@ pub struct Message {
     pub events: Vec<EventKind>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Destination {
     pub epoch: u64,
     pub holder: Option<(ConsumerId, String)>,
@@ -242,6 +257,16 @@ pub struct Destination {
     pub edited: Option<(u16, Body)>,
     pub delivered: u64,
     pub skipped: u64,
+    /// Consumers that vanished with the head.
+    pub losses: u32,
+    /// Refusals since the last delivery, or the last decision of an operator.
+    pub failures: u32,
+    /// The last sequence that may be sent to it.
+    pub screened: u64,
+    /// The reasons of its operator holds, oldest first.
+    pub operator_holds: Vec<String>,
+    /// Messages whose late rejection is open.
+    pub rejected_late: BTreeSet<u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -282,10 +307,18 @@ impl Message {
 
     /// Its outcome for one destination.
     pub fn status_for(&self, destination: usize) -> Status {
-        match self.cancelled_for.contains(&destination) {
-            true => Status::Cancelled,
-            false => self.status,
+        if self.cancelled_for.contains(&destination) {
+            Status::Cancelled
+        } else if self.parked_for.contains(&destination) {
+            Status::Parked
+        } else {
+            self.status
         }
+    }
+
+    /// The destination whose dead letter it redrives.
+    pub fn redriven_for(&self) -> Option<usize> {
+        self.redrive_of?.1.map(usize::from)
     }
 }
 
@@ -296,6 +329,11 @@ pub fn held_until(on_failure: OnFailure, failed_at: u64) -> Option<u64> {
         OnFailure::Hold { ms } => Some(failed_at + ms),
         OnFailure::HoldThenHalt { .. } | OnFailure::Halt => None,
     }
+}
+
+/// True if the hour of a time ended that many hours ago.
+fn is_over(time: u64, hours: u64, now: u64) -> bool {
+    (time / 3_600_000 + 1 + hours) * 3_600_000 <= now
 }
 
 impl InterfaceModel {
@@ -346,8 +384,7 @@ impl InterfaceModel {
     /// Returns true if the hour in which a message finished ended that many hours ago.
     fn is_old(&self, sequence: u64, hours: u64, now: u64) -> bool {
         let finished = self.message(sequence).and_then(|m| m.finished_at);
-        let hour = finished.expect("it is finished") / 3_600_000;
-        (hour + 1 + hours) * 3_600_000 <= now
+        is_over(finished.expect("it is finished"), hours, now)
     }
 
     /// Drops the oldest ones: only the last ones that clients sent are remembered in any case.
@@ -408,6 +445,11 @@ impl InterfaceModel {
 
     /// Forgets messages that finished long ago, and their records, through `through` at most.
     pub fn forget(&mut self, through: u64, now: u64) {
+        for message in &mut self.messages {
+            message
+                .retained_since
+                .take_if(|since| is_over(*since, 24, now));
+        }
         while self.let_go < self.finished() && self.is_old(self.let_go + 1, 24, now) {
             self.let_go += 1;
         }
@@ -471,7 +513,12 @@ impl InterfaceModel {
 
     /// True while a message is known, or a redrive of it can still be delivered.
     pub fn keeps(&self, sequence: u64) -> bool {
-        sequence > self.let_go || self.unreceived.contains(&sequence) || self.is_in_use(sequence)
+        sequence > self.let_go
+            || self.unreceived.contains(&sequence)
+            || self.is_in_use(sequence)
+            || self
+                .message(sequence)
+                .is_some_and(|m| m.retained_since.is_some())
     }
 
     /// True while a message or anything made of it is not done, or a dead letter.
@@ -484,7 +531,10 @@ impl InterfaceModel {
 
     /// True while the payloads and headers of a message are stored.
     pub fn is_stored(&self, root: u64) -> bool {
-        root > self.payloads_gone || self.is_in_use(root)
+        let mut kept = self.messages.iter().skip(self.payloads_gone as usize);
+        root > self.payloads_gone
+            || self.is_in_use(root)
+            || kept.any(|m| m.root == root && m.keeps_root)
     }
 
     /// Content that a consumer of `destination` gets for a released sequence.

@@ -1,10 +1,10 @@
 //! The naive model's commands.
 
 use super::model::{
-    Body, Destination, End, InterfaceModel, Message, Model, Producer, Stage, Status, Waits,
-    held_until, size_of,
+    Body, Destination, End, InterfaceModel, Message, Model, Producer, Stage, Status, Waits, size_of,
 };
 use bytes::Bytes;
+use ordo_core::limits::CLOCK_TOLERANCE_MS;
 use ordo_core::{
     Command, CreateInterface, DeleteInterface, Entry, Epoch, EventKind, FeatureLevel, Grant,
     GrantEnd, Ingest, InterfaceConfig, MessageId, Refusal, RefuseIngest, Reply, Sequence,
@@ -21,6 +21,13 @@ impl Model {
             modelled.pass(passed);
         }
         self.wall = self.wall.max(entry.wall_time.0);
+        let is_set_back =
+            self.level >= FeatureLevel::V4 && self.wall - entry.wall_time.0 > CLOCK_TOLERANCE_MS;
+        let wall = if is_set_back {
+            entry.wall_time.0
+        } else {
+            self.wall
+        };
         let (last, new) = (self.position, entry.position);
         let higher = (new.term, new.run) > (last.term, last.run);
         if higher {
@@ -34,7 +41,7 @@ impl Model {
         self.watch_events.clear();
         let mut replies = Vec::new();
         for command in &entry.commands {
-            let reply = self.run(command, follows);
+            let reply = self.run(command, follows, wall);
             replies.push(reply.unwrap_or_else(Reply::Refused));
             for modelled in &mut self.interfaces {
                 self.watch_events.append(&mut modelled.watch_events);
@@ -43,43 +50,37 @@ impl Model {
         replies
     }
 
-    fn run(&mut self, command: &Command, follows: bool) -> Result<Reply, Refusal> {
+    fn run(&mut self, command: &Command, follows: bool, wall: u64) -> Result<Reply, Refusal> {
+        self.check_level(command)?;
         let id = match command {
             Command::CreateInterface(c) => return self.create(c),
             Command::DeleteInterface(c) => return self.delete(c),
             Command::Operate(c) => {
-                let reply = self.run(&c.command, follows)?;
-                self.actions += 1;
+                let reply = self.run(&c.command, follows, wall)?;
+                self.actions += u64::from(match &reply {
+                    Reply::OperatorHolds { destinations, .. } => !destinations.is_empty(),
+                    Reply::Dismissed { dismissed, .. } => *dismissed > 0,
+                    _ => true,
+                });
                 return Ok(reply);
             }
             Command::RecordAction(_) => {
                 self.actions += 1;
                 return Ok(Reply::Done);
             }
-            Command::ChangeAccess(_) => {
-                return needs(
-                    FeatureLevel::V3,
-                    "changing tokens, roles or the audit retention",
-                );
-            }
-            Command::HoldDelivery(_) | Command::EndDeliveryHold(_) => {
-                return needs(FeatureLevel::V4, "an operator hold");
-            }
-            Command::RepairMessages(_) => return needs(FeatureLevel::V6, "a repair with an id"),
-            Command::Reprocess(_) => return needs(FeatureLevel::V5, "reprocessing"),
-            Command::DismissRejections(_) => {
-                return needs(FeatureLevel::V5, "dismissing late rejections");
-            }
-            Command::SetFirstSequence(_) => return needs(FeatureLevel::V4, "first_sequence"),
-            Command::SetForwarding(_) => {
-                return needs(FeatureLevel::V4, "switching an interface back or over");
+            Command::RaiseLevel(c) => {
+                self.level = self.level.max(c.level);
+                for modelled in &mut self.interfaces {
+                    modelled.level = self.level;
+                }
+                return Ok(Reply::Done);
             }
             Command::Ingest(_) | Command::RefuseIngest(_) if !follows => {
                 return Err(Refusal::Superseded);
             }
             command => command.interface(),
         };
-        let (now, wall) = (self.time, self.wall);
+        let now = self.time;
         let modelled = self
             .interfaces
             .iter_mut()
@@ -92,12 +93,12 @@ impl Model {
             Command::Report(c) => modelled.report(c, now)?,
             Command::Loss(c) => modelled.loss(c, now)?,
             Command::Grant(c) => modelled.grant(c, now)?,
-            Command::GrantEnd(c) => modelled.grant_end(c)?,
+            Command::GrantEnd(c) => modelled.grant_end(c, (now, wall))?,
             Command::Answer(c) => modelled.answer(c, (now, wall))?,
-            Command::UpdateInterface(c) => modelled.update(c)?,
+            Command::UpdateInterface(c) => modelled.update(c, now)?,
             Command::DiscardDeadLetter(c) => {
                 modelled.check_seen(c.key.sequence, c.turn)?;
-                modelled.discard(c.key)?
+                modelled.discard(c.key, now)?
             }
             Command::RedriveDeadLetter(c) => {
                 modelled.check_seen(c.key.sequence, c.turn)?;
@@ -114,42 +115,45 @@ impl Model {
             Command::ProbeStage(c) => modelled.probe_stage(c, now)?,
             Command::ExpireDeadline(c) => modelled.expire(c)?,
             Command::Resolve(c) => match c.destination {
-                None => modelled.resolve(c)?,
+                None => modelled.resolve(c, now)?,
                 Some(destination) => modelled.resolve_delivery(destination, c, now)?,
             },
             Command::Cancel(c) => match c.destination {
+                _ if modelled.waits_for_its_key((c.sequence.0, c.destination.map(|d| d.0))) => {
+                    modelled.cancel_kept(c, now)
+                }
                 None => modelled.cancel(c)?,
                 Some(destination) => modelled.cancel_delivery(destination, c.sequence, now)?,
             },
             Command::ResolveKey(c) => modelled.resolve_key(c)?,
             Command::RedriveDeadLetters(c) => modelled.redrive_many(c)?,
-            Command::DiscardDeadLetters(c) => modelled.discard_many(c)?,
+            Command::DiscardDeadLetters(c) => modelled.discard_many(c, now)?,
             Command::Resend(c) => modelled.resend(c)?,
             Command::BeginOrder(c) => modelled.begin_order(c, now)?,
             Command::AddItems(c) => modelled.add_items(c, now)?,
             Command::FinishOrder(c) => modelled.finish_order(c, now)?,
             Command::AbandonOrder(c) => modelled.abandon_order(c, now)?,
             Command::ExpireOrder(c) => modelled.expire_order(c, now)?,
+            Command::HoldDelivery(c) => modelled.hold_delivery(c)?,
+            Command::EndDeliveryHold(c) => modelled.end_delivery_hold(c)?,
+            Command::Reprocess(c) => modelled.reprocess(c)?,
+            Command::DismissRejections(c) => modelled.dismiss(c)?,
+            Command::RepairInterface(_) => Reply::Done,
             Command::CreateInterface(_)
             | Command::DeleteInterface(_)
             | Command::Operate(_)
-            | Command::ChangeAccess(_)
-            | Command::HoldDelivery(_)
-            | Command::EndDeliveryHold(_)
+            | Command::RaiseLevel(_)
+            | Command::RecordAction(_) => unreachable!("answered above"),
+            Command::ChangeAccess(_)
             | Command::SetFirstSequence(_)
             | Command::SetForwarding(_)
-            | Command::Reprocess(_)
+            | Command::Restore(_)
+            | Command::ReleaseInterfaces(_)
+            | Command::MarkReceived(_)
+            | Command::HashState(_)
             | Command::RepairMessages(_)
-            | Command::DismissRejections(_)
-            | Command::RecordAction(_) => unreachable!("answered above"),
-            Command::RepairInterface(_) => Reply::Done,
-            Command::Restore(_) | Command::ReleaseInterfaces(_) | Command::MarkReceived(_) => {
-                unreachable!("the model has feature level 2")
-            }
-            Command::HashState(_) => unreachable!("no choice is it"),
-            Command::QuarantineInterface(_) | Command::RaiseLevel(_) | Command::Continue(_) => {
-                unreachable!("no choice is it")
-            }
+            | Command::QuarantineInterface(_)
+            | Command::Continue(_) => unreachable!("the model does not have {command:?}"),
         };
         modelled.settle(now);
         // The checkpoint that a consumer gets includes the messages passed over for it.
@@ -167,6 +171,39 @@ impl Model {
             },
             (reply, _) => reply,
         })
+    }
+
+    /// Refuses a feature that is beyond the current level.
+    fn check_level(&self, command: &Command) -> Result<(), Refusal> {
+        let needs = |needed, feature: Option<&str>| match feature {
+            Some(feature) if self.level < needed => Err(Refusal::FeatureLevel {
+                feature: feature.to_owned(),
+                needed,
+                level: self.level,
+            }),
+            _ => Ok(()),
+        };
+        let (v3, v4, v5) = (FeatureLevel::V3, FeatureLevel::V4, FeatureLevel::V5);
+        match command {
+            Command::CreateInterface(c) => {
+                needs(v4, c.start.setting_of_level_4())?;
+                needs(v4, c.config.setting_of_level_4())
+            }
+            Command::UpdateInterface(c) => needs(v5, c.config.setting_of_level_5()),
+            Command::ChangeAccess(_) => {
+                needs(v3, Some("changing tokens, roles or the audit retention"))
+            }
+            Command::HoldDelivery(_) => needs(v4, Some("an operator hold")),
+            Command::EndDeliveryHold(c) => {
+                needs(v4, Some("an operator hold"))?;
+                needs(v5, c.reason.as_ref().map(|_| "ending a hold by its reason"))
+            }
+            Command::Reprocess(_) => needs(v5, Some("reprocessing")),
+            Command::DismissRejections(_) => needs(v5, Some("dismissing late rejections")),
+            Command::SetFirstSequence(_) => needs(v4, Some("first_sequence")),
+            Command::SetForwarding(_) => needs(v4, Some("switching an interface back or over")),
+            _ => Ok(()),
+        }
     }
 
     fn delete(&mut self, c: &DeleteInterface) -> Result<Reply, Refusal> {
@@ -189,10 +226,6 @@ impl Model {
     }
 
     fn create(&mut self, c: &CreateInterface) -> Result<Reply, Refusal> {
-        let setting = c.start.setting_of_level_4();
-        if let Some(setting) = setting.or_else(|| c.config.setting_of_level_4()) {
-            return needs(FeatureLevel::V4, setting);
-        }
         if self
             .interfaces
             .iter()
@@ -208,17 +241,13 @@ impl Model {
             return Err(Refusal::InterfaceExists(there.name.clone()));
         }
         self.interfaces.push(InterfaceModel {
+            level: self.level,
             id: c.interface,
             name: c.name.clone(),
             version: 1,
             config: c.config.clone(),
             messages: Vec::new(),
-            destinations: c
-                .config
-                .destinations
-                .iter()
-                .map(|_| Destination::new())
-                .collect(),
+            destinations: vec![Destination::default(); c.config.destinations.len()],
             dead_letters: Vec::new(),
             producers: Vec::new(),
             orders: Vec::new(),
@@ -240,34 +269,6 @@ impl Model {
             interface: c.interface,
             config_version: 1,
         })
-    }
-}
-
-/// The refusal of a feature that is beyond the model's level.
-fn needs(needed: FeatureLevel, feature: &str) -> Result<Reply, Refusal> {
-    Err(Refusal::FeatureLevel {
-        feature: feature.to_owned(),
-        needed,
-        level: FeatureLevel::V2,
-    })
-}
-
-impl Destination {
-    fn new() -> Self {
-        Self {
-            epoch: 0,
-            holder: None,
-            suspended_until: 0,
-            attempts: 0,
-            reason: String::new(),
-            repeats: 0,
-            turn: 0,
-            tries: Vec::new(),
-            refused: None,
-            edited: None,
-            delivered: 0,
-            skipped: 0,
-        }
     }
 }
 
@@ -392,6 +393,13 @@ impl InterfaceModel {
             key: c.key.clone(),
             named: None,
             cancelled_for: Vec::new(),
+            parked_for: Vec::new(),
+            only_for: None,
+            skipped_stages: false,
+            original: (self.config.keep_original && !self.stages.is_empty())
+                .then(|| c.payload.clone()),
+            keeps_root: false,
+            retained_since: None,
             ends: vec![None; self.destinations.len()],
             released: false,
             finished_at: None,
@@ -499,16 +507,19 @@ impl InterfaceModel {
         })
     }
 
-    fn grant_end(&mut self, c: &GrantEnd) -> Result<Reply, Refusal> {
+    fn grant_end(&mut self, c: &GrantEnd, times: (u64, u64)) -> Result<Reply, Refusal> {
         let destination = self.destinations.get_mut(usize::from(c.destination.0));
         let destination = destination.ok_or(Refusal::UnknownDestination(c.destination.0))?;
-        if destination.epoch == c.epoch.0 {
-            destination.holder = None;
+        if destination.epoch == c.epoch.0
+            && let Some((_, name)) = destination.holder.take()
+            && self.level >= FeatureLevel::V3
+        {
+            self.lose_consumer(c, &name, times);
         }
         Ok(Reply::Done)
     }
 
-    fn update(&mut self, c: &UpdateInterface) -> Result<Reply, Refusal> {
+    fn update(&mut self, c: &UpdateInterface, now: u64) -> Result<Reply, Refusal> {
         if c.config_version != self.version {
             return Err(Refusal::ConfigVersion {
                 given: c.config_version,
@@ -533,14 +544,17 @@ impl InterfaceModel {
         };
         let undelivered = self.last() - self.finished() + self.orders.len() as u64;
         let dead_letters = self.dead_letters.len() as u64;
-        if let Some(change) = change.filter(|_| undelivered > 0 || dead_letters > 0) {
+        let stay: Vec<bool> = old.iter().map(|name| new.contains(name)).collect();
+        let may_discard = c.discard && self.level >= FeatureLevel::V3;
+        if may_discard && stay.contains(&false) && stages(&c.config) == stages(&self.config) {
+            self.discard_for_removed(&stay, now)?;
+        } else if let Some(change) = change.filter(|_| undelivered > 0 || dead_letters > 0) {
             return Err(Refusal::NotDrained {
                 change: change.to_owned(),
                 undelivered,
                 dead_letters,
             });
-        }
-        if !c.release_held {
+        } else if !c.release_held {
             self.check_held(&c.config)?;
         }
         let stage_at = |at: usize| {
@@ -558,12 +572,20 @@ impl InterfaceModel {
         let highest = self.destinations.iter().map(|d| d.epoch).max();
         let turn = self.destinations.iter().map(|d| d.turn).max();
         let some_go = places.iter().flatten().count() < old.len();
-        if new.len() < old.len() || new[..old.len()] != old[..] {
+        if self.level < FeatureLevel::V3 && !new.starts_with(&old) {
             // Nothing is sent once more to a destination that has another's number now.
             self.payloads_gone = self.finished();
         }
+        let mut added = Destination::default();
+        if self
+            .destinations
+            .iter()
+            .all(|d| !d.operator_holds.is_empty())
+        {
+            added.operator_holds = self.destinations[old.len() - 1].operator_holds.clone();
+        }
         let kept = |at: &Option<usize>| {
-            let mut there = at.map_or_else(Destination::new, |at| self.destinations[at].clone());
+            let mut there = at.map_or(&added, |at| &self.destinations[at]).clone();
             if some_go || at.is_none() {
                 there.epoch = highest.expect("there is always one");
                 there.turn = turn.expect("there is always one");
@@ -585,6 +607,30 @@ impl InterfaceModel {
         })
     }
 
+    /// Discards the dead letters of the destinations that go, if nothing is left for those that stay.
+    fn discard_for_removed(&mut self, stay: &[bool], now: u64) -> Result<(), Refusal> {
+        let checkpoints = (0..stay.len())
+            .filter(|n| stay[*n])
+            .map(|n| self.checkpoint(n));
+        let done = checkpoints.min().unwrap_or(self.watermark());
+        let undelivered = self.last() - done + self.orders.len() as u64;
+        let keys: BTreeSet<_> = self.dead_letters.iter().map(|l| l.key).collect();
+        let left = keys
+            .iter()
+            .filter(|at| at.1.is_none_or(|n| stay[usize::from(n)]));
+        let dead_letters = left.count() as u64;
+        if undelivered + dead_letters > 0 {
+            return Err(Refusal::NotDrained {
+                change: "apart from what is discarded, removing destinations".to_owned(),
+                undelivered,
+                dead_letters,
+            });
+        }
+        keys.into_iter().for_each(|at| self.discard_one(at, now));
+        self.held.clear();
+        Ok(())
+    }
+
     /// Refuses a configuration under which what is held now would not be held any more.
     fn check_held(&self, config: &InterfaceConfig) -> Result<(), Refusal> {
         let next = self.watermark() + 1;
@@ -603,7 +649,7 @@ impl InterfaceModel {
                 continue;
             };
             let still = |config: &InterfaceConfig| {
-                let until = held_until(config.destinations[number].on_failure, refused_at);
+                let until = self.refused_until(config, number, refused_at);
                 until.is_none_or(|until| until > self.clock)
             };
             if still(&self.config) && !still(config) {

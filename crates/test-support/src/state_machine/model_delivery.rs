@@ -1,10 +1,11 @@
 //! The naive model's destinations: answers of consumers, and decisions of people about a head.
 
-use super::model::{End, InterfaceModel, Sight, held_until, size_of};
+use super::model::{DeadLetter, End, InterfaceModel, Sight, held_until, size_of};
+use ordo_core::limits::TRIES_MAX;
 use ordo_core::{
-    Answer, AnswerKind, Decision, DestinationNumber, Epoch, EventKind, FailCause, NoteDelivery,
-    OnFailure, Refusal, Reply, Resolve, ResumeDelivery, Sequence, SkipDelivery, Status, TryKind,
-    Turn, WatchKind,
+    Answer, AnswerKind, Decision, DestinationNumber, DismissRejections, Epoch, EventKind,
+    FailCause, FeatureLevel, GrantEnd, InterfaceConfig, NoteDelivery, OnFailure, Refusal, Reply,
+    Resolve, ResumeDelivery, Sequence, SkipDelivery, Status, TryKind, Turn, WatchKind,
 };
 
 const GIVEN_UP: &str = "given up for this destination by a person";
@@ -90,8 +91,11 @@ impl InterfaceModel {
         attempts: u32,
         (now, wall): (u64, u64),
     ) -> Result<(), Refusal> {
-        if self.config.destinations[number].on_failure == OnFailure::Skip {
-            return self.reject_delivery((number, sequence), cause, reason, attempts, now);
+        let on_failure = self.config.destinations[number].on_failure;
+        if matches!(on_failure, OnFailure::Skip | OnFailure::HoldKey)
+            && !self.halts(&self.config, number)
+        {
+            return self.reject_delivery((number, sequence), cause, Some(reason), attempts, now);
         }
         let events = &mut self.message_mut(sequence).events;
         events.push(EventKind::DeliveryHeld);
@@ -99,6 +103,54 @@ impl InterfaceModel {
         self.destinations[number].attempts = attempts;
         self.destinations[number].refused = Some((cause, self.clock));
         Ok(())
+    }
+
+    /// True if one more refusal halts a destination.
+    fn halts(&self, config: &InterfaceConfig, number: usize) -> bool {
+        let limit = config.destinations[number].halt_after_failures;
+        limit > 0 && self.destinations[number].failures + 1 >= limit
+    }
+
+    /// The time at which a refused head is given up; `None` if only an operator does that.
+    pub fn refused_until(&self, config: &InterfaceConfig, number: usize, at: u64) -> Option<u64> {
+        held_until(config.destinations[number].on_failure, at)
+            .filter(|_| !self.halts(config, number))
+    }
+
+    /// A consumer has vanished, and may have got the head.
+    pub fn lose_consumer(&mut self, c: &GrantEnd, name: &str, (now, wall): (u64, u64)) {
+        let number = usize::from(c.destination.0);
+        let Some(head) = c.lost.filter(|head| self.check_head(number, *head).is_ok()) else {
+            return;
+        };
+        let how = if c.excused {
+            "lost its access"
+        } else {
+            "vanished"
+        };
+        let reason = format!("consumer {name} {how} with the message in flight");
+        let there = &mut self.destinations[number];
+        there.repeats += 1;
+        there.tries.push((TryKind::Lost, wall, reason.clone()));
+        there.reason.clone_from(&reason);
+        there.losses += u32::from(!c.excused);
+        if !c.excused && (1..=there.losses).contains(&self.config.destinations[number].max_losses) {
+            let attempts = there.attempts;
+            let failure = (FailCause::DeliveryLosses, &reason);
+            // At the cap of dead letters it stays the head.
+            let _ = self.refused((number, head.0), failure, attempts, (now, wall));
+        }
+    }
+
+    /// Adds the last attempts without an answer to the history of a head that is about to be done.
+    pub fn note_attempts(&mut self, number: usize) {
+        let head = self.checkpoint(number) + 1;
+        if self.level >= FeatureLevel::V4 && self.sight(head, number) == Sight::Message {
+            let tries = self.destinations[number].tries.iter().rev().take(TRIES_MAX);
+            let unanswered = tries.filter(|it| !matches!(it.0, TryKind::Retry | TryKind::Rejected));
+            let events = vec![EventKind::DeliveryUnavailable; unanswered.count()];
+            self.message_mut(head).events.extend(events);
+        }
     }
 
     fn postpone(
@@ -136,7 +188,7 @@ impl InterfaceModel {
         self.check_head(number, c.sequence)?;
         let attempts = self.destinations[number].attempts;
         let cause = FailCause::DeliveryRejected;
-        self.reject_delivery((number, c.sequence.0), cause, GIVEN_UP, attempts, now)?;
+        self.reject_delivery((number, c.sequence.0), cause, None, attempts, now)?;
         Ok(Reply::Decided {
             turn: Turn(self.destinations[number].turn),
         })
@@ -184,16 +236,16 @@ impl InterfaceModel {
             }
             Decision::Skip => {
                 let cause = refused.map_or(FailCause::DeliveryRejected, |(cause, _)| cause);
-                self.reject_delivery(at, cause, GIVEN_UP, attempts, now)?;
+                self.reject_delivery(at, cause, None, attempts, now)?;
             }
             Decision::TimeUp => {
-                let on_failure = self.config.destinations[number].on_failure;
                 let over = |refused_at| {
-                    held_until(on_failure, refused_at).is_some_and(|until| until <= self.clock)
+                    self.refused_until(&self.config, number, refused_at)
+                        .is_some_and(|until| until <= self.clock)
                 };
                 let refused = refused.filter(|(_, refused_at)| over(*refused_at));
                 let (cause, _) = refused.ok_or(Refusal::StillHeld(c.sequence))?;
-                self.reject_delivery(at, cause, &reason, attempts, now)?;
+                self.reject_delivery(at, cause, Some(&reason), attempts, now)?;
             }
         }
         Ok(Reply::Resolved {
@@ -207,6 +259,8 @@ impl InterfaceModel {
         there.suspended_until = there.suspended_until.min(now);
         if there.refused.take().is_some() {
             there.attempts = 0;
+            there.losses = 0;
+            there.failures = 0;
         }
         there.turn += 1;
         there.epoch += 1;
@@ -234,12 +288,13 @@ impl InterfaceModel {
         if self.sight(given.0, number) != Sight::Message {
             return Err(Refusal::SkipMarker(given));
         }
+        if given == checkpoint.next() {
+            self.note_attempts(number);
+            self.moved_on(number, now);
+        }
         let message = self.message_mut(given.0);
         message.cancelled_for.push(number);
         message.events.push(EventKind::Cancelled);
-        if given == checkpoint.next() {
-            self.moved_on(number, now);
-        }
         self.destinations[number].turn += 1;
         self.destinations[number].epoch += 1;
         Ok(Reply::Done)
@@ -273,15 +328,46 @@ impl InterfaceModel {
             let given = c.sequence;
             return Err(Refusal::NotAcknowledged { given, checkpoint });
         }
-        let mut dead_letters = self.dead_letters.iter();
-        if c.sequence.0 <= self.forgotten && !dead_letters.any(|l| l.key.0 == c.sequence.0) {
+        if !self.has_history(c.sequence.0) {
             return Err(Refusal::Forgotten(c.sequence));
         }
-        self.message_mut(c.sequence.0).events.push(EventKind::Noted);
+        let event = if c.is_rejection && self.level >= FeatureLevel::V5 {
+            self.destinations[number].rejected_late.insert(c.sequence.0);
+            EventKind::RejectedLate
+        } else {
+            EventKind::Noted
+        };
+        self.message_mut(c.sequence.0).events.push(event);
         Ok(Reply::Done)
     }
 
-    fn check_turn(&self, destination: DestinationNumber, given: Turn) -> Result<(), Refusal> {
+    /// True while a message's record and events are kept.
+    pub fn has_history(&self, sequence: u64) -> bool {
+        sequence > self.forgotten || self.dead_letters.iter().any(|l| l.key.0 == sequence)
+    }
+
+    pub fn dismiss(&mut self, c: &DismissRejections) -> Result<Reply, Refusal> {
+        let number = self.number_of(c.destination)?;
+        let open = &mut self.destinations[number].rejected_late;
+        let is_named = |s: &u64| c.sequences.is_empty() || c.sequences.contains(&Sequence(*s));
+        let closed: Vec<u64> = open.iter().copied().filter(is_named).collect();
+        open.retain(|s| !is_named(s));
+        let left = open.len() as u64;
+        for sequence in &closed {
+            self.message_mut(*sequence)
+                .events
+                .push(EventKind::Dismissed);
+        }
+        let dismissed = closed.len() as u64;
+        Ok(Reply::Dismissed { dismissed, left })
+    }
+
+    pub fn number_of(&self, destination: DestinationNumber) -> Result<usize, Refusal> {
+        let number = Some(usize::from(destination.0)).filter(|n| *n < self.destinations.len());
+        number.ok_or(Refusal::UnknownDestination(destination.0))
+    }
+
+    pub fn check_turn(&self, destination: DestinationNumber, given: Turn) -> Result<(), Refusal> {
         let there = self.destinations.get(usize::from(destination.0));
         let there = there.ok_or(Refusal::UnknownDestination(destination.0))?;
         let current = Turn(there.turn);
@@ -291,11 +377,36 @@ impl InterfaceModel {
         }
     }
 
+    /// The dead letter of a message as one destination would get it.
+    pub fn dead_letter_for(
+        &self,
+        (number, sequence): (usize, u64),
+        cause: FailCause,
+        reason: &str,
+    ) -> DeadLetter {
+        let destination = u8::try_from(number).expect("there are few");
+        let mut dead_letter = self.dead_letter_of(sequence, cause, reason);
+        dead_letter.key.1 = Some(destination);
+        dead_letter.attempts = 0;
+        dead_letter.losses = 0;
+        dead_letter.message.only_for = None;
+        dead_letter.message.named = Some(vec![destination]);
+        if let Some((edit, body)) = self.destinations[number].edited.clone()
+            && sequence == self.checkpoint(number) + 1
+        {
+            dead_letter.message.headers_set = size_of(&body.headers);
+            dead_letter.message.edit = edit;
+            dead_letter.message.body = body;
+        }
+        dead_letter
+    }
+
+    /// Gives up the head. Without a reason, an operator has decided that.
     fn reject_delivery(
         &mut self,
         (number, sequence): (usize, u64),
         cause: FailCause,
-        reason: &str,
+        reason: Option<&str>,
         attempts: u32,
         now: u64,
     ) -> Result<(), Refusal> {
@@ -305,23 +416,24 @@ impl InterfaceModel {
                 bytes: self.dead_letter_bytes(),
             });
         }
-        let destination = u8::try_from(number).expect("there are few");
-        let mut dead_letter = self.dead_letter_of(sequence, cause, reason);
-        dead_letter.key.1 = Some(destination);
+        let mut dead_letter =
+            self.dead_letter_for((number, sequence), cause, reason.unwrap_or(GIVEN_UP));
         dead_letter.attempts = attempts;
-        dead_letter.losses = 0;
-        dead_letter.message.named = Some(vec![destination]);
-        if let Some((edit, body)) = self.destinations[number].edited.clone() {
-            dead_letter.message.headers_set = size_of(&body.headers);
-            dead_letter.message.edit = edit;
-            dead_letter.message.body = body;
-        }
+        dead_letter.losses = self.destinations[number].losses;
         self.add_dead_letter(dead_letter);
         let failed = WatchKind::Skipped(Status::Failed(cause));
         self.tell(sequence, Some(number), failed);
-        let message = self.message_mut(sequence);
-        message.ends[number] = Some(End::Rejected);
-        message.events.push(EventKind::DeliveryRejected);
+        if reason.is_none() {
+            self.destinations[number].failures = 0;
+        } else if self.level >= FeatureLevel::V3 {
+            self.destinations[number].failures += 1;
+            self.hold_refused_key(number, sequence);
+        }
+        self.message_mut(sequence)
+            .events
+            .push(EventKind::DeliveryRejected);
+        self.note_attempts(number);
+        self.message_mut(sequence).ends[number] = Some(End::Rejected);
         self.destinations[number].skipped += 1;
         self.destinations[number].epoch += 1;
         self.destinations[number].turn += 1;

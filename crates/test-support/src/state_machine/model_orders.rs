@@ -3,8 +3,8 @@
 use super::model::InterfaceModel;
 use ordo_core::limits::ORDER_ITEMS_MAX;
 use ordo_core::{
-    AbandonOrder, AddItems, BeginOrder, Digest, ExpireOrder, FinishOrder, Ingest, MessageId,
-    MessageKey, Refusal, Reply, Sequence,
+    AbandonOrder, AddItems, BeginOrder, Digest, ExpireOrder, FeatureLevel, FinishOrder, Ingest,
+    MessageId, MessageKey, Refusal, Reply, Sequence,
 };
 
 #[derive(Clone, Debug)]
@@ -36,6 +36,9 @@ impl OrderModel {
 
 impl InterfaceModel {
     fn ordered(&self, id: MessageId) -> Option<Reply> {
+        if self.orders.iter().any(|order| order.id == id) {
+            return None;
+        }
         let newest = self.variants(id).last().copied();
         let sequence = newest.or_else(|| self.known(id))?;
         Some(Reply::Ordered {
@@ -54,7 +57,9 @@ impl InterfaceModel {
     }
 
     pub fn begin_order(&mut self, c: &BeginOrder, now: u64) -> Result<Reply, Refusal> {
-        if let Some(ordered) = self.ordered(c.order) {
+        let newest = self.variants(c.order).last().and_then(|s| self.message(*s));
+        let corrects = self.level >= FeatureLevel::V3 && newest.is_some_and(|m| m.discarded);
+        if let Some(ordered) = self.ordered(c.order).filter(|_| !corrects) {
             return Ok(ordered);
         }
         if !self.orders.iter().any(|order| order.id == c.order) {

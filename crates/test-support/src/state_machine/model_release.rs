@@ -1,14 +1,13 @@
 //! What follows from an outcome in the naive model: messages are released, parked, passed over and finished.
 
-use super::model::{
-    DeadLetter, End, Held, InterfaceModel, Message, Sight, Status, Waits, held_until,
-};
-use ordo_core::{EventKind, FailCause, GivenUp, InterfaceConfig, OnFailure};
+use super::model::{DeadLetter, End, InterfaceModel, Message, Sight, Status, Waits, held_until};
+use super::model_holds::PARKED;
+use ordo_core::{EventKind, FailCause, FeatureLevel, GivenUp, InterfaceConfig, OnFailure};
 
 impl InterfaceModel {
     /// Releases, passes over, finishes and resolves until nothing more follows.
     pub fn settle(&mut self, now: u64) {
-        while self.release_one() || self.pass_over_one() || self.finish_one(now) {}
+        while self.release_one() || self.pass_over_one() || self.finish_one(now) || self.screen() {}
         if self.config.keep_payload_hours == 0 {
             self.payloads_gone = self.finished();
         }
@@ -41,12 +40,10 @@ impl InterfaceModel {
             && failed
             && self.config.hold_key
         {
-            self.holds += 1;
-            self.held.push(Held {
-                key,
-                generation: self.holds,
-                failed: next,
-            });
+            self.hold_key(None, key, next);
+        } else if self.overtakes(message) {
+            let block = self.block(vec![(next, None)]);
+            self.reenter(block);
         }
         let message = self.message_mut(next);
         message.released = true;
@@ -63,16 +60,7 @@ impl InterfaceModel {
         let fits = match message.status {
             Status::Pending => return Some(Waits::Stage),
             Status::Filtered | Status::Cancelled | Status::Parked => true,
-            Status::Ready if self.is_parked_next(message) => {
-                // Its dead letter takes the place of the one that it redrives.
-                let mut after = self.clone();
-                after
-                    .dead_letters
-                    .retain(|there| Some(there.key) != message.redrive_of);
-                let bytes = after.dead_letter_bytes() + message.body.payload.len() as u64;
-                after.dead_letters.len() < self.config.dead_letters_max as usize
-                    && bytes <= self.config.dead_letter_bytes_max
-            }
+            Status::Ready if self.is_parked_next(message) => self.has_capacity_to_park(message),
             Status::Ready => true,
             Status::Failed(_) => {
                 if let Some(decision) = self.held_by(message, &self.config) {
@@ -82,6 +70,17 @@ impl InterfaceModel {
             }
         };
         (!fits).then_some(Waits::Capacity)
+    }
+
+    pub fn has_capacity_to_park(&self, message: &Message) -> bool {
+        // Its dead letter takes the place of the one that it redrives.
+        let mut after = self.clone();
+        after
+            .dead_letters
+            .retain(|there| Some(there.key) != message.redrive_of);
+        let bytes = after.dead_letter_bytes() + message.body.payload.len() as u64;
+        after.dead_letters.len() < self.config.dead_letters_max as usize
+            && bytes <= self.config.dead_letter_bytes_max
     }
 
     /// The decision that a message waits for under a configuration.
@@ -103,10 +102,17 @@ impl InterfaceModel {
 
     /// True if a message that could be delivered, or failed, is to wait because its key is held.
     fn is_parked_next(&self, message: &Message) -> bool {
-        let is_held = self
-            .held
-            .iter()
-            .any(|held| Some(&held.key) == message.key.as_ref());
+        // A second delivery of an earlier origin passes the hold.
+        let is_resend = message.resend_of.is_some() && message.only_for.is_none();
+        let may_pass = is_resend
+            || message
+                .redriven_for()
+                .is_some_and(|n| self.holds_keys_for(n));
+        let is_held = if may_pass && message.status == Status::Ready {
+            self.follows_held(None, message)
+        } else {
+            self.hold(None, message.key.as_ref()).is_some()
+        };
         let status = matches!(message.status, Status::Ready | Status::Failed(_));
         is_held && status && message.given_up.is_none()
     }
@@ -121,8 +127,7 @@ impl InterfaceModel {
                 dead_letter.expect("it failed").parked = true;
             }
             _ => {
-                let reason = "an earlier message of its key failed";
-                let mut dead_letter = self.dead_letter_of(sequence, FailCause::HeldKey, reason);
+                let mut dead_letter = self.dead_letter_of(sequence, FailCause::HeldKey, PARKED);
                 dead_letter.parked = true;
                 dead_letter.attempts = 0;
                 dead_letter.losses = 0;
@@ -150,7 +155,9 @@ impl InterfaceModel {
         let Some(at) = self.messages.iter().position(finished) else {
             return false;
         };
-        self.messages[at].finished_at = Some(now);
+        let message = &mut self.messages[at];
+        message.finished_at = Some(now);
+        message.keeps_root = self.level >= FeatureLevel::V3 && message.status == Status::Ready;
         self.let_go();
         let sequence = Some(at as u64 + 1);
         self.dead_letters
@@ -186,6 +193,7 @@ impl InterfaceModel {
 
     /// Marks everything up to `through` as done for a consumer.
     pub fn done(&mut self, destination: usize, through: u64, now: u64) {
+        self.note_attempts(destination);
         for sequence in self.checkpoint(destination) + 1..=through {
             self.tell_end(sequence, destination);
         }
@@ -201,6 +209,9 @@ impl InterfaceModel {
                 Sight::Nothing => End::Passed,
             };
             *end = Some(to);
+            if to == End::Delivered {
+                self.destinations[destination].failures = 0;
+            }
             self.destinations[destination].delivered += u64::from(to == End::Delivered);
             self.destinations[destination].skipped += u64::from(to == End::Skipped);
         }
@@ -211,6 +222,7 @@ impl InterfaceModel {
     pub fn moved_on(&mut self, destination: usize, now: u64) {
         let there = &mut self.destinations[destination];
         there.attempts = 0;
+        there.losses = 0;
         there.reason.clear();
         there.repeats = 0;
         there.tries.clear();

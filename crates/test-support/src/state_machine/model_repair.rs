@@ -3,9 +3,10 @@
 use super::model::{Body, DeadLetter, InterfaceModel, Message, Status, Waits, size_of};
 use bytes::Bytes;
 use ordo_core::{
-    BodyId, Cancel, DeadLetterKey, Decision, DiscardDeadLetters, Edit, EventKind, GivenUp,
-    MessageId, MessageKey, RedriveDeadLetter, RedriveDeadLetters, Refusal, Reply, Resend, Resolve,
-    ResolveKey, Sequence, Turn, WatchKind, merge_headers,
+    BodyId, Cancel, DeadLetterKey, Decision, DestinationNumber, DiscardDeadLetters, Edit,
+    EventKind, FeatureLevel, GivenUp, MessageId, MessageKey, RedriveDeadLetter, RedriveDeadLetters,
+    Refusal, Reply, Reprocess, Resend, ResendMessage, Resolve, ResolveKey, Sequence, Turn,
+    WatchKind, merge_headers,
 };
 
 /// Key of a dead letter.
@@ -31,18 +32,30 @@ impl InterfaceModel {
     }
 
     /// True if only a decision about its key, or its cancellation, changes a dead letter.
-    fn waits_for_its_key(&self, at: At) -> bool {
-        let Some(dead_letter) = self.dead_letter(at).filter(|_| at.1.is_none()) else {
-            return false;
-        };
-        let mut held = self.held.iter();
-        let held = held.find(|held| Some(&held.key) == dead_letter.message.key.as_ref());
-        held.is_some_and(|held| dead_letter.parked || held.failed == at.0)
+    pub fn waits_for_its_key(&self, at: At) -> bool {
+        self.held
+            .iter()
+            .any(|held| self.kept_by(held).any(|l| l.key == at))
     }
 
-    pub fn discard(&mut self, c: DeadLetterKey) -> Result<Reply, Refusal> {
-        let at = key(c);
-        let root = self.idle_dead_letter(c)?.message.root;
+    pub fn discard(&mut self, c: DeadLetterKey, now: u64) -> Result<Reply, Refusal> {
+        self.idle_dead_letter(c)?;
+        self.discard_one(key(c), now);
+        Ok(Reply::Done)
+    }
+
+    /// Keeps the id of a message that an operator gives up known for a day.
+    fn retain_id(&mut self, root: u64, now: u64) {
+        let is_known = self.is_known(root) || self.message_mut(root).variant;
+        if is_known && self.level >= FeatureLevel::V3 {
+            self.message_mut(root).variant = true;
+            self.message_mut(root).retained_since = Some(now);
+        }
+    }
+
+    pub fn discard_one(&mut self, at: At, now: u64) {
+        let root = self.message_mut(at.0).root;
+        self.retain_id(root, now);
         self.message_mut(at.0).events.push(EventKind::Discarded);
         self.dead_letters
             .retain(|dead_letter| dead_letter.key != at);
@@ -57,11 +70,10 @@ impl InterfaceModel {
         if self.is_in_place(at) {
             self.give_up(at.0, GivenUp::Discarded);
         }
-        Ok(Reply::Done)
     }
 
     /// All or none.
-    pub fn discard_many(&mut self, c: &DiscardDeadLetters) -> Result<Reply, Refusal> {
+    pub fn discard_many(&mut self, c: &DiscardDeadLetters, now: u64) -> Result<Reply, Refusal> {
         let mut keys = c.keys.clone();
         keys.sort();
         keys.dedup();
@@ -69,7 +81,7 @@ impl InterfaceModel {
             self.idle_dead_letter(*key)?;
         }
         for key in keys {
-            self.discard(key)?;
+            self.discard(key, now)?;
         }
         Ok(Reply::Done)
     }
@@ -115,7 +127,14 @@ impl InterfaceModel {
         dead_letter.redriven_as = Some(sequence);
         let failed = dead_letter.message.clone();
         self.decided(sequence);
+        let outages = self.stages[failed.stage].outages;
         let message = self.message_mut(sequence);
+        if failed.stage < message.stage {
+            message.outages_before = outages;
+        }
+        message.stage = failed.stage;
+        message.named = failed.named;
+        message.defer_state = failed.defer_state;
         message.events.push(EventKind::Redriven);
         message.body = failed.body;
         message.edit = failed.edit;
@@ -138,7 +157,12 @@ impl InterfaceModel {
         let keys: Vec<At> = keys.into_iter().map(key).collect();
         let (here, tail): (Vec<At>, Vec<At>) = keys.iter().partition(|at| self.is_in_place(**at));
         self.check_backlog(tail.len())?;
-        let block = self.block(tail);
+        let by_origin = self.level >= FeatureLevel::V3;
+        let block = if by_origin {
+            self.block_by_origin(tail)
+        } else {
+            self.block(tail)
+        };
         let watermark = Sequence(self.watermark());
         for at in &here {
             self.redrive_in_place(at.0);
@@ -149,7 +173,7 @@ impl InterfaceModel {
             watermark,
             first,
             messages,
-            by_origin: Default::default(),
+            by_origin,
         })
     }
 
@@ -174,7 +198,7 @@ impl InterfaceModel {
     }
 
     /// Gives everything that enters again its new id.
-    fn block(&mut self, members: Vec<At>) -> Vec<(At, MessageId)> {
+    pub fn block(&mut self, members: Vec<At>) -> Vec<(At, MessageId)> {
         let mut block = Vec::new();
         for at in members {
             let id = self.message(at.0).expect("it had a sequence").id;
@@ -183,8 +207,8 @@ impl InterfaceModel {
         block
     }
 
-    fn block_by_origin(&mut self, members: Vec<u64>) -> Vec<(At, MessageId)> {
-        let mut block = self.block(members.into_iter().map(|s| (s, None)).collect());
+    fn block_by_origin(&mut self, members: Vec<At>) -> Vec<(At, MessageId)> {
+        let mut block = self.block(members);
         block.sort_by_key(|((s, _), _)| (self.message(*s).expect("in range").root, *s));
         block
     }
@@ -241,6 +265,9 @@ impl InterfaceModel {
         message.variant = false;
         message.events.clear();
         message.cancelled_for.clear();
+        message.parked_for.clear();
+        message.original = None;
+        message.keeps_root = false;
         let root = message.root;
         if self.is_known(root) {
             self.message_mut(root).variant = true;
@@ -278,6 +305,16 @@ impl InterfaceModel {
         dead_letter.message.headers_set = size_of(&edit.headers);
         dead_letter.message.edit = number;
         dead_letter.message.body = body;
+        if edit.is_original && self.level >= FeatureLevel::V5 {
+            let message = &mut dead_letter.message;
+            if let Some(destination) = at.1 {
+                message.only_for = Some(vec![destination]);
+            }
+            message.named = message.only_for.clone();
+            message.stage = 0;
+            message.skipped_stages = false;
+            message.defer_state = Bytes::new();
+        }
         self.message_mut(at.0).events.push(EventKind::Edited);
     }
 
@@ -300,13 +337,23 @@ impl InterfaceModel {
     }
 
     /// A decision about a message that failed and is not released.
-    pub fn resolve(&mut self, c: &Resolve) -> Result<Reply, Refusal> {
+    pub fn resolve(&mut self, c: &Resolve, now: u64) -> Result<Reply, Refusal> {
         let sequence = c.sequence.0;
         let message = self.check_unreleased(c.sequence)?;
         let current = Turn(message.turn);
         if let Some(given) = c.turn.filter(|given| *given != current) {
             return Err(Refusal::StaleDecision { given, current });
         }
+        if matches!(c.decision, Decision::Retry)
+            && self.level >= FeatureLevel::V3
+            && self.end_delay(sequence, now)
+        {
+            return Ok(Reply::Resolved {
+                turn: current,
+                released: 0,
+            });
+        }
+        let message = self.message(sequence).expect("in range");
         if !matches!(message.status, Status::Failed(_)) {
             return Err(Refusal::NotFailed(c.sequence));
         }
@@ -354,44 +401,40 @@ impl InterfaceModel {
         }
     }
 
-    /// Cancels a message that is not released, or that waits for its key.
+    /// Cancels a message that is not released.
     pub fn cancel(&mut self, c: &Cancel) -> Result<Reply, Refusal> {
         let at = (c.sequence.0, None);
-        let is_kept = self.waits_for_its_key(at);
-        if !is_kept {
-            match self.check_unreleased(c.sequence)?.status {
-                Status::Cancelled => return Ok(Reply::Done),
-                Status::Filtered | Status::Parked => {
-                    return Err(Refusal::SkipMarker(c.sequence));
-                }
-                Status::Pending | Status::Ready => {}
-                Status::Failed(_) => self
-                    .dead_letters
-                    .retain(|dead_letter| dead_letter.key != at),
+
+        match self.check_unreleased(c.sequence)?.status {
+            Status::Cancelled => return Ok(Reply::Done),
+            Status::Filtered | Status::Parked => {
+                return Err(Refusal::SkipMarker(c.sequence));
             }
-            let message = self.message_mut(c.sequence.0);
-            message.status = Status::Cancelled;
-            message.turn += 1;
+            Status::Pending | Status::Ready => {}
+            Status::Failed(_) => self
+                .dead_letters
+                .retain(|dead_letter| dead_letter.key != at),
         }
-        self.dead_letters
-            .retain(|dead_letter| dead_letter.key != at || dead_letter.redriven_as.is_some());
-        if is_kept {
-            self.tell(at.0, None, WatchKind::Cancelled);
-        }
-        self.message_mut(c.sequence.0)
-            .events
-            .push(EventKind::Cancelled);
-        // A hold ends with the last message that waits for its end.
-        let dead_letters = &self.dead_letters;
-        self.held.retain(|held| {
-            let of_key =
-                |dead_letter: &&DeadLetter| dead_letter.message.key.as_ref() == Some(&held.key);
-            let waits = |dead_letter: &DeadLetter| {
-                dead_letter.parked || dead_letter.key == (held.failed, None)
-            };
-            dead_letters.iter().filter(of_key).any(waits)
-        });
+        let message = self.message_mut(c.sequence.0);
+        message.status = Status::Cancelled;
+        message.turn += 1;
+        message.events.push(EventKind::Cancelled);
         Ok(Reply::Done)
+    }
+
+    /// Cancels a message that waits for its key.
+    pub fn cancel_kept(&mut self, c: &Cancel, now: u64) -> Reply {
+        let at = (c.sequence.0, c.destination.map(|d| d.0));
+        let root = self.message_mut(at.0).root;
+        self.retain_id(root, now);
+        self.dead_letters.retain(|l| l.key != at);
+        self.tell(at.0, at.1.map(usize::from), WatchKind::Cancelled);
+        self.message_mut(at.0).events.push(EventKind::Cancelled);
+        // A hold ends with the last message that waits for its end.
+        let mut held = self.held.clone();
+        held.retain(|held| self.kept_by(held).next().is_some());
+        self.held = held;
+        Reply::Done
     }
 
     /// Messages of a key that are not released and could still be delivered.
@@ -412,34 +455,34 @@ impl InterfaceModel {
 
     /// Ends the hold of a key: everything of it that is not delivered enters again.
     pub fn resolve_key(&mut self, c: &ResolveKey) -> Result<Reply, Refusal> {
-        let held = self.held.iter().find(|held| held.key == c.key).cloned();
+        let scope = c.destination.map(|d| d.0);
+        let held = self.hold(scope, Some(&c.key)).cloned();
         let held = held.ok_or(Refusal::KeyNotHeld)?;
         let (given, current) = (c.generation, held.generation);
         if given != current {
             return Err(Refusal::StaleHold { given, current });
         }
-        let parked = |l: &&DeadLetter| l.parked && l.message.key.as_ref() == Some(&c.key);
-        let parked = self.dead_letters.iter().filter(parked);
-        let mut parked: Vec<_> = parked.map(|l| (l.message.root, l.key.0)).collect();
-        parked.sort_unstable();
-        let mut members: Vec<u64> = parked.into_iter().map(|(_, s)| s).collect();
-        let failed = self.dead_letter((held.failed, None)).is_some();
+        let mut members = self.parked(&held);
+        let failed = self.dead_letter((held.failed, scope)).is_some();
         match c.decision {
             Decision::Edit(_) if !failed => {
-                return Err(Refusal::UnknownDeadLetter(DeadLetterKey::of(Sequence(
-                    held.failed,
-                ))));
+                return Err(Refusal::UnknownDeadLetter(DeadLetterKey {
+                    sequence: Sequence(held.failed),
+                    destination: c.destination,
+                }));
             }
             Decision::Retry | Decision::Edit(_) if failed => members.push(held.failed),
             _ => {}
         }
-        members.extend(self.unreleased_of(&c.key));
-        self.check_backlog(members.len())?;
-        let block = self.block_by_origin(members);
-        if let Decision::Edit(edit) = &c.decision {
-            self.edit_dead_letter((held.failed, None), edit);
+        if scope.is_none() {
+            members.extend(self.unreleased_of(&c.key));
+            self.check_backlog(members.len())?;
         }
-        self.held.retain(|held| held.key != c.key);
+        let block = self.block_by_origin(members.into_iter().map(|s| (s, scope)).collect());
+        if let Decision::Edit(edit) = &c.decision {
+            self.edit_dead_letter((held.failed, scope), edit);
+        }
+        self.held.retain(|held| held.generation != current);
         let (first, messages) = (Sequence(self.last() + 1), block.len() as u64);
         self.reenter(block);
         Ok(Reply::Reentered { first, messages })
@@ -456,57 +499,101 @@ impl InterfaceModel {
         }
         members.retain(|s| root_of(*s) > root);
         members.push(sequence);
-        self.block_by_origin(members)
+        self.block_by_origin(members.into_iter().map(|s| (s, None)).collect())
+    }
+
+    /// Refuses messages that a destination is not done with, or that are no longer kept.
+    fn check_done_with(
+        &self,
+        destination: DestinationNumber,
+        messages: &[ResendMessage],
+    ) -> Result<(), Refusal> {
+        let checkpoint = self.checkpoint(self.number_of(destination)?);
+        for there in messages {
+            if there.sequence.0 > checkpoint {
+                return Err(Refusal::NotFinished(there.sequence));
+            }
+            let root = self.message(there.sequence.0).expect("it is finished").root;
+            if !self.is_stored(root) || !self.has_history(there.sequence.0) {
+                return Err(Refusal::Trimmed(there.sequence));
+            }
+        }
+        Ok(())
+    }
+
+    /// Copies of finished messages for these destinations, and the reply to appending them.
+    fn copies(
+        &mut self,
+        messages: &[ResendMessage],
+        named: &[u8],
+        event: EventKind,
+    ) -> Result<(Vec<Message>, Reply), Refusal> {
+        self.check_backlog(messages.len())?;
+        let mut block = Vec::new();
+        for there in messages {
+            let message = self.message_mut(there.sequence.0);
+            let body = BodyId::of(Sequence(message.root)).edited(message.edit);
+            assert_eq!(there.body, body, "recorded body of {}", there.sequence);
+            message.events.push(event);
+            let mut again = message.clone();
+            again.id = self.derived_id(again.id);
+            again.turn = 1;
+            again.entered = 1;
+            again.begin_again();
+            again.defer_state = Bytes::new();
+            again.key.take_if(|_| self.level < FeatureLevel::V3);
+            again.session = None;
+            again.named = Some(named.to_vec());
+            again.redrive_of = None;
+            again.resend_of = Some(there.sequence.0);
+            block.push(again);
+        }
+        let first = Sequence(self.last() + 1);
+        let messages = block.len() as u64;
+        Ok((block, Reply::Reentered { first, messages }))
     }
 
     /// Sends delivered messages to one destination once more.
     pub fn resend(&mut self, c: &Resend) -> Result<Reply, Refusal> {
         let number = c.destination.0;
-        if usize::from(number) >= self.destinations.len() {
-            return Err(Refusal::UnknownDestination(number));
-        }
-        for there in &c.messages {
-            if there.sequence.0 > self.checkpoint(number.into()) {
-                return Err(Refusal::NotFinished(there.sequence));
-            }
-            let root = self.message(there.sequence.0).expect("it is finished").root;
-            let has_dead_letter = self
-                .dead_letters
-                .iter()
-                .any(|l| l.key.0 == there.sequence.0);
-            let has_record = there.sequence.0 > self.forgotten || has_dead_letter;
-            if !self.is_stored(root) || !has_record {
-                return Err(Refusal::Trimmed(there.sequence));
-            }
-        }
-        self.check_backlog(c.messages.len())?;
-        let (first, mut block) = (Sequence(self.last() + 1), Vec::new());
+        self.check_done_with(c.destination, &c.messages)?;
         for there in &c.messages {
             let message = self.message(there.sequence.0).expect("it is finished");
-            let body = BodyId::of(Sequence(message.root)).edited(message.edit);
-            assert_eq!(there.body, body, "recorded body of {}", there.sequence);
-            let mut again = message.clone();
-            again.id = self.derived_id(again.id);
-            block.push((there.sequence.0, again));
+            let is_held =
+                self.follows_held(None, message) || self.follows_held(Some(number), message);
+            if is_held && self.level >= FeatureLevel::V3 {
+                return Err(Refusal::OvertakesHeld(there.sequence));
+            }
         }
-        for (sequence, mut again) in block {
-            self.message_mut(sequence).events.push(EventKind::Resent);
+        let (block, reply) = self.copies(&c.messages, &[number], EventKind::Resent)?;
+        for mut again in block {
             again.headers_set = (0, 0);
             again.stage = self.config.stages.len();
-            again.turn = 1;
-            again.entered = 1;
-            again.begin_again();
-            again.defer_state = Bytes::new();
-            again.key = None;
-            again.session = None;
-            again.named = Some(vec![number]);
-            again.redrive_of = None;
-            again.resend_of = Some(sequence);
+            again.skipped_stages = true;
+            again.only_for = None;
             self.push_made(again);
         }
-        Ok(Reply::Reentered {
-            first,
-            messages: c.messages.len() as u64,
-        })
+        Ok(reply)
+    }
+
+    /// Sends originals through the stages again: each origin once, and in their order.
+    pub fn reprocess(&mut self, c: &Reprocess) -> Result<Reply, Refusal> {
+        let first_of = |root| c.messages.iter().find(|(it, _)| it.body.origin().0 == root);
+        let (messages, originals): (Vec<_>, Vec<_>) =
+            (1..=self.last()).filter_map(first_of).cloned().unzip();
+        for destination in c.destinations.numbers() {
+            self.check_done_with(destination, &messages)?;
+        }
+        let named: Vec<u8> = c.destinations.numbers().map(|d| d.0).collect();
+        let (block, reply) = self.copies(&messages, &named, EventKind::Reprocessed)?;
+        for (mut again, original) in block.into_iter().zip(originals) {
+            (again.edit, again.body) = self.edit(again.root, &original);
+            again.headers_set = size_of(&original.headers);
+            again.stage = 0;
+            again.skipped_stages = false;
+            again.only_for = Some(named.clone());
+            self.push_made(again);
+        }
+        Ok(reply)
     }
 }

@@ -3,8 +3,8 @@
 use super::model::{InterfaceModel, Message, Outage, Status, size_of};
 use bytes::Bytes;
 use ordo_core::{
-    EventKind, ExpireDeadline, FailCause, Header, Loss, MessageKey, Outcome, ProbeStage, Refusal,
-    Reply, Report, Sequence, Turn, WatchKind, merge_headers,
+    EventKind, ExpireDeadline, FailCause, FeatureLevel, Header, Loss, MessageKey, Outcome,
+    ProbeStage, Refusal, Reply, Report, Sequence, Turn, WatchKind, merge_headers,
 };
 
 impl Message {
@@ -158,9 +158,23 @@ impl InterfaceModel {
         if count > 64 || bytes > 16 * 1024 {
             return Err(Refusal::HeadersFull { count, bytes });
         }
+        let mut named = done.named.clone();
+        named.retain(|n| {
+            message
+                .only_for
+                .as_ref()
+                .is_none_or(|only| only.contains(n))
+        });
+        if named.is_empty() && !done.named.is_empty() {
+            let message = self.message_mut(sequence);
+            message.turn += 1;
+            message.status = Status::Filtered;
+            message.events.push(EventKind::Filtered);
+            return Ok(());
+        }
         let block = match done.key {
-            Some(key) => self.block_behind(sequence, key),
-            None => Vec::new(),
+            Some(key) if self.level < FeatureLevel::V3 => self.block_behind(sequence, key),
+            _ => Vec::new(),
         };
         let message = self.message_mut(sequence);
         message.headers_set = (count, bytes);
@@ -170,7 +184,7 @@ impl InterfaceModel {
         let before = std::mem::take(&mut message.body.headers);
         message.body.headers = merge_headers(0, [(0, before), (1, done.headers.to_vec())]);
         if !done.named.is_empty() {
-            message.named = Some(done.named.clone());
+            message.named = Some(named);
         }
         if let Some(key) = done.key {
             message.key = Some(key.clone());
@@ -199,8 +213,16 @@ impl InterfaceModel {
         self.check_report(c.sequence, stage, c.turn.0, false)?;
         let losses_max = self.config.stages[stage].max_losses;
         let is_probe = self.is_probe(stage, c.sequence.0, c.turn.0);
+        let is_excused = c.excused && self.level >= FeatureLevel::V3;
         let message = self.message_mut(c.sequence.0);
         message.turn += 1;
+        if is_excused {
+            message.events.push(EventKind::Lost);
+            if let Some(outage) = &mut self.stages[stage].outage {
+                outage.probe.take_if(|_| is_probe);
+            }
+            return Ok(Reply::Done);
+        }
         message.losses += 1;
         message.timeouts += u32::from(c.timed_out);
         message.events.push(match c.timed_out {
@@ -214,6 +236,27 @@ impl InterfaceModel {
             self.probe_failed(stage, 0, None, now);
         }
         Ok(Reply::Done)
+    }
+
+    /// Ends the time for which a pending message, or its stage, waits. Returns false if there is none.
+    pub fn end_delay(&mut self, sequence: u64, now: u64) -> bool {
+        let message = &mut self.messages[sequence as usize - 1];
+        if message.status != Status::Pending {
+            return false;
+        }
+        let outage = self.stages[message.stage].outage.iter_mut();
+        let times = outage
+            .map(|it| &mut it.until)
+            .chain([&mut message.not_before]);
+        let mut was_delayed = false;
+        for time in times.filter(|time| **time > now) {
+            *time = now;
+            was_delayed = true;
+        }
+        message
+            .events
+            .extend(was_delayed.then_some(EventKind::Retried));
+        was_delayed
     }
 
     fn fail(&mut self, sequence: u64, cause: FailCause, reason: &str) {

@@ -148,6 +148,19 @@ pub enum Op {
         back: u8,
         count: u8,
     },
+    /// Reprocesses finished messages, whatever became of them. The fields are as above, with a bit set of destinations.
+    Reprocess {
+        destinations: u8,
+        back: u8,
+        count: u8,
+    },
+    /// Dismisses one late rejection, or all.
+    Dismiss {
+        destination: u8,
+        which: Option<u16>,
+    },
+    /// A command's relative of feature level 5, such as a redrive from the original or a note that rejects.
+    OfLevel5(Box<Op>),
     /// An order that comes in parts.
     Order {
         id: u8,
@@ -256,6 +269,9 @@ pub enum Change {
     Stages(u8),
     /// See [`Shape::rules`].
     Rules(u8),
+    /// Settings of levels 3 to 5. Bits 0 and 1 hold keys for the first destination and for the others, bit 2 sets their
+    /// `max_losses`, bit 3 their `halt_after_failures`, bit 4 `keep_original`, and bit 5 `keep_payload`.
+    LaterRules(u8),
     Paused(bool),
     Draining(bool),
     Same,

@@ -1,0 +1,189 @@
+//! The naive model's holds: of keys, for all destinations or for one, and of destinations by operators.
+
+use super::model::{DeadLetter, Held, InterfaceModel, Message, Sight, Status};
+use ordo_core::{
+    DestinationNumber, EndDeliveryHold, EventKind, FailCause, FeatureLevel, GivenUp, HoldDelivery,
+    MessageKey, OnFailure, Refusal, Reply,
+};
+use std::ops::Range;
+
+/// Reason in the dead letter of a parked message.
+pub const PARKED: &str = "an earlier message of its key failed";
+
+impl InterfaceModel {
+    pub fn hold(&self, scope: Option<u8>, key: Option<&MessageKey>) -> Option<&Held> {
+        self.held
+            .iter()
+            .find(|it| it.scope == scope && Some(&it.key) == key)
+    }
+
+    pub fn hold_key(&mut self, scope: Option<u8>, key: MessageKey, failed: u64) {
+        self.holds += 1;
+        self.held.push(Held {
+            scope,
+            key,
+            generation: self.holds,
+            failed,
+        });
+    }
+
+    /// The dead letters that wait for the end of a hold.
+    pub fn kept_by(&self, held: &Held) -> impl Iterator<Item = &DeadLetter> {
+        self.dead_letters.iter().filter(|l| {
+            let is_its = l.key.1 == held.scope && l.message.key.as_ref() == Some(&held.key);
+            is_its && (l.parked || l.key.0 == held.failed)
+        })
+    }
+
+    /// The parked ones among them, in order of their origins.
+    pub fn parked(&self, held: &Held) -> Vec<u64> {
+        let mut parked: Vec<_> = self.kept_by(held).filter(|l| l.parked).collect();
+        parked.sort_by_key(|l| (l.message.root, l.key));
+        parked.iter().map(|l| l.key.0).collect()
+    }
+
+    /// True if a message's key is held, and it is not earlier than all that wait for the decision.
+    pub fn follows_held(&self, scope: Option<u8>, message: &Message) -> bool {
+        self.hold(scope, message.key.as_ref())
+            .is_some_and(|held| self.kept_by(held).any(|l| l.message.root <= message.root))
+    }
+
+    pub fn holds_keys_for(&self, number: usize) -> bool {
+        self.config.destinations[number].on_failure == OnFailure::HoldKey
+    }
+
+    /// The messages behind a sequence that have a message's key and an earlier origin.
+    fn earlier_behind(&self, sequence: u64, of: &Message) -> impl Iterator<Item = &Message> {
+        let behind = self.messages.iter().skip(sequence as usize);
+        behind.filter(|m| m.key.is_some() && m.key == of.key && m.root < of.root)
+    }
+
+    /// True if the first unreleased message has to move behind an earlier origin of its key.
+    pub fn overtakes(&self, head: &Message) -> bool {
+        let passes_stages = |m: &Message| {
+            m.only_for.is_some() || m.resend_of.is_none() && m.redriven_for().is_none()
+        };
+        let may_come = |m: &Message| match m.status {
+            Status::Pending | Status::Ready => true,
+            Status::Failed(_) => m.given_up != Some(GivenUp::Discarded),
+            Status::Filtered | Status::Cancelled | Status::Parked => false,
+        };
+        let mut earlier = self.earlier_behind(self.watermark(), head);
+        self.level >= FeatureLevel::V3
+            && self.config.hold_key
+            && head.status == Status::Ready
+            && passes_stages(head)
+            && earlier.any(|m| passes_stages(m) && may_come(m))
+    }
+
+    /// Holds the key of a message that a destination has just refused, or parks it under the hold that it had passed.
+    pub fn hold_refused_key(&mut self, number: usize, sequence: u64) {
+        let scope = Some(number as u8);
+        let key = self.message_mut(sequence).key.clone();
+        if self.hold(scope, key.as_ref()).is_some() {
+            self.dead_letters.last_mut().expect("it was refused").parked = true;
+        } else if let Some(key) = key
+            && self.holds_keys_for(number)
+        {
+            self.hold_key(scope, key, sequence);
+        } else {
+            return;
+        }
+        self.destinations[number].screened = sequence;
+    }
+
+    /// Lets each destination have the released messages that keep the order of their keys. Returns true if any got further.
+    pub fn screen(&mut self) -> bool {
+        let mut has_moved = false;
+        for number in 0..self.destinations.len() {
+            for sequence in self.sendable(number) + 1..=self.watermark() {
+                if !self.screen_one(number, sequence) {
+                    break;
+                }
+                self.destinations[number].screened = sequence;
+                has_moved = true;
+            }
+        }
+        has_moved
+    }
+
+    pub fn sendable(&self, number: usize) -> u64 {
+        self.checkpoint(number)
+            .max(self.destinations[number].screened)
+    }
+
+    /// Parks a message for a destination, or moves it to the tail, if it has to. Returns false if there is no capacity.
+    fn screen_one(&mut self, number: usize, sequence: u64) -> bool {
+        let scope = Some(number as u8);
+        let message = self.message(sequence).expect("it is released");
+        let is_held = self.follows_held(scope, message);
+        let keeps_order =
+            self.holds_keys_for(number) || self.held.iter().any(|it| it.scope == scope);
+        let overtakes = self.earlier_behind(sequence, message).any(|m| {
+            m.redriven_for() == Some(number)
+                && matches!(m.status_for(number), Status::Pending | Status::Ready)
+        });
+        if self.sight(sequence, number) != Sight::Message || !(is_held || keeps_order && overtakes)
+        {
+            return true;
+        }
+        if is_held && !self.has_capacity_to_park(message) {
+            return false;
+        }
+        let block = self.block(Vec::from_iter((!is_held).then_some((sequence, scope))));
+        let mut dead_letter = self.dead_letter_for((number, sequence), FailCause::HeldKey, PARKED);
+        dead_letter.parked = true;
+        self.add_dead_letter(dead_letter);
+        self.message_mut(sequence).parked_for.push(number);
+        self.message_mut(sequence).events.push(EventKind::Parked);
+        self.reenter(block);
+        true
+    }
+
+    fn one_or_all(&self, only: Option<DestinationNumber>) -> Result<Range<usize>, Refusal> {
+        match only {
+            Some(only) => self.number_of(only).map(|number| number..number + 1),
+            None => Ok(0..self.destinations.len()),
+        }
+    }
+
+    pub fn hold_delivery(&mut self, c: &HoldDelivery) -> Result<Reply, Refusal> {
+        let mut destinations = Vec::new();
+        for number in self.one_or_all(c.destination)? {
+            let there = &mut self.destinations[number];
+            let may_add = self.level >= FeatureLevel::V5 || there.operator_holds.is_empty();
+            if may_add && !there.operator_holds.contains(&c.reason) {
+                there.operator_holds.push(c.reason.clone());
+                there.turn += 1;
+                destinations.push(self.config.destinations[number].name.clone());
+            }
+        }
+        Ok(Reply::OperatorHolds {
+            destinations,
+            ended: Vec::new(),
+        })
+    }
+
+    pub fn end_delivery_hold(&mut self, c: &EndDeliveryHold) -> Result<Reply, Refusal> {
+        if let Some((destination, turn)) = c.destination.zip(c.turn) {
+            self.check_turn(destination, turn)?;
+        }
+        let is_meant = |reason: &mut String| c.reason.as_ref().is_none_or(|it| it == reason);
+        let mut destinations = Vec::new();
+        let mut ended = Vec::new();
+        for number in self.one_or_all(c.destination)? {
+            let name = &self.config.destinations[number].name;
+            let there = &mut self.destinations[number];
+            let over: Vec<_> = there.operator_holds.extract_if(.., is_meant).collect();
+            if !over.is_empty() {
+                there.turn += 1;
+                destinations.push(name.clone());
+                ended.extend(over.into_iter().map(|reason| (name.clone(), reason)));
+            }
+        }
+        Ok(Reply::OperatorHolds {
+            destinations,
+            ended,
+        })
+    }
+}
