@@ -181,6 +181,7 @@ fn interface(rng: &mut StdRng, lease: Duration, rush: bool, is_latest: bool) -> 
             0 => 24,
             _ => 0,
         },
+        keep_original: is_latest.then_some(true),
         ..InterfaceConfig::default()
     }
 }

@@ -674,6 +674,7 @@ async fn consume_restlessly(life: Life) {
 async fn consume_for(mut life: Life, restless: bool) {
     let subscriptions = life.subscriptions();
     let mut plan = actors::ConsumerPlan::draw(&mut life.random, &subscriptions);
+    plan.rejects_late_until = Some(life.common.ending.clone());
     if restless {
         plan.lives = Some(actors::Lives::restless(&mut life.random));
         plan.leaves_when_idle = true;

@@ -217,6 +217,18 @@ pub enum EventBody {
         checkpoint: Option<u64>,
     },
 
+    /// A consumer is about to report that its receiver has rejected a message after the delivery, or has done so.
+    RejectedLate {
+        /// The interface.
+        interface: Name,
+        /// The destination.
+        destination: Name,
+        /// Sequence of the message.
+        sequence: u64,
+        /// The cluster has confirmed it.
+        is_recorded: bool,
+    },
+
     /// An actor is about to read the state of an interface, linearizably.
     Reading {
         /// Number of the call.
@@ -577,6 +589,9 @@ pub struct DestinationStatus {
     pub checkpoint: u64,
     /// Epoch of the grant.
     pub epoch: u64,
+    /// Number of late rejections that are open.
+    #[serde(default)]
+    pub late_rejections: u64,
 }
 
 /// An operator's action.
@@ -589,6 +604,9 @@ pub enum OperatorAction {
     Redrive {
         /// Fails rather than give it a new sequence.
         in_place_only: bool,
+        /// It begins again at the first stage, with the payload that its producer sent.
+        #[serde(default, skip_serializing_if = "is_false")]
+        from_original: bool,
     },
     /// Redrives all dead letters, or many.
     RedriveAll,
@@ -612,6 +630,18 @@ pub enum OperatorAction {
     Cancel,
     /// Sends delivered messages to a destination once more.
     Resend,
+    /// Sends originals through the stages again, for one destination or for all.
+    Reprocess {
+        /// The first sequence named.
+        from: u64,
+        /// The last one.
+        through: u64,
+    },
+    /// Dismisses late rejections of a destination.
+    Dismiss {
+        /// The rejected message; `None` for all.
+        only: Option<u64>,
+    },
 }
 
 impl OperatorAction {
@@ -667,6 +697,11 @@ pub enum OperateResult {
     RedrivenAll {
         /// Each of them.
         dead_letters: Vec<RedrivenDeadLetter>,
+    },
+    /// Late rejections were dismissed.
+    Dismissed {
+        /// Their number.
+        count: u64,
     },
     /// The decision counts, or the message was cancelled.
     Done,
@@ -770,6 +805,9 @@ pub enum EventKind {
     DeliveryHeld,
     Expired,
     DeliveryUnavailable,
+    RejectedLate,
+    Dismissed,
+    Reprocessed,
     Unknown,
 }
 

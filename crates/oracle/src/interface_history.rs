@@ -3,6 +3,7 @@
 mod corrections;
 mod decisions;
 mod index;
+mod originals;
 mod refusals;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,6 +70,8 @@ pub struct InterfaceHistory<'h> {
     pub account: Option<FinalAccount<'h>>,
     /// What operators did to it, if that was read.
     pub audit: Option<Audit<'h>>,
+    /// Late rejections by destination and sequence: the first event, and whether the cluster has confirmed one.
+    pub rejected_late: BTreeMap<(&'h Name, u64), (usize, bool)>,
     /// Broken guarantees that actors saw by themselves.
     pub unlawful: Vec<(usize, u8, &'h str)>,
     /// Every observation of a message under a sequence, in order.
@@ -321,7 +324,8 @@ impl Operate<'_> {
         let redrive = matches!(
             self.action,
             OperatorAction::Redrive {
-                in_place_only: false
+                in_place_only: false,
+                ..
             }
         );
         let in_place = matches!(
@@ -446,6 +450,7 @@ impl<'h> InterfaceHistory<'h> {
             final_watch: None,
             account: None,
             audit: None,
+            rejected_late: BTreeMap::new(),
             unlawful: Vec::new(),
             observations: Vec::new(),
             ids: BTreeMap::new(),

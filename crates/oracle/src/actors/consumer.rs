@@ -1,12 +1,12 @@
-//! A consumer: acknowledges, in batches, unless a message's script says otherwise.
+//! A consumer: acknowledges, in batches, unless a message's script says otherwise, and rejects some afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use ordo_client::{
-    Answer, Cluster, ConfigError, Content as Delivered, Delivery, GrantState, Position,
-    SubscribeTo, Subscription,
+    Admin, Answer, Cluster, ConfigError, Content as Delivered, Delivery, GrantState, Position,
+    SubscribeTo, Subscription, proto,
 };
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -26,6 +26,11 @@ const GATHER: Duration = Duration::from_millis(100);
 const IDLE: Duration = Duration::from_millis(3);
 /// Longest pause requested with an answer.
 const AFTER_MAX: Duration = Duration::from_millis(300);
+
+/// Receivers that reject late do so with the multiples of this sequence, which lets an operator name one.
+pub(super) const REJECTED_LATE_EVERY: u64 = 23;
+/// Time from a delivery to its late rejection.
+const LATE: Duration = Duration::from_millis(500);
 
 /// Behaviour of a consumer.
 #[derive(Clone, Debug)]
@@ -52,6 +57,8 @@ pub struct ConsumerPlan {
     pub keeps_position: bool,
     /// Most deliveries unacknowledged at once; 0 for as many as the destination allows.
     pub credits: u32,
+    /// Makes it reject some messages after their delivery, until this is cancelled.
+    pub rejects_late_until: Option<CancellationToken>,
 }
 
 impl ConsumerPlan {
@@ -67,6 +74,7 @@ impl ConsumerPlan {
             stall: Duration::from_millis(random.random_range(500..15_000)),
             lives: random.random_bool(0.5).then(|| Lives::draw(random)),
             leaves_when_idle: false,
+            rejects_late_until: None,
             keeps_position: random.random_bool(0.3),
             credits: match random.random_bool(0.5) {
                 true => 0,
@@ -109,6 +117,7 @@ pub async fn consume(
             }
             let part = format!("{interface} {destination} {life_number}");
             let server = Server {
+                admin: cluster.admin(),
                 plan: plan.clone(),
                 event_log: event_log.clone(),
                 random: StdRng::seed_from_u64(sub_seed(plan.seed, &part)),
@@ -155,6 +164,7 @@ fn lock(positions: &Positions) -> std::sync::MutexGuard<'_, BTreeMap<(Name, Name
 
 /// Serves one subscription.
 struct Server {
+    admin: Admin,
     plan: ConsumerPlan,
     event_log: EventLog,
     random: StdRng,
@@ -209,6 +219,7 @@ impl Server {
         }
         match self.refusal(&delivery) {
             None => {
+                self.reject_late(&delivery);
                 self.unacknowledged = Some(delivery);
                 self.count += 1;
                 if self.count >= self.plan.batch {
@@ -296,6 +307,38 @@ impl Server {
         }
         at.reject
             .then(|| (AnswerKind::Reject, Answer::reject(reason)))
+    }
+
+    /// Rejects a message a while after it was taken, if it is one of those. The acknowledgement may not be recorded by then.
+    fn reject_late(&self, delivery: &Delivery) {
+        let sequence = delivery.sequence();
+        let is_rejected =
+            delivery.message().is_some() && sequence.is_multiple_of(REJECTED_LATE_EVERY);
+        let Some(until) = self.plan.rejects_late_until.clone().filter(|_| is_rejected) else {
+            return;
+        };
+        let note = proto::NoteDeliveryRequest {
+            interface: self.interface.to_string(),
+            destination: self.destination.to_string(),
+            sequence,
+            epoch: delivery.epoch(),
+            code: "AR".to_owned(),
+            ..Default::default()
+        };
+        let [begun, recorded] = [false, true].map(|is_recorded| EventBody::RejectedLate {
+            interface: self.interface.clone(),
+            destination: self.destination.clone(),
+            sequence,
+            is_recorded,
+        });
+        let (admin, event_log) = (self.admin.clone(), self.event_log.clone());
+        tokio::spawn(until.run_until_cancelled_owned(async move {
+            tokio::time::sleep(LATE).await;
+            event_log.record(begun);
+            if admin.note_delivery(note).await.is_ok() {
+                event_log.record(recorded);
+            }
+        }));
     }
 
     fn acknowledge(&mut self) {

@@ -218,6 +218,50 @@ impl Operator<'_> {
         self.call(interface, about, action, resent).await;
     }
 
+    /// Sends originals through the stages again, for one destination or for all. They are few enough for one block.
+    pub(super) async fn reprocess(
+        &self,
+        there: &proto::Interface,
+        only: Option<&str>,
+        (from, through): (u64, u64),
+    ) {
+        let names = there.destinations.iter().map(|it| it.name.clone());
+        let request = proto::ReprocessMessagesRequest {
+            interface: there.name.clone(),
+            destinations: only.map_or_else(|| names.collect(), |it| vec![it.to_owned()]),
+            sequences: (from..=through).collect(),
+            ..Default::default()
+        };
+        let reprocessed = async {
+            let block = self.admin.reprocess_messages(request).await?;
+            Ok(OperateResult::Reentered {
+                first: block.first_sequence,
+                messages: block.messages,
+                overtaken: 0,
+            })
+        };
+        let about = (0, Uuid::nil(), only.unwrap_or_default());
+        let action = OperatorAction::Reprocess { from, through };
+        self.call(&there.name.as_str().into(), about, action, reprocessed)
+            .await;
+    }
+
+    /// Dismisses one late rejection of a destination, or all.
+    pub(super) async fn dismiss(&self, interface: &Name, destination: &str, only: Option<u64>) {
+        let request = proto::DismissRejectionsRequest {
+            interface: interface.to_string(),
+            destination: destination.to_owned(),
+            sequences: Vec::from_iter(only),
+        };
+        let dismissed = async {
+            let count = self.admin.dismiss_rejections(request).await?.dismissed;
+            Ok(OperateResult::Dismissed { count })
+        };
+        let about = (0, Uuid::nil(), destination);
+        let action = OperatorAction::Dismiss { only };
+        self.call(interface, about, action, dismissed).await;
+    }
+
     /// Pauses or drains an interface, or lets it go on.
     pub(super) async fn set_pause(&self, interface: &proto::Interface, paused: bool, drain: bool) {
         let mut config = interface.config.clone().unwrap_or_default();

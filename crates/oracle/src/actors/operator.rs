@@ -1,15 +1,18 @@
 //! An operator: redrives some dead letters and discards others, decides about what is held, sometimes twice or late,
-//! cancels and sends again, and pauses interfaces.
+//! cancels, sends again and reprocesses, dismisses late rejections, and pauses interfaces.
 
 use std::time::Duration;
 
-use ordo_client::proto::{DeadLetter, Held, ListHeldRequest};
+use ordo_client::proto::{
+    DeadLetter, Held, ListHeldRequest, MessageEdit, RedriveDeadLetterRequest,
+};
 use ordo_client::{Cluster, MessageSelector};
 use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
+use super::consumer::REJECTED_LATE_EVERY;
 use super::decisions::{Operator, Wish};
 use super::finish::uuid_of;
 use super::script::Script;
@@ -23,6 +26,9 @@ const PAGE: u32 = 50;
 
 /// Percentage of looks at which it gives a failed message up, and then changes its mind.
 const REVISE_PERCENT: u8 = 10;
+
+/// Percentage of looks at which it also reprocesses or dismisses.
+const REPAIR_PERCENT: u32 = 15;
 
 /// Mean time for which an interface is paused.
 const PAUSED: Duration = Duration::from_millis(700);
@@ -90,6 +96,9 @@ pub async fn operate(
         }
         let interface = &plan.interfaces[random.random_range(0..plan.interfaces.len())];
         let acting = async {
+            if random.random_ratio(REPAIR_PERCENT, 100) {
+                repair(&operator, interface, &mut random).await;
+            }
             let (decide, cancel) = (plan.decide_percent, plan.cancel_percent);
             match random.random_range(0..100) {
                 look if look < decide => {
@@ -155,21 +164,34 @@ async fn resolve(
         true => OperatorAction::Discard,
         false => OperatorAction::Redrive {
             in_place_only: random.random_range(0..100) < plan.in_place_percent,
+            from_original: random.random_bool(0.3),
         },
     };
     let (sequence, destination) = (dead_letter.sequence, dead_letter.destination.as_str());
     let resolved = async {
-        let OperatorAction::Redrive { in_place_only } = action else {
+        let OperatorAction::Redrive {
+            in_place_only,
+            from_original,
+        } = action
+        else {
             let admin = &operator.admin;
             admin
                 .discard_dead_letter(interface, sequence, destination)
                 .await?;
             return Ok(OperateResult::Discarded);
         };
-        let redriven = operator
-            .admin
-            .redrive_dead_letter(interface, sequence, destination, in_place_only)
-            .await?;
+        let request = RedriveDeadLetterRequest {
+            interface: interface.to_string(),
+            sequence,
+            destination: destination.to_owned(),
+            in_place_only,
+            edit: from_original.then(|| MessageEdit {
+                from_original,
+                ..MessageEdit::default()
+            }),
+            turn: 0,
+        };
+        let redriven = operator.admin.redrive_dead_letter_with(request).await?;
         Ok(OperateResult::Redriven {
             in_place: redriven.in_place,
             sequence: redriven.sequence,
@@ -330,4 +352,25 @@ async fn change_many(operator: &Operator<'_>, interface: &Name, random: &mut Std
         }
     }
     true
+}
+
+/// Dismisses late rejections of a destination, or reprocesses some of the messages that it is done with.
+async fn repair(operator: &Operator<'_>, interface: &Name, random: &mut StdRng) {
+    let Ok(there) = operator.admin.get_interface(interface).await else {
+        return;
+    };
+    let served = there.destinations.iter().filter(|it| it.checkpoint > 0);
+    let Some(destination) = served.choose(random) else {
+        return;
+    };
+    let from = random.random_range(1..=destination.checkpoint);
+    if destination.late_rejections > 0 && random.random_bool(0.4) {
+        let rejected = from.next_multiple_of(REJECTED_LATE_EVERY);
+        let only = random.random_bool(0.7).then_some(rejected);
+        operator.dismiss(interface, &destination.name, only).await;
+    } else {
+        let through = (from + random.random_range(0..10)).min(destination.checkpoint);
+        let only = random.random_bool(0.7).then_some(&*destination.name);
+        operator.reprocess(&there, only, (from, through)).await;
+    }
 }

@@ -65,6 +65,9 @@ impl OrderPlan {
     }
 }
 
+/// Time for an order that may run out of it.
+const SHORT_TTL_MS: u64 = 2_000;
+
 struct Run<'a> {
     orders: Orders,
     event_log: &'a EventLog,
@@ -108,7 +111,7 @@ impl Run<'_> {
             interface: interface.to_string(),
             order_id: order_id.clone(),
             // One in eight may run out of time.
-            ttl_ms: if number % 8 == 7 { 2_000 } else { 0 },
+            ttl_ms: if number % 8 == 7 { SHORT_TTL_MS } else { 0 },
             key: Bytes::new(),
         };
         let whole = Order {
@@ -171,6 +174,10 @@ impl Run<'_> {
             }
             let pause = about(&mut self.random, self.plan.pace);
             tokio::time::sleep(pause).await;
+        }
+        if number == 7 && there.sequence == 0 {
+            // This one does run out of time.
+            tokio::time::sleep(Duration::from_millis(2 * SHORT_TTL_MS)).await;
         }
         send(self);
         let finished = self.call(|orders| orders.finish(finish.clone())).await;

@@ -72,8 +72,9 @@ fn has_changed(operate: &Operate<'_>) -> bool {
     match operate.operated {
         Some((_, OperateResult::RedrivenAll { dead_letters })) => !dead_letters.is_empty(),
         Some((_, OperateResult::Reentered { messages, .. })) => {
-            *messages > 0 || operate.action != OperatorAction::Resend
+            *messages > 0 || matches!(operate.action, OperatorAction::DecideKey { .. })
         }
+        Some((_, OperateResult::Dismissed { count })) => *count > 0,
         _ => true,
     }
 }
@@ -85,6 +86,8 @@ fn row_of(operate: &Operate<'_>) -> (&'static str, Option<u64>) {
         OperatorAction::Redrive { .. } => "redrive",
         OperatorAction::RedriveAll => return ("redrive", None),
         OperatorAction::Resend => return ("resend", None),
+        OperatorAction::Reprocess { .. } => return ("reprocess", None),
+        OperatorAction::Dismiss { .. } => return ("dismiss", None),
         OperatorAction::Cancel => "cancel",
         OperatorAction::Decide { decision, .. } | OperatorAction::DecideKey { decision, .. } => {
             match decision {

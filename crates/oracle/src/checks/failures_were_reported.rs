@@ -21,6 +21,7 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
             ReportKind::Retry => EventKind::Retried,
             ReportKind::Reject => EventKind::Rejected,
             ReportKind::Filter => EventKind::Filtered,
+            ReportKind::Complete { .. } if history.may_filter(report) => EventKind::Filtered,
             ReportKind::Complete { .. } | ReportKind::Defer { .. } | ReportKind::Unavailable => {
                 continue;
             }

@@ -45,9 +45,10 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                         "a report on sequence {sequence} took effect after it was delivered"
                     );
                 }
+                let restarts = history.restarts_in_place(sequence);
                 let stage = stages
                     .get(&sequence)
-                    .filter(|(stage, _)| *stage > report.stage);
+                    .filter(|(stage, _)| *stage > report.stage && restarts == 0);
                 let turn = turns
                     .get(&sequence)
                     .filter(|(turn, _)| *turn > report.turn && !complete);
@@ -60,20 +61,20 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
                         report.turn
                     );
                 }
-                // A completed stage is never entered again; anything else raises the turn.
+                // A completed stage is entered again only from the original; anything else raises the turn.
                 let key = (
                     sequence,
                     complete,
                     report.stage,
                     (!complete).then_some(report.turn),
                 );
-                if let Some(first) = effective.insert(key, report.at) {
-                    ensure!(
-                        false,
-                        [first, report.at, at],
-                        "two reports of one turn or completion of sequence {sequence} took effect"
-                    );
-                }
+                let same: &mut Vec<usize> = effective.entry(key).or_default();
+                same.push(report.at);
+                ensure!(
+                    same.len() <= 1 + if complete { restarts } else { 0 },
+                    [same[0], report.at, at],
+                    "two reports of one turn or completion of sequence {sequence} took effect"
+                );
             }
             _ => {}
         }

@@ -21,6 +21,7 @@ mod holds_end_by_a_decision;
 mod id_has_one_payload;
 mod id_has_one_sequence;
 mod keys_keep_their_order;
+mod late_rejections_stay_open;
 mod late_reports_change_nothing;
 mod no_gaps;
 mod nothing_is_invented;
@@ -30,6 +31,7 @@ mod one_decision_counts;
 mod one_outcome;
 mod orders_are_whole;
 mod origin_and_key_agree;
+mod originals_begin_again;
 mod outages_cost_no_attempt;
 mod overtaking_is_reported;
 mod producer_order;
@@ -156,6 +158,8 @@ pub const ALL: &[Check] = checks![
     reads_are_fresh,
     nothing_unlawful,
     endings_agree,
+    originals_begin_again,
+    late_rejections_stay_open,
     actions_leave_a_row,
     watch_leaves_nothing_out,
     watch_tells_what_happened,

@@ -13,8 +13,18 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
     for seen in &history.descriptions {
         let (at, traits) = *first.entry(seen.sequence).or_insert((seen.at, seen.traits));
         let may_differ = traits.key != seen.traits.key && history.may_change_its_key(seen.sequence);
+        // Workers do not learn which message a reprocessed one repeats.
+        let is_reprocessed = || {
+            traits.key == seen.traits.key
+                && traits.resend_of.min(seen.traits.resend_of) == 0
+                && history
+                    .assigned
+                    .iter()
+                    .any(|it| it.sequence == seen.sequence)
+        };
         ensure!(
-            traits.origin == seen.traits.origin && (may_differ || traits == seen.traits),
+            traits.origin == seen.traits.origin
+                && (may_differ || traits == seen.traits || is_reprocessed()),
             [at, seen.at],
             "sequence {} has two origins, or two keys",
             seen.sequence

@@ -61,7 +61,7 @@ fn silent_cause(
                 }),
             ) => (*sequence..sequence + 1, *overtaken),
             (
-                OperatorAction::Resend,
+                OperatorAction::Resend | OperatorAction::Reprocess { .. },
                 Some(OperateResult::Reentered {
                     first,
                     messages,
@@ -76,7 +76,8 @@ fn silent_cause(
             (
                 OperatorAction::Redrive { .. }
                 | OperatorAction::RedriveAll
-                | OperatorAction::Resend,
+                | OperatorAction::Resend
+                | OperatorAction::Reprocess { .. },
                 _,
             ) => return None,
             _ => continue,
@@ -91,5 +92,7 @@ fn silent_cause(
     }
     let (made, operate, overtaken) = last?;
     let is_certain = history.origin(made).is_some() && history.is_at_latest_level(operate.at);
-    (is_certain && overtaken == 0).then_some((operate.at, operate.counted()?))
+    // The response to a reprocess has no such count.
+    let has_count = !matches!(operate.action, OperatorAction::Reprocess { .. });
+    (is_certain && has_count && overtaken == 0).then_some((operate.at, operate.counted()?))
 }

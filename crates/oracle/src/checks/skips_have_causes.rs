@@ -57,7 +57,7 @@ fn has_cause(
     match cause {
         SkipCause::Attempts | SkipCause::Losses if made => true,
         SkipCause::Rejected => before().any(|report| *report.kind == ReportKind::Reject),
-        SkipCause::Filtered => before().any(|report| *report.kind == ReportKind::Filter),
+        SkipCause::Filtered => before().any(|report| history.may_filter(report)),
         SkipCause::Attempts => history
             .shape
             .stages

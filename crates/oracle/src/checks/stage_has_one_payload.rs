@@ -19,7 +19,9 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         let key = (sequence, assigned.stage);
         let (first, digest) = *payloads.entry(key).or_insert((at, assigned.digest));
         ensure!(
-            digest == assigned.digest || history.edits(sequence).next().is_some(),
+            digest == assigned.digest
+                || history.edits(sequence).next().is_some()
+                || history.restarts_in_place(sequence) > 0,
             [first, at],
             "sequence {sequence} was handed out twice for stage {}, with two payloads",
             assigned.stage_name
@@ -35,9 +37,11 @@ pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
         );
     }
     for (sequence, turns) in turns {
+        let mut returns = 0;
         for ((_, (at, first)), (_, (later_at, later))) in turns.iter().zip(turns.iter().skip(1)) {
+            returns += usize::from(first.0 > later.0);
             ensure!(
-                first.0 <= later.0,
+                returns == 0 || returns <= history.restarts_in_place(sequence),
                 [*at, *later_at],
                 "sequence {sequence} went back to an earlier stage at a later turn"
             );

@@ -82,6 +82,7 @@ impl InterfaceStatus {
             let status = DestinationStatus {
                 checkpoint: destination.checkpoint,
                 epoch: destination.epoch,
+                late_rejections: destination.late_rejections,
             };
             (destination.name.as_str().into(), status)
         });
@@ -145,7 +146,7 @@ impl From<proto::MessageEventKind> for EventKind {
             proto::MessageEventKind::Delivered => Self::Delivered,
             proto::MessageEventKind::Skipped => Self::Skipped,
             proto::MessageEventKind::Discarded => Self::Discarded,
-            proto::MessageEventKind::Noted | proto::MessageEventKind::RejectedLate => Self::Noted,
+            proto::MessageEventKind::Noted => Self::Noted,
             proto::MessageEventKind::DeliveryRepeated => Self::DeliveryRepeated,
             proto::MessageEventKind::Corrected => Self::Corrected,
             proto::MessageEventKind::Deferred => Self::Deferred,
@@ -159,10 +160,10 @@ impl From<proto::MessageEventKind> for EventKind {
             proto::MessageEventKind::DeliveryHeld => Self::DeliveryHeld,
             proto::MessageEventKind::Expired => Self::Expired,
             proto::MessageEventKind::DeliveryUnavailable => Self::DeliveryUnavailable,
-            // No actor causes the first two.
-            proto::MessageEventKind::Dismissed
-            | proto::MessageEventKind::Reprocessed
-            | proto::MessageEventKind::Unspecified => Self::Unknown,
+            proto::MessageEventKind::RejectedLate => Self::RejectedLate,
+            proto::MessageEventKind::Dismissed => Self::Dismissed,
+            proto::MessageEventKind::Reprocessed => Self::Reprocessed,
+            proto::MessageEventKind::Unspecified => Self::Unknown,
         }
     }
 }

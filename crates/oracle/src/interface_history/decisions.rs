@@ -30,8 +30,8 @@ impl InterfaceHistory<'_> {
     /// True if a message sends a delivered one once more.
     #[must_use]
     pub fn is_resent(&self, sequence: u64) -> bool {
-        let traits = self.traits.get(&sequence);
-        traits.is_some_and(|traits| traits.resend_of > 0)
+        let mut seen = self.descriptions.iter();
+        seen.any(|it| it.sequence == sequence && it.traits.resend_of > 0)
     }
 
     /// Sequences that are known to be of messages made from others.
@@ -100,6 +100,7 @@ impl InterfaceHistory<'_> {
                     | OperatorAction::Redrive { .. }
                     | OperatorAction::RedriveAll
                     | OperatorAction::Resend
+                    | OperatorAction::Reprocess { .. }
             );
             reenters && operate.may_count()
         };
@@ -112,6 +113,7 @@ impl InterfaceHistory<'_> {
                 OperatorAction::DecideKey { .. }
                     | OperatorAction::RedriveAll
                     | OperatorAction::Resend
+                    | OperatorAction::Reprocess { .. }
             );
             makes && operate.may_count()
         });

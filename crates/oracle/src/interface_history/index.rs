@@ -281,6 +281,7 @@ impl<'h> Index<'h> {
                         destination: dead_letter.destination.as_ref(),
                         action: OperatorAction::Redrive {
                             in_place_only: false,
+                            from_original: false,
                         },
                         operated: Some((at, &dead_letter.result)),
                     });
@@ -393,6 +394,15 @@ impl<'h> Index<'h> {
                     deferrals: *deferrals,
                     state: *state,
                 });
+            }
+            EventBody::RejectedLate {
+                interface,
+                destination,
+                sequence,
+                is_recorded,
+            } => {
+                let all = &mut self.history(interface)?.rejected_late;
+                all.entry((destination, *sequence)).or_insert((at, false)).1 |= is_recorded;
             }
             EventBody::Keyed {
                 interface,

@@ -18,6 +18,8 @@ pub const CHECKS: &[&str] = &[
     "one_decision_counts",
     "origin_and_key_agree",
     "orders_are_whole",
+    "originals_begin_again",
+    "late_rejections_stay_open",
 ];
 
 pub const KEY: Digest = Digest(0x5);
@@ -252,4 +254,59 @@ fn an_order_with_other_items_is_found() {
     };
     ordered(Digest(1)).passes();
     ordered(Digest(7)).breaks("orders_are_whole");
+}
+
+#[test]
+fn a_redrive_from_the_original_that_keeps_an_edit_is_found() {
+    let begins_with = |digest| {
+        let edit = Decision::Edit { digest: Digest(7) };
+        let edited = decides(Scenario::two(&["check"]), None, edit);
+        let action = OperatorAction::Redrive {
+            in_place_only: true,
+            from_original: true,
+        };
+        let result = OperateResult::Redriven {
+            in_place: true,
+            sequence: 1,
+            overtaken: 0,
+        };
+        let content = Content::Message {
+            digest: Digest(digest),
+            redrive_of: 1,
+        };
+        operates(edited, None, action, result)
+            .assigned(1, A, 5, digest)
+            .completes(1, 5)
+            .content("c", 1, 1, content)
+    };
+    begins_with(1).passes();
+    begins_with(7).breaks("originals_begin_again");
+}
+
+#[test]
+fn a_late_rejection_that_is_lost_or_closes_by_itself_is_found() {
+    let rejected = || {
+        let body = EventBody::RejectedLate {
+            interface: name("i"),
+            destination: name("ward"),
+            sequence: 1,
+            is_recorded: true,
+        };
+        Scenario::two(&[])
+            .delivered("c", 1, 1)
+            .acks("c", 1, 1)
+            .tell("c", body)
+    };
+    let events = [EventKind::RejectedLate, EventKind::Dismissed].map(|kind| (kind, "ward"));
+    let ends = |scenario: Scenario, count| {
+        scenario
+            .ends(2, 1)
+            .message(1, MessageStatus::Delivered, &events[..count])
+    };
+    for count in 0..=2 {
+        ends(rejected(), count).breaks("late_rejections_stay_open");
+    }
+    let action = OperatorAction::Dismiss { only: Some(1) };
+    let result = OperateResult::Dismissed { count: 1 };
+    ends(operates(rejected(), Some("ward"), action, result), 2).passes();
 }

@@ -48,6 +48,7 @@ fn redriven(overtaken: u64) -> OperateResult {
 
 const REDRIVE: OperatorAction = OperatorAction::Redrive {
     in_place_only: false,
+    from_original: false,
 };
 
 fn overtaken(action: OperatorAction, result: OperateResult) -> Scenario {

@@ -293,6 +293,7 @@ fn status(last_sequence: u64, watermark: u64, checkpoint: u64) -> InterfaceStatu
     let ward = DestinationStatus {
         checkpoint,
         epoch: 9,
+        late_rejections: 0,
     };
     InterfaceStatus {
         last_sequence,

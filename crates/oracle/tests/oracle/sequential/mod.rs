@@ -442,6 +442,7 @@ impl Sequential {
             let status = DestinationStatus {
                 checkpoint: d.checkpoint,
                 epoch: d.epoch,
+                late_rejections: 0,
             };
             (name.clone(), status)
         });

@@ -16,7 +16,10 @@ impl Sequential {
         let in_place_only = self.chance(0.3);
         let action = match self.chance(0.3) {
             true => OperatorAction::Discard,
-            false => OperatorAction::Redrive { in_place_only },
+            false => OperatorAction::Redrive {
+                in_place_only,
+                from_original: false,
+            },
         };
         let message_id = self.slots[sequence as usize - 1].id;
         let body = EventBody::Operate {
@@ -54,7 +57,7 @@ impl Sequential {
             }
             Some(dead_letter) => dead_letter.clone(),
         };
-        let OperatorAction::Redrive { in_place_only } = action else {
+        let OperatorAction::Redrive { in_place_only, .. } = action else {
             self.dead_letters.remove(&key);
             let Slot { root, sent_as, .. } = dead_letter.slot;
             if self.variants[&sent_as].last() == Some(&root) {

@@ -1,0 +1,84 @@
+//! What is reprocessed, or redriven from its original, begins at the first stage as its producer sent it, and goes only where the operator said (guarantee 10).
+
+use super::{Seen, ensure};
+use crate::history::{Content, OperateResult, OperatorAction};
+use crate::interface_history::{InterfaceHistory, Operate};
+
+pub(super) const SENTENCE: &str = "What is reprocessed, or redriven from its original, begins at the first stage as its producer sent it, and goes only where the operator said (guarantee 10).";
+pub(super) const HEALED_ONLY: bool = false;
+
+pub(super) fn check(history: &InterfaceHistory<'_>) -> Result<(), Seen> {
+    for operate in history.restarts() {
+        let (named, made) = match (operate.action, operate.operated.map(|(_, result)| result)) {
+            (
+                OperatorAction::Reprocess { from, through },
+                Some(OperateResult::Reentered {
+                    first, messages, ..
+                }),
+            ) => (from..=through, *first..first + messages),
+            (_, Some(OperateResult::Redriven { sequence, .. })) => {
+                (operate.sequence..=operate.sequence, *sequence..sequence + 1)
+            }
+            _ => continue,
+        };
+        let mut before = 0;
+        for (sequence, origin) in made.filter_map(|it| Some((it, history.origin(it)?))) {
+            let is_named = named
+                .clone()
+                .any(|it| history.origin(it).is_none_or(|it| it == origin));
+            ensure!(
+                is_named && before < origin,
+                [operate.at],
+                "sequence {sequence} has origin {origin}, which was not named or is out of order"
+            );
+            before = origin;
+            check_deliveries(history, operate, (sequence, origin))?;
+        }
+    }
+    Ok(())
+}
+
+fn check_deliveries(
+    history: &InterfaceHistory<'_>,
+    operate: &Operate<'_>,
+    (sequence, origin): (u64, u64),
+) -> Result<(), Seen> {
+    let sent = history
+        .sends
+        .iter()
+        .find(|send| send.accepted().is_some_and(|(_, it)| it == origin));
+    let is_original = |digest| {
+        sent.is_none_or(|it| it.digest == digest)
+            || history
+                .edits(sequence)
+                .any(|(edit, at, _)| edit == digest && at > operate.at)
+    };
+    for delivered in history
+        .delivered
+        .iter()
+        .filter(|it| it.sequence == sequence)
+    {
+        ensure!(
+            operate
+                .destination
+                .is_none_or(|it| it == delivered.destination),
+            [operate.at, delivered.at],
+            "sequence {sequence} came to a destination that the operator had not named"
+        );
+        let Content::Message { digest, .. } = delivered.content else {
+            continue;
+        };
+        let has_begun_again = if history.shape.stages.is_empty() {
+            is_original(*digest)
+        } else {
+            let mut later = history.assigned.iter().filter(|it| it.at > operate.at);
+            later.any(|it| it.sequence == sequence && it.stage == Some(0) && is_original(it.digest))
+        };
+        ensure!(
+            has_begun_again,
+            [operate.at, delivered.at],
+            "sequence {sequence} was delivered, and had not begun again with the original of {origin}"
+        );
+    }
+    Ok(())
+}
