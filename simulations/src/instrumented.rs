@@ -2,11 +2,12 @@
 
 use crate::bugs::{self, Bug};
 use crate::checker::{Voters, Watch};
+use crate::commands;
 use crate::points::Point;
 use crate::rules::{self, FaultyRules};
 use crate::sim_host::{ProposalFault, SimHost};
 use bytes::Bytes;
-use futures_util::FutureExt;
+use futures_util::{FutureExt, TryFutureExt};
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::type_config::async_runtime::Oneshot as _;
 use openraft::{AsyncRuntime, OptionalSend, RaftLogReader};
@@ -407,9 +408,16 @@ impl Replicate for WatchedConsensus {
         if bugs::has(Bug::ProposedTwice) {
             drop(self.consensus.submit(data.clone(), leader).await);
         }
-        let submitted = self.consensus.submit(data, leader).await;
+        let submitted = self.consensus.submit(data.clone(), leader).await;
         self.host.pass(Point::Submitted);
-        submitted
+        let notes = self.host.notes.clone();
+        let counted = submitted.inspect_ok(move |replies| {
+            let entry = ordo_wire::entry::decode(data).expect("a node decodes what it encoded");
+            for (command, reply) in entry.commands.iter().zip(replies) {
+                commands::count(&notes, command, reply);
+            }
+        });
+        counted.boxed()
     }
 
     fn leading(&self) -> Option<LeaderId> {

@@ -1,6 +1,7 @@
 //! Runs many seeds, each in a process of its own: nothing that a run leaves in its process may reach the next one.
 
 use crate::bugs::Bug;
+use crate::commands;
 use crate::faults::Fault;
 use crate::world::{
     DISASTER_COVERAGE, PARTIAL_COVERAGE, PROGRESS_COVERAGE, RunOutcome, Scenario, Variant,
@@ -205,6 +206,9 @@ fn summary(total: &SweepTotal, started: Instant) {
     for (what, n) in &total.counts {
         println!("{n:>10}  {what}");
     }
+    for (what, why) in commands::without_actor() {
+        println!("  no actor  {what}: {why}");
+    }
 }
 
 /// Events that a sweep must have seen to mean anything.
@@ -235,6 +239,7 @@ fn check_fault_coverage(total: &SweepTotal, scenario: Scenario) -> Result<()> {
     let missed: Vec<&str> = required
         .iter()
         .copied()
+        .chain(commands::required(scenario))
         .filter(|what| !total.counts.contains_key(*what))
         .collect();
     ensure!(

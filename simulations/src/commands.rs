@@ -1,0 +1,92 @@
+//! Who causes each command of the state machine in the simulations, or why nobody does.
+//!
+//! The table is an exhaustive match, so a new command does not compile without a row. A full sweep fails if a
+//! command that is said to have an actor never took effect.
+
+use crate::run::Notes;
+use crate::world::Scenario::{self, Disaster, Faults};
+use Coverage::{Actor, NoActor};
+use ordo_core::{Command, Refusal, Reply};
+
+/// How the simulations cover a command.
+#[derive(Clone, Copy)]
+enum Coverage {
+    /// It takes effect in every full sweep of this scenario.
+    Actor(Scenario),
+    /// No simulated leader proposes it, for this reason.
+    NoActor(&'static str),
+}
+
+macro_rules! table {
+    ($($($name:ident)|+ => $coverage:expr,)+) => {
+        const TABLE: &[(&str, Coverage)] = &[$($((concat!("commands ", stringify!($name)), $coverage),)+)+];
+
+        fn name_of(command: &Command) -> &'static str {
+            match command {
+                $($(Command::$name(_) => concat!("commands ", stringify!($name)),)+)+
+            }
+        }
+    };
+}
+
+table! {
+    // Producers.
+    Ingest | BeginOrder | AddItems | FinishOrder | AbandonOrder => Actor(Faults),
+    // Workers and consumers.
+    Report | Loss | Grant | GrantEnd | Answer | NoteDelivery => Actor(Faults),
+    // The leader.
+    ProbeStage | ExpireDeadline | ExpireOrder | Continue => Actor(Faults),
+    // Operators.
+    CreateInterface | UpdateInterface | DeleteInterface | HoldDelivery | EndDeliveryHold => Actor(Faults),
+    Resolve | ResolveKey | Cancel | DiscardDeadLetter | RedriveDeadLetter | RedriveDeadLetters => Actor(Faults),
+    Resend | Reprocess | DismissRejections => Actor(Faults),
+    Operate | RecordAction | RaiseLevel | ChangeAccess => Actor(Faults),
+    ReleaseInterfaces | MarkReceived => Actor(Disaster),
+
+    Restore => NoActor("disasters apply it offline, without a leader"),
+    RepairMessages => NoActor("the checks know no withdrawn copies; the property test of repairs searches it"),
+    HashState => NoActor("the checker compares the replicas itself"),
+    ForgetFinished => NoActor("records are kept for a day at least, and a run lasts minutes"),
+    QuarantineInterface | RepairInterface => NoActor("they follow a broken invariant, which fails a run"),
+    SkipDelivery | ResumeDelivery => NoActor("the operator makes the same decisions with Resolve"),
+    DiscardDeadLetters => NoActor("the operator discards one at a time, through the same function of apply"),
+    RefuseIngest => NoActor("no producer that numbers its messages sends an invalid one"),
+    SetProducerSequence => NoActor("the checks assume that a producer's numbers are dense from 1"),
+    SetFirstSequence => NoActor("the checks assume that sequences begin at 1"),
+    SetForwarding => NoActor("it needs a drained interface, and another system that takes over"),
+}
+
+const FROM_ORIGINAL: &str = "redrives from the original";
+const REJECTED_LATE: &str = "late rejections";
+
+/// Counts a command that was applied, unless it was refused or found nothing to dismiss.
+pub fn count(notes: &Notes, command: &Command, reply: &Reply) {
+    match (command, reply) {
+        (Command::RefuseIngest(_), Reply::Refused(Refusal::ProducerRefused(_))) => {}
+        (_, Reply::Refused(_) | Reply::Dismissed { dismissed: 0, .. }) => return,
+        (Command::Operate(operated), _) => count(notes, &operated.command, reply),
+        (Command::NoteDelivery(note), _) if note.is_rejection => notes.count(REJECTED_LATE),
+        (Command::RedriveDeadLetter(redrive), _)
+            if redrive.edit.as_ref().is_some_and(|it| it.is_original) =>
+        {
+            notes.count(FROM_ORIGINAL)
+        }
+        _ => {}
+    }
+    notes.count(name_of(command));
+}
+
+/// The commands that have no actor, each with the reason.
+pub fn without_actor() -> impl Iterator<Item = (&'static str, &'static str)> {
+    TABLE.iter().filter_map(|(name, coverage)| match coverage {
+        Actor(_) => None,
+        NoActor(why) => Some((*name, *why)),
+    })
+}
+
+/// The counts that a full sweep of a scenario must have.
+pub fn required(scenario: Scenario) -> impl Iterator<Item = &'static str> {
+    let variants = [FROM_ORIGINAL, REJECTED_LATE].map(|name| (name, Actor(Faults)));
+    let rows = TABLE.iter().copied().chain(variants);
+    rows.filter_map(move |(name, it)| matches!(it, Actor(of) if of == scenario).then_some(name))
+}
