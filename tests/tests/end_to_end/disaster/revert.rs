@@ -158,6 +158,10 @@ async fn keep_the_later_history(command: &str) {
     let received = receiver.after_return_to_service(&mut shell, "");
     assert_eq!(received.await, "old1 old2 new1 new2 new3 end");
     assert_eq!(report["forked"], true);
+    assert!(
+        report.to_string().contains("snapshot was taken"),
+        "{report}"
+    );
     let steps = report["next_steps"].to_string();
     assert!(
         steps.contains("delivery resume") && !steps.contains("delivery received"),

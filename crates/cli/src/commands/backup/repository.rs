@@ -112,8 +112,7 @@ impl Directory {
         if let (None, newest @ 2..) = (self.history, directory.history()) {
             note(&format!(
                 "warning: the nodes of this cluster were reverted or cloned, so it has {newest} histories; this uses \
-                 the newest, and --history {} the one before",
-                newest - 1
+                 the one that began last, which is that of the reverted or cloned nodes. The original is --history 1"
             ));
         }
         Ok((repository, directory))
