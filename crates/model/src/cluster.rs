@@ -175,6 +175,28 @@ pub struct Room {
     pub disk_log_bytes: Option<u64>,
 }
 
+/// The problem of two members whose states differ at the same log index, if hashes were asked for.
+fn different_hashes(nodes: &[Member]) -> Option<proto::ClusterProblem> {
+    let hashed = || {
+        nodes.iter().filter_map(|it| {
+            Some((
+                it.node_id,
+                it.own.as_ref().filter(|own| !own.state_hash.is_empty())?,
+            ))
+        })
+    };
+    hashed().find_map(|(one, own)| {
+        let (other, _) = hashed().find(|(_, it)| {
+            it.applied_index == own.applied_index && it.state_hash != own.state_hash
+        })?;
+        let text = format!(
+            "nodes {one} and {other} have different state hashes at log entry {}",
+            own.applied_index
+        );
+        Some(ClusterProblemKind::Diverged.problem(text))
+    })
+}
+
 impl Status {
     /// Summarizes the answers: the view of the leader that a quorum confirms. `named` are the addresses given by the
     /// caller.
@@ -218,6 +240,7 @@ impl Status {
             })
             .collect();
         problems.extend(reported::problems(&whole));
+        problems.extend(different_hashes(&nodes));
         let examine = |leader| voters::examine(leader, &answers, &mut nodes, &mut problems);
         let tolerance = confirmed.as_ref().map(examine);
         let hidden = voters::unreachable_leader(&answers, &nodes).filter(|_| confirmed.is_none());
@@ -676,6 +699,19 @@ mod tests {
         let text = ordo_format::properties(&status.properties());
         let text = format!("{text}\n{}", status.below().unwrap_or_default());
         (status, text)
+    }
+
+    #[test]
+    fn different_hashes_at_one_index_are_a_problem() {
+        for (applied_index, differs) in [(5, true), (4, false)] {
+            let other = proto::GetClusterStatusResponse {
+                applied_index,
+                state_hash: vec![1; 16].into(),
+                ..answer(2, false)
+            };
+            let (_, text) = status([("n1", Ok(answer(1, true))), ("n2", Ok(other))]);
+            assert_eq!(text.contains("different state hashes"), differs, "{text}");
+        }
     }
 
     #[test]
