@@ -445,6 +445,12 @@ test("deliveries are resumed, skipped, canceled and repeated", async () => {
   const again = { interface: "lab", destinations: [of.destination], sequences: [4] };
   assert.deepEqual((await admin.post("messages/reprocess", again)).already_delivered, [1]);
   assert.deepEqual(await consume("lab", 2), ["d", "d"]);
+  const edit = { ...again, edit: { payload: "edited", headers: {} } };
+  const { plan_id } = await admin.post("messages/repair", { ...edit, dry_run: true });
+  for (const before of [0, 1]) assert.equal((await admin.post("messages/repair", { ...edit, plan_id })).sent_before, before);
+  assert.deepEqual(await consume("lab", 1), ["edited"]);
+  const undo = await admin.post("messages/repair", { ...again, edit: { from_original: true } });
+  assert.deepEqual([undo.steps, undo.findings[0].reason], [[], "edited"]);
 });
 
 test("an interface starts held at a sequence, and is switched back and over", async () => {

@@ -224,12 +224,12 @@ test("a selection is downloaded byte for byte, and each payload is audited", asy
 
 test("a resend of that selection runs once, and says what it has left out", async () => {
   await analyst.press("Resend selected");
-  assert.match(await analyst.text(), /lab\/er #1.*no longer kept.*#3.*not been delivered.*#4\s+lis\s+Sent again/s);
+  assert.match(await analyst.text(), /no longer kept.*lab\/er #1.*not delivered.*#3.*lab\/icu\s+lis\s+1/s);
   const first = analyst.page.url();
   const second = (await analyst.page.request.get(`/actions/resend?interface=lab/icu&sequence=${LATIN}`)).url();
 
   const result = await analyst.confirm("Resend 1 message", "lost by the laboratory");
-  assert.match(result, /Partly done.*#4 is queued for lis again, as #61\. Left out: 2 messages/s);
+  assert.match(result, /Partly done.*1 message of lab\/icu for lis, from #61 on\. Left out/s);
   const csrf = await analyst.csrf();
   const submit = (preview) =>
     until("the result", async () => {
@@ -237,8 +237,7 @@ test("a resend of that selection runs once, and says what it has left out", asyn
       const { text } = await analyst.post("/actions/review", { csrf, id, reason: "again" });
       return !text.includes("In progress") && text;
     });
-  assert.match(await submit(first), /as #61/);
-  assert.match(await submit(second), /No message was resent.*since the preview/s);
+  for (const preview of [first, second]) assert.match(await submit(preview), /from #61 on/);
   await untilDelivered();
   assert.equal(lab.received.filter((text) => text.includes(`|${controlId(LATIN)}|`)).length, 2);
 });
@@ -288,6 +287,9 @@ test("a wrong mapping is found and repaired", async () => {
   const wrong = mapping("WRONG");
   for (const id of ["M1", "M2"]) await api.send("lab/map", order(id));
   await untilDelivered();
+  await cluster.ordo("delivery", "hold", "lab/map");
+  await api.send("lab/map", order("M3"));
+  await until("the release", async () => (await cluster.json("interface", "show", "lab/map")).watermark === 3);
   await cluster.kill(wrong);
   await until("the worker's end", async () => !JSON.stringify(await cluster.json("clients", "--workers")).includes("WRONG"));
   mapping("RIGHT");
@@ -304,10 +306,26 @@ test("a wrong mapping is found and repaired", async () => {
   await analyst.navigate(() => analyst.page.goBack());
   await analyst.main.getByText("Reprocess from the originals").click();
   await analyst.press("Reprocess all matches");
-  assert.match(await analyst.text(), /lis already has 2 of these.*side effects happen again/s);
-  assert.match(await analyst.confirm("Reprocess 2 messages", "mapping fixed"), /Done.*from #3 on/s);
+  assert.match(await analyst.text(), /new version of 1 waiting.*lis already has 2 of these.*side effects happen again/s);
+  assert.match(await analyst.confirm("Reprocess 3 messages", "mapping fixed"), /Done.*from #4 on/s);
+  const before = lab.received.length;
+  await cluster.ordo("delivery", "resume", "lab/map", "--destination", "lis");
   await untilDelivered();
-  assert.deepEqual(lab.received.slice(-2), ["M1", "M2"].map((id) => order(id).replace("CBC", "RIGHT")));
+  const right = ["M1", "M2", "M3"].map((id) => order(id).replace("CBC", "RIGHT"));
+  assert.deepEqual(lab.received.slice(before), right);
+
+  await analyst.open("/message?interface=lab/map&sequence=3");
+  assert.match(await analyst.text(), /withdrawn by a repair/i);
+  await analyst.open("/message?interface=lab/map&sequence=5");
+  await analyst.follow("Edit and resend to lis");
+  await analyst.press("Reveal and edit");
+  const payload = analyst.main.getByRole("textbox", { name: "Payload" });
+  await payload.fill((await payload.inputValue()).replace("RIGHT", "OTHER"));
+  await analyst.press("Preview the changes");
+  assert.match(await analyst.text(), /also gets 1 later delivered message/);
+  assert.match(await analyst.confirm("Edit and resend 1 message", "wrong test"), /Done/);
+  await untilDelivered();
+  assert.deepEqual(lab.received.slice(before + 3), [right[1].replace("RIGHT", "OTHER"), right[2]]);
 });
 
 test("a viewer can neither see contents nor infer them from filters and counts", async () => {

@@ -5,11 +5,12 @@ use ordo_core::access::TokenHash;
 use ordo_core::limits::{AUDIT_DAYS_MAX, ORDER_ITEMS_MAX, STEPS_PER_ENTRY, TOKENS_MAX};
 use ordo_core::{
     AbandonOrder, AccessChange, AddItems, BeginOrder, BodyId, ChangeAccess, ClusterTime, Command,
-    Continue, DeadLetterKey, DestinationNumber, Digest, DiscardDeadLetters, DismissRejections,
-    Edit, Entry, ExpireOrder, FeatureLevel, FinishOrder, Ingest, InterfaceId, MessageId,
-    MessageKey, Mutation, NewItem, Operate, Outcome, Production, QuarantineInterface, RecordAction,
-    RedriveDeadLetters, RepairInterface, Reply, Reprocess, Resend, ResendMessage, Row, Sequence,
-    State, WallTime, invariants,
+    Continue, DeadLetterKey, DestinationNumber, DestinationSet, Digest, DiscardDeadLetters,
+    DismissRejections, Edit, Entry, ExpireOrder, FeatureLevel, FinishOrder, Ingest, InterfaceId,
+    MessageId, MessageKey, Mutation, NewItem, Operate, Outcome, Production, QuarantineInterface,
+    RecordAction, RedriveDeadLetters, RepairChange, RepairCopy, RepairInterface, RepairMessages,
+    RepairPart, Reply, Reprocess, Resend, ResendMessage, Row, Sequence, State, WallTime,
+    invariants,
 };
 use ordo_test_support::commands::{completed_for, message, report};
 use ordo_test_support::state_machine::scenario::{Scenario, Words, digest_of};
@@ -297,6 +298,25 @@ fn dead_letters(measured: &mut Measured) {
             interface,
             destination: DestinationNumber(0),
             messages: sequences().map(resent).collect(),
+        }),
+        Command::RepairMessages(RepairMessages {
+            interface,
+            id: "id".to_owned(),
+            preview: String::new(),
+            basis: large.scenario.interface().repair_basis(),
+            part: RepairPart::Whole,
+            changes: Vec::from_iter(sequences().map(|it| {
+                (
+                    it,
+                    RepairChange::Append(RepairCopy {
+                        source: resent(it),
+                        edit: Some(original.clone()),
+                        destinations: DestinationSet::of(DestinationNumber(0)),
+                        replaces: vec![(DeadLetterKey::of(it), 0)],
+                        is_repeat: false,
+                    }),
+                )
+            })),
         }),
         Command::Reprocess(Reprocess {
             interface,

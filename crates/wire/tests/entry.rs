@@ -12,10 +12,11 @@ use ordo_core::{
     InterfaceConfig, InterfaceId, InterfaceStart, Loss, MarkReceived, MessageId, MessageKey,
     NewItem, NoteDelivery, OnFailure, Operate, Outcome, ProbeStage, ProducerSession,
     QuarantineInterface, ReceiverReply, RecordAction, RedriveDeadLetter, RedriveDeadLetters,
-    RefuseIngest, ReleaseInterfaces, RepairInterface, Report, Reprocess, Resend, ResendMessage,
-    Resolve, ResolveKey, Restore, ResumeDelivery, RunPosition, Sequence, SetFirstSequence,
-    SetForwarding, SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageConfig,
-    StageNumber, Turn, UpdateInterface, WallTime,
+    RefuseIngest, ReleaseInterfaces, RepairBasis, RepairChange, RepairCopy, RepairInterface,
+    RepairMessages, RepairPart, Report, Reprocess, Resend, ResendMessage, Resolve, ResolveKey,
+    Restore, ResumeDelivery, RunPosition, Sequence, SetFirstSequence, SetForwarding,
+    SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageConfig, StageNumber,
+    Turn, UpdateInterface, WallTime,
 };
 use ordo_test_support::by_prost;
 use ordo_test_support::damage::damage;
@@ -440,6 +441,41 @@ fn decisions() -> impl Strategy<Value = Command> {
         headers: Vec::new(),
         is_original: true,
     };
+    let parts = prop::sample::select(vec![
+        RepairPart::Whole,
+        RepairPart::Begin("request".into()),
+        RepairPart::Middle,
+        RepairPart::End {
+            moves_arrivals: false,
+        },
+    ]);
+    let edit = prop::option::of(Just(original.clone()));
+    let repair = (interface(), parts, key(), delivered(), edit).prop_map(
+        |(interface, part, at, source, edit)| {
+            let copy = RepairCopy {
+                source,
+                is_repeat: edit.is_none(),
+                edit,
+                destinations: [DestinationNumber(3)].into_iter().collect(),
+                replaces: vec![(at, 2)],
+            };
+            Command::RepairMessages(RepairMessages {
+                interface,
+                id: "id".to_owned(),
+                preview: "digest".to_owned(),
+                basis: RepairBasis {
+                    last_sequence: Sequence(9),
+                    watermark: Sequence(8),
+                    derived_ids: 7,
+                },
+                part,
+                changes: vec![
+                    (Sequence(1), RepairChange::Append(copy)),
+                    (Sequence(2), RepairChange::Move(at)),
+                ],
+            })
+        },
+    );
     let reprocess =
         (interface(), 0u8..16, delivered()).prop_map(move |(interface, number, message)| {
             Command::Reprocess(Reprocess {
@@ -464,6 +500,7 @@ fn decisions() -> impl Strategy<Value = Command> {
         redrive,
         resend,
         reprocess,
+        repair.boxed(),
         dismiss
     ]
 }

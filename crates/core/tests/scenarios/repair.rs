@@ -158,3 +158,35 @@ fn what_has_no_record_any_more_is_not_sent_again() {
         resend default 2 3                      -> 2 from 4
     ");
 }
+
+#[test]
+fn a_repair_in_parts_stops_the_interface_and_appends_nothing_twice() {
+    let unfinished = format!("refused: {}", ordo_core::Refusal::RepairUnfinished);
+    let outdated = format!("refused: {}", ordo_core::Refusal::RepairOutdated);
+    run(&format!(
+        "
+        raise                                -> done
+        interface lab stages=map to=his,ris hold_key granted -> version 1
+        ingest a,b,c,d,e key=k               -> 1, 2, 3, 4, 5
+        complete 1,2,4 map                   -> done
+        reject 3 map                         -> done
+        repair r whole replace=1/his seen=4  -> {outdated}
+        repair r begin                       -> 0 repaired
+        repair r middle replace=1/his move=2/his -> 1 repaired
+        repair r middle replace=1/ris        -> {outdated}
+        repair other begin                   -> {unfinished}
+        end_hold                             -> {unfinished}
+        ingest f key=k                       -> 8
+        complete 5,6,8 map                   -> done
+        watermark                            -> 4
+        repair r end replace=3 move=4,5 seen=7 -> 2 repaired
+        repair r whole replace=1/ris         -> {outdated}
+        complete 9 map                       -> done
+        see ris                              -> 1, 2, skip 3, skip 4, skip 5, (6), (7), skip 8, 9, 10, 11, 12
+        see his                              -> skip 1, skip 2, skip 3, skip 4, skip 5, 6, 7, skip 8, 9, 10, 11, 12
+        ack his 12                           -> checkpoint 12
+        ack ris 12                           -> checkpoint 12
+        dead_letters                         ->
+    "
+    ));
+}

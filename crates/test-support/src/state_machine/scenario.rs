@@ -32,6 +32,7 @@
 //! complete SEQUENCE STAGE .. then complete|retry|.. SEQUENCE STAGE [took=..] ..    lose|timeout .. chain      at level 4
 //! raise to=LEVEL | end_hold .. reason=.. | interface .. pending | ingest .. digest=as_sent|any_order      for level 5
 //! restore .. forked=INCARNATION      for level 6
+//! repair ID whole|begin|middle|end [replace=SEQUENCE[/DESTINATION],..] [move=..] [seen=LAST_SEQUENCE]
 //! headers SEQUENCE | kept SEQUENCE
 //! watch [all] (since the last time) | find id=a|id_of=SEQUENCE|key=..|header=k:v|origin=SEQUENCE|outcome=failed
 //! ```
@@ -49,8 +50,9 @@ use ordo_core::{
     DiscardDeadLetter, Edit, Entry, Epoch, ExpireDeadline, ForgetFinished, Grant, GrantEnd, Header,
     Incarnation, Ingest, Interface, InterfaceId, Loss, MessageId, MessageKey, NoteDelivery,
     Outcome, ProbeStage, ProducerSession, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest,
-    Reply, Report, Resend, ResendMessage, Resolve, ResolveKey, ResumeDelivery, RunPosition,
-    Sequence, SetProducerSequence, SkipDelivery, StageNumber, Turn, UpdateInterface, WallTime,
+    RepairChange, RepairCopy, RepairMessages, RepairPart, Reply, Report, Resend, ResendMessage,
+    Resolve, ResolveKey, ResumeDelivery, RunPosition, Sequence, SetProducerSequence, SkipDelivery,
+    StageNumber, Turn, UpdateInterface, WallTime,
 };
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -519,6 +521,7 @@ impl Scenario {
                     destination: key.destination,
                 })
             }
+            "repair" => self.repair(words),
             "resend" => Command::Resend(Resend {
                 interface: self.id(words),
                 destination: self.destination(words.at(1)),
@@ -575,6 +578,51 @@ impl Scenario {
             sequence: Sequence(sequence.parse().expect("a sequence")),
             destination,
         }
+    }
+
+    /// The named sequences must be unfinished origins. Replacements are asked for the first destination.
+    fn repair(&self, words: &Words<'_>) -> Command {
+        let interface = self.interface();
+        let named = |name| words.list(name).into_iter().map(|it| self.key(it));
+        let replaced = named("replace").map(|at| {
+            (
+                at.sequence,
+                RepairChange::Append(RepairCopy {
+                    source: ResendMessage::of_slot(
+                        at.sequence,
+                        interface.slot(at.sequence).expect("unfinished"),
+                    ),
+                    edit: Some(Edit {
+                        is_original: true,
+                        ..words.edit()
+                    }),
+                    destinations: [DestinationNumber(0)].into_iter().collect(),
+                    replaces: vec![(at, 0)],
+                    is_repeat: false,
+                }),
+            )
+        });
+        let mut basis = interface.repair_basis();
+        basis.last_sequence = words
+            .value_number("seen")
+            .map_or(basis.last_sequence, Sequence);
+        Command::RepairMessages(RepairMessages {
+            interface: interface.id,
+            id: words.at(1).to_owned(),
+            preview: String::new(),
+            basis,
+            part: match words.at(2) {
+                "begin" => RepairPart::Begin(Default::default()),
+                "middle" => RepairPart::Middle,
+                "end" => RepairPart::End {
+                    moves_arrivals: true,
+                },
+                _ => RepairPart::Whole,
+            },
+            changes: replaced
+                .chain(named("move").map(|at| (at.sequence, RepairChange::Move(at))))
+                .collect(),
+        })
     }
 
     fn resolve(&self, words: &Words<'_>) -> Command {

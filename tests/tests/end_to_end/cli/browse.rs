@@ -138,13 +138,9 @@ async fn a_rejection_is_found_if_it_holds_its_destination_or_comes_late() {
         (
             "resend --prefix l --outcome rejected",
             0,
-            "2 messages of lab for default, from #5",
+            "1 message of lab for default, from #5",
         ),
-        (
-            "delivery dismiss lab",
-            0,
-            "0 rejections of default; 0 still",
-        ),
+        ("delivery dismiss lab", 0, "1 rejection of default; 0 still"),
     ] {
         shell.says(&format!("ordo {line}"), status, part).await;
     }
@@ -182,6 +178,11 @@ async fn a_wrong_mapping_is_repaired_from_the_originals() {
         ("resend lab 1 --reprocess --destination lis", 2, "\"lis\""),
         (&format!("{reprocess} 1 10001"), 2, "at most 10000"),
         (
+            "dlq redrive lab --all --from-original",
+            0,
+            "redrove 2 dead letters",
+        ),
+        (
             &format!("{reprocess} 1 4 --dry-run"),
             0,
             "default already has 2",
@@ -189,12 +190,7 @@ async fn a_wrong_mapping_is_repaired_from_the_originals() {
         (
             &format!("{reprocess} --newer-than 1d"),
             0,
-            "from its original: 2 messages",
-        ),
-        (
-            "dlq redrive lab --all --from-original",
-            0,
-            "redrove 2 dead letters",
+            "new version of 2 waiting, parked or failed messages",
         ),
         ("message list lab", 0, "(reprocessed from #3)"),
     ] {
@@ -202,7 +198,7 @@ async fn a_wrong_mapping_is_repaired_from_the_originals() {
     }
     let _right = shell.start("ordo work --stage map --exec 'tr a-d A-D'");
     shell
-        .ok("ordo consume lab --count 4 --exec 'cat >>got'")
+        .ok("ordo consume lab --count 6 --exec 'cat >>got'")
         .await;
-    assert_eq!(shell.read("got").replace('\n', ""), "CDAB");
+    assert_eq!(shell.read("got").replace('\n', ""), "ABCD");
 }

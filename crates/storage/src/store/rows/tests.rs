@@ -10,10 +10,10 @@ use ordo_core::{
     DestinationNumber, DestinationSet, Details, Digest, Epoch, EventKind, EventRow, FailCause,
     FinishedHour, GivenUp, Header, HeldKey, Holder, Incarnation, IndexKey, InterfaceConfig,
     InterfaceId, KeptHeadersRow, MessageId, MessageKey, OnFailure, OrderItem, OrderRow, Outage,
-    Producer, ProducerSession, Quarantine, ReceiverAhead, Record, Refused, RestorePoint, Restored,
-    RunPosition, Sequence, SessionRow, StageConfig, StageNumber, StageState, Status, Stopwatch,
-    Try, TryKind, Turn, Undelivered, UnreceivedAnswer, Variant, WallTime, WatchEvent, WatchGroup,
-    WatchKind, WatchRow,
+    Producer, ProducerSession, Quarantine, ReceiverAhead, Record, Refused, RepairProgress, Repairs,
+    RestorePoint, Restored, RunPosition, Sequence, SessionRow, StageConfig, StageNumber,
+    StageState, Status, Stopwatch, Try, TryKind, Turn, Undelivered, UnfinishedRepair,
+    UnreceivedAnswer, Variant, WallTime, WatchEvent, WatchGroup, WatchKind, WatchRow,
 };
 use proptest::option::of;
 use proptest::prelude::*;
@@ -835,6 +835,36 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
             Key::Restored(ID),
             Row::Restored(Box::new(forked)),
             "02 01 010305 01 060107 08 09 01 010a 0101".to_owned(),
+        ),
+        (
+            Key::Repairs(ID),
+            Row::Repairs(Repairs {
+                finished: vec![RepairProgress {
+                    id: "a".to_owned(),
+                    preview: "b".to_owned(),
+                    through_origin: Sequence(3),
+                    messages: 4,
+                    destinations: [(DestinationNumber(5), (Sequence(6), 7))].into(),
+                }],
+                unfinished: Some(Box::new(UnfinishedRepair {
+                    progress: RepairProgress::default(),
+                    began_after: Sequence(8),
+                    request: vec![9],
+                })),
+                stages_set_keys: true,
+            }),
+            "01 01 0161 0162 03 04 01050607 01 0000000000 08 0109 01".to_owned(),
+        ),
+        (
+            Key::Event(ID, Sequence(1), 2, 3),
+            Row::Event(EventRow {
+                kind: EventKind::Redriven,
+                at: WallTime(5),
+                place: String::new(),
+                reason: String::new(),
+                copy: Sequence(6),
+            }),
+            "02 04 05 00 00 06".to_owned(),
         ),
         (
             Key::LaterEdits(ID, Sequence(1)),
