@@ -1,5 +1,6 @@
 //! Repairs, as their receivers see them.
 
 mod ledger;
+mod procedure;
 mod property;
 mod ward;

@@ -1,0 +1,192 @@
+//! The commands of docs/operating/repairs.md.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use futures_util::future::try_join_all;
+use ordo_client::proto::{DestinationConfig, Interface, InterfaceConfig, StageConfig};
+use ordo_client::{Admin, Answer, Delivery, Message, Outcome, SubscribeTo};
+use ordo_tests::{Nodes, PATIENCE, eventually};
+
+use crate::support::large::{create_all, size};
+use crate::support::shell::Shell;
+
+/// Patients of the first interface, whose repair takes several commands. The others have one.
+const PATIENTS: usize = 400;
+
+fn commands() -> Vec<&'static str> {
+    let lines = include_str!("../../../../../docs/operating/repairs.md").lines();
+    lines
+        .map(str::trim)
+        .filter(|it| it.starts_with("ordo "))
+        .collect()
+}
+
+async fn until_all(admin: &Admin, holds: fn(&Interface) -> bool) {
+    eventually("all interfaces", async || {
+        admin
+            .all_interfaces("")
+            .await
+            .ok()?
+            .iter()
+            .all(holds)
+            .then_some(())
+    })
+    .await;
+}
+
+fn is_delivered(it: &Interface) -> bool {
+    it.destinations[0].checkpoint == it.last_sequence
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_mapping_is_repaired_under_traffic_although_command_and_leader_are_killed() {
+    let mut shell = Shell {
+        nodes: Nodes::three().await.unwrap(),
+    };
+    let cluster = shell.nodes.cluster().unwrap();
+    let admin = cluster.admin().timeout(PATIENCE);
+    let names =
+        Vec::from_iter((0..size("ORDO_LARGE_INTERFACES", 150)).map(|it| format!("lab/{it}")));
+    let config = InterfaceConfig {
+        stages: vec![StageConfig {
+            name: "map".into(),
+            ..Default::default()
+        }],
+        destinations: vec![DestinationConfig {
+            name: "lis".into(),
+            ..Default::default()
+        }],
+        hold_key: true,
+        keep_original: Some(true),
+        keep_payload_hours: 24,
+        ..Default::default()
+    };
+    create_all(&admin, &names, &config).await;
+
+    // The third message of each patient with an even number fails, and so the fourth is parked.
+    let is_fixed = Arc::new(AtomicBool::new(false));
+    let fixed = Arc::clone(&is_fixed);
+    let worker = cluster.worker().stage_sync("map", move |it| {
+        match (fixed.load(Ordering::SeqCst), &it.payload()[..]) {
+            (true, _) => Outcome::complete(),
+            (false, b"3") if it.key().last().is_some_and(|digit| digit % 2 == 0) => {
+                Outcome::reject("no such code")
+            }
+            (false, _) => Outcome::complete_with("x"),
+        }
+    });
+    let _worker = worker.start().unwrap();
+    let producer = cluster.producer().start().unwrap();
+    let patients = Vec::from_iter(
+        std::iter::repeat_n(&names[0], PATIENTS)
+            .chain(&names[1..])
+            .enumerate(),
+    );
+    let send = async |payloads: &[&'static str]| {
+        for some in patients.chunks(patients.len() / 50) {
+            for payload in payloads {
+                try_join_all(some.iter().map(|(patient, name)| {
+                    producer.send(name, Message::new(*payload).with_key(patient.to_string()))
+                }))
+                .await
+                .unwrap();
+            }
+        }
+    };
+    // Each patient's last sequence and payloads.
+    let received = Mutex::new(BTreeMap::<_, (u64, String)>::new());
+    let receive = async |delivery: &Delivery| {
+        if let Some(message) = delivery.message() {
+            let mut received = received.lock().unwrap();
+            let (position, payloads) = received.entry(message.key.clone()).or_default();
+            if delivery.sequence() > *position {
+                *position = delivery.sequence();
+                payloads.push_str(&String::from_utf8_lossy(&message.payload));
+            }
+        }
+        Answer::Ack
+    };
+
+    let operate = async {
+        let [hold, preview, confirm, resume, ..] = commands()[..] else {
+            panic!("the page has changed")
+        };
+        send(&["1"]).await;
+        until_all(&admin, is_delivered).await;
+        shell.ok(hold).await;
+        send(&["2", "3", "4"]).await;
+        until_all(&admin, |it| it.watermark == it.last_sequence).await;
+        is_fixed.store(true, Ordering::SeqCst);
+        let range = format!(
+            "BEGAN=2020-01-01T00:00Z FIXED={}",
+            shell.ok("date -u +%FT%T.%3NZ").await.trim()
+        );
+        let began = Instant::now();
+        let plan = shell.json(&format!("{range}; {preview}")).await;
+        println!("the preview: {:.1} s", began.elapsed().as_secs_f64());
+        shell.write(
+            "confirm",
+            &format!("{range} PLAN={}; exec {confirm}", plan["plan_id"]),
+        );
+
+        let mut first = shell.start("sh confirm");
+        let leader = shell.nodes.leader().await;
+        let has_begun = async || {
+            admin.get_interface(&names[0]).await.unwrap().last_sequence > 4 * PATIENTS as u64
+        };
+        eventually("the first copies", async || has_begun().await.then_some(())).await;
+        first.kill().await.unwrap();
+        let repeat = async {
+            shell.nodes.nodes[leader].kill().unwrap();
+            shell.nodes.leader().await;
+            shell.ok("sh confirm").await;
+        };
+        tokio::join!(repeat, send(&["5", "6"]));
+        println!("with the repair: {:.1} s", began.elapsed().as_secs_f64());
+        shell
+            .says("sh confirm", 0, "already sent by an earlier run")
+            .await;
+        shell.ok(resume).await;
+        until_all(&admin, |it| is_delivered(it) && it.dead_letters == 0).await;
+    };
+    let consumer = cluster.consumer().start().unwrap();
+    tokio::select! {
+        ended = consumer.run(names.iter().map(|it| SubscribeTo::interface(it).destination("lis")), receive) => panic!("{ended:?}"),
+        () = operate => {}
+    }
+    shell.ok("ordo audit verify lab/0").await;
+    let received = received.lock().unwrap();
+    assert_eq!(received.len(), patients.len());
+    assert_eq!(
+        received
+            .iter()
+            .find(|(_, (_, payloads))| payloads != "x123456"),
+        None
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_corrected_order_is_followed_by_its_cancellation() {
+    let shell = Shell::new().await;
+    let [.., read, resend] = commands()[..] else {
+        panic!("the page has changed")
+    };
+    shell
+        .ok(&format!(
+            "set -e
+        ordo interface create LAB --destination lis --keep-payload 1h --first-sequence 17
+        printf 'typo\\ncancel\\n' | ordo produce LAB --key P1
+        echo other | ordo produce LAB --key P2
+        ordo consume LAB --destination lis --count 3
+        {read}
+        sed -i s/typo/order/ order.hl7
+        {resend}
+        echo end | ordo produce LAB --key P1
+        ordo consume LAB --destination lis --count 3 --exec 'xargs >>got'"
+        ))
+        .await;
+    assert_eq!(shell.read("got"), "order\ncancel\nend\n");
+}
