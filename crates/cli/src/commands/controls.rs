@@ -8,7 +8,7 @@ use ordo_wire::units::counted;
 
 use super::expected::{ExpectedInstance, ExpectedPlan};
 use super::held::plan_error;
-use crate::exit::Conflict;
+use crate::exit::{Conflict, NotFound};
 use crate::output::{self, Output};
 
 /// Most rows in the table of a dry run.
@@ -32,8 +32,29 @@ impl Request<'_> {
         };
         let plan = controls::plan(&reader, self.control, &self.selection).await;
         let plan = plan.map_err(plan_error)?;
+        if let Control::EndHold {
+            reason: Some(reason),
+        } = &plan.control
+            && plan.interfaces.is_empty()
+            && plan.held_otherwise > 0
+        {
+            self.plan.check(&plan.plan_id)?;
+            let others = format!(
+                "{} held for another reason, which `ordo status` shows",
+                plan.held_otherwise
+            );
+            bail!(no_such_hold(reason, &others));
+        }
         carry_out(admin, output, plan, self.plan, self.dry_run, |row| row).await
     }
+}
+
+/// The error for a reason that ends no hold while others stay. Without any hold, the command has been repeated.
+pub fn no_such_hold(reason: &str, others: &str) -> NotFound {
+    NotFound(format!(
+        "nothing was changed: there is no operator hold {}; {others}",
+        controls::with_reason(reason)
+    ))
 }
 
 /// Carries out a plan, or previews it as a table of what `row` returns. Fails if it does for one of the interfaces.

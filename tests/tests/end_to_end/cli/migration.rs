@@ -187,8 +187,15 @@ async fn downtime_and_migration_end_separately(shell: &Shell) {
     shell
         .says(
             "ordo delivery resume --prefix site/ --reason 'LIS'",
-            0,
+            3,
             "2 held for another reason",
+        )
+        .await;
+    shell
+        .says(
+            "ordo delivery resume site/a --reason 'LIS upgarde'",
+            3,
+            "LIS upgrade",
         )
         .await;
     shell

@@ -12,7 +12,7 @@ use ordo_wire::units::counted;
 use serde_json::json;
 
 use crate::args;
-use crate::commands::controls::{Request, preview, report_failures};
+use crate::commands::controls::{Request, no_such_hold, preview, report_failures};
 use crate::commands::expected::{ExpectedInstance, ExpectedPlan};
 use crate::commands::held::plan_error;
 use crate::commands::names::NamesFrom;
@@ -53,7 +53,8 @@ pub struct Args {
     #[arg(long)]
     operator_holds: bool,
     /// End only the operator holds with exactly this reason: the --reason of `ordo delivery hold`, or the --why of the
-    /// creation or switch-over. An empty text selects those without one. Implies --operator-holds.
+    /// creation or switch-over. An empty text selects those without one. Implies --operator-holds. If there are only
+    /// holds with other reasons, the exit status is 3.
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
     /// With one interface: leave its operator hold, and end only another hold or a suspension.
@@ -243,6 +244,16 @@ async fn end_holds(
     let meant = interface.destinations.iter().filter(is_meant);
     let stopped = meant.filter(|it| ended.contains(&it.name) || it.operator_hold.is_some());
     let obstacles = interface.obstacles(&Vec::from_iter(stopped.map(|it| it.name.clone())));
+    if let Some(reason) = &args.reason
+        && ended.is_empty()
+        && interface
+            .destinations
+            .iter()
+            .filter(is_meant)
+            .any(|it| it.operator_hold.is_some())
+    {
+        bail!(no_such_hold(reason, &one_line(&obstacles.join("; "))));
+    }
     let which = args
         .reason
         .as_deref()
