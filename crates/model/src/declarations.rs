@@ -5,6 +5,7 @@ mod csv_file;
 mod errors;
 mod export;
 pub(crate) mod listed;
+mod sql_output;
 mod start;
 mod stray_rows;
 mod toml_file;

@@ -19,7 +19,7 @@ use crate::resume::PlanError;
 pub struct FirstSequences(BTreeMap<String, u64>);
 
 impl FirstSequences {
-    /// Reads a CSV file with the name and the last used sequence of each interface.
+    /// Reads a CSV file or a database's output with the name and the last used sequence of each interface.
     ///
     /// # Errors
     /// All that is wrong with it, by line.
@@ -28,6 +28,7 @@ impl FirstSequences {
         let file = listed::read(bytes, &mut errors);
         let column = match column_of_sequences(&file) {
             Ok(column) => column,
+            Err(_) if file.rows.is_empty() => return Err(errors),
             Err(text) => {
                 errors.add(0, "", &text);
                 return Err(errors);
@@ -114,6 +115,8 @@ fn column_of_sequences(file: &Listed) -> Result<usize, String> {
     others.retain(|(at, _)| *at != file.names);
     if others.len() > 1 {
         others.retain(|(_, heading)| is_about_sequences(heading));
+    } else {
+        others.retain(|(_, heading)| may_have_sequences(heading));
     }
     match others[..] {
         _ if file.headings.is_empty() => Ok(1),
@@ -126,6 +129,16 @@ fn column_of_sequences(file: &Listed) -> Result<usize, String> {
                 .to_owned(),
         ),
     }
+}
+
+/// For the only column beside the names: true for `max(id)` or `last_no`, and false for `port` or `last_updated`.
+fn may_have_sequences(heading: &str) -> bool {
+    const WORDS: [&str; 14] = [
+        "", "last", "max", "first", "next", "used", "id", "no", "nr", "num", "number", "position",
+        "value", "message",
+    ];
+    is_about_sequences(heading)
+        || heading != "id" && heading.split(['_', '(', ')']).all(|it| WORDS.contains(&it))
 }
 
 /// True if a consumer has held the grant of a destination since the interface was created or restored.
@@ -168,6 +181,19 @@ mod tests {
             "\u{feff}\"INTERFACE\";\"SEQUENCE\"\r\n\r\n\"a\";\"41\"\r\n\"b\";\"0\"\r\n;\r\n",
             "channel\tlast seq\na\t 41 \nb\t0\n",
             "sep=|\nupdated|checkpoint|interface_id\n2026-01-05|41|a\n|0|b\n",
+            // psql: as it is, with a border, -A and -t.
+            " interface | sequence \n-----------+----------\n a         |       41\n b         |        0\n(2 rows)\n\n",
+            "┌──────┬─────┐\n│ name │ max │\n├──────┼─────┤\n│ a    │  41 │\n│ b    │   0 │\n└──────┴─────┘\n(2 rows)\n",
+            "interface|sequence\na|41\nb|0\n(2 rows)\n",
+            " a | 41\n b |  0\n\n",
+            // sqlcmd: with a computed column, -W, -s and -h -1.
+            "Changed database context to 'x'.\r\nname      \r\n----- ----\r\na       41\r\nb        0\r\n\r\n(2 rows affected)\r\n",
+            "interface sequence\n--------- --------\na 41\nb 0\n\n(2 rows affected)\n",
+            "seq,channel\n---,-------\n41,a\n0,b\n\n(2 row(s) affected)\n",
+            "a       41\nb        0\n\n(2 rows affected)\n",
+            // sqlplus: a spool file with tabs and pages, and one with an empty value.
+            "SQL> select *\n  2  from c;\n\nNAME\t    SEQ\n---------- ----\na\t     41\n\nNAME\t    SEQ\n---------- ----\nb\t      0\n\n2 rows selected.\n\nSQL> spool off\n",
+            "\nNAME WARD    SEQ\n---- ------ ----\na    Süd 7    41\nb              0\n",
         ] {
             assert_eq!(read(file), r#"{"a": 42, "b": 1}"#, "{file}");
         }
@@ -191,6 +217,19 @@ mod tests {
                 "the last sequence that was used",
             ),
             ("name,seq_in,seq_out\na,1,2\n", "exactly one column"),
+            ("name,port\na,2575\n", "exactly one column"),
+            ("interface_id,name,seq\n7,a,1\n", "exactly one must be"),
+            ("site,channel,seq\nx,a,1\n", "exactly one must be"),
+            ("name|seq\na|1\n(2 rows)\n", "says 2, but it has 1"),
+            (
+                "NAME\n----\n SEQ\n----\na\n   1\n",
+                "line 3: this is a second",
+            ),
+            (
+                "name ward seq\n---- ---- ---\na x 7 1\n",
+                "line 3: the row does not fit",
+            ),
+            ("NAME SEQ PORT\n---- --- ----\na        2575\n", "is \"\""),
         ] {
             assert!(read(file).contains(error), "{file}: {}", read(file));
         }

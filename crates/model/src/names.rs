@@ -84,6 +84,13 @@ mod tests {
             ("lab/b\r\n\r\n lab/a \r\nlab/b", "lab/a lab/b"),
             ("\u{feff}Ward;Interface\nx;\"lab/a\"\n", "lab/a"),
             ("interface-7,12\n4711,3\n", "4711 interface-7"),
+            (" channel \n---------\n lab/a\n(1 row)\n", "lab/a"),
+            ("lab/a\n-----\nlab/b\n", "lab/a lab/b"),
+            (
+                "SITE CHANNEL\n---- -------\nx    lab/a\n",
+                "the columns are",
+            ),
+            ("\nno rows selected\n", "the file names no interface"),
             ("lab/a,lab/b\n", "line 1: the row has several texts"),
             ("lab/a\n\nSite 2\n", "line 3: "),
             ("name\n", "the file names no interface"),

@@ -14,8 +14,9 @@ use crate::input;
 // For a command that has `--prefix`.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct NamesFrom {
-    /// Select the interfaces that this file names, one in each line; `-` is standard input. A CSV file has them in its
-    /// first column, or in the one headed `interface` or `name`. An unknown name is an error, and nothing is changed.
+    /// Select the interfaces that this file names, one in each line; `-` is standard input. A CSV file, or the output
+    /// of sqlplus, sqlcmd or psql, has them in the column headed `interface` or `name`, or without a header in the first.
+    /// An unknown name is an error, and nothing is changed.
     #[arg(long, value_name = "FILE", value_parser = read, conflicts_with = "prefix")]
     pub names_from: Option<Names>,
 }

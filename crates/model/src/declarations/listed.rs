@@ -3,7 +3,7 @@
 use csv::StringRecord;
 
 use super::csv_file::{SEPARATORS, rows, separator_in};
-use super::{FileErrors, Format, INTERFACES_MAX, Lines, decode};
+use super::{FileErrors, Format, INTERFACES_MAX, Lines, decode, sql_output};
 use crate::settings::identifier;
 
 /// Headings of the column of names, without spaces and underscores.
@@ -20,7 +20,7 @@ const NAME_HEADINGS: [&str; 6] = [
 pub(crate) struct Listed {
     /// The headings as identifiers; empty without a header.
     pub(crate) headings: Vec<String>,
-    /// The column of the names: the one with such a heading, or else the first.
+    /// The column of the names: the one with such a heading, or else the only one that can have them.
     pub(crate) names: usize,
     pub(crate) rows: Vec<ListedRow>,
 }
@@ -49,17 +49,40 @@ pub(crate) fn is_about_sequences(heading: &str) -> bool {
     ["seq", "checkpoint"].iter().any(|it| heading.contains(it))
 }
 
+fn is_about_names(heading: &str) -> bool {
+    NAME_HEADINGS.contains(&heading.replace('_', "").as_str())
+}
+
+/// `None` if several columns may have the names.
+fn column_of_names(headings: &[String]) -> Option<usize> {
+    if headings.len() < 2 {
+        return Some(0);
+    }
+    let is_named = headings.iter().any(|it| is_about_names(it));
+    let mut columns = (0..headings.len()).filter(|at| {
+        if is_named {
+            is_about_names(&headings[*at])
+        } else {
+            !is_about_sequences(&headings[*at])
+        }
+    });
+    columns.next().filter(|_| columns.next().is_none())
+}
+
 /// Reads the rows, and reports those without a valid name to `errors`.
 pub(crate) fn read(bytes: &[u8], errors: &mut FileErrors) -> Listed {
     let text = decode(bytes, Format::Csv).unwrap_or_else(|text| {
         errors.add(0, "", &text);
         String::new()
     });
-    let text = text.replace("\n\u{feff}", "\n");
+    let table = sql_output::read(&text.replace("\n\u{feff}", "\n"), errors);
+    let text = table.csv;
     let first = text.lines().find(|it| !it.trim().is_empty());
     let first = first.unwrap_or_default();
     // No name has a separator in it.
-    let found = first.bytes().find(|it| SEPARATORS.contains(it));
+    let found = first
+        .bytes()
+        .find(|it| !table.has_header && SEPARATORS.contains(it));
     let (named, lines) = (separator_in(first), Lines::of(&text));
     let all = rows(&text, named.or(found).unwrap_or(b','));
     let all = all.skip(usize::from(named.is_some()));
@@ -72,25 +95,44 @@ pub(crate) fn read(bytes: &[u8], errors: &mut FileErrors) -> Listed {
     let heading = |row: &ListedRow, at| identifier(row.cell(at));
     let headings = |row: &ListedRow| Vec::from_iter((0..row.width()).map(|at| heading(row, at)));
     let mut headings = rows.first().map(headings).unwrap_or_default();
-    let names = headings
-        .iter()
-        .position(|it| NAME_HEADINGS.contains(&it.replace('_', "").as_str()));
     let has_number = headings
         .iter()
         .any(|it| it.starts_with(|c: char| c.is_ascii_digit()));
-    if !has_number && (names.is_some() || headings.iter().skip(1).any(|it| is_about_sequences(it)))
-    {
-        rows.remove(0);
+    let is_header = !has_number
+        && (headings.iter().any(|it| is_about_names(it))
+            || headings.iter().skip(1).any(|it| is_about_sequences(it)));
+    if (table.has_header || is_header) && !rows.is_empty() {
+        let header = rows.remove(0);
+        if table.has_header {
+            // sqlcmd gives a computed column no heading.
+            headings.resize(header.cells.len(), String::new());
+        }
     } else {
         headings.clear();
     }
-    let names = names.filter(|_| !headings.is_empty()).unwrap_or(0);
+    let names = column_of_names(&headings).unwrap_or_else(|| {
+        let text = format!(
+            "the columns are {headings:?}; exactly one must be headed `interface` or `name`"
+        );
+        errors.add(0, "", &text);
+        rows.clear();
+        0
+    });
     if rows.len() > INTERFACES_MAX {
         errors.add(
             0,
             "",
             &format!("the file has more than {INTERFACES_MAX} interfaces; split it"),
         );
+    } else if let Some(count) = table
+        .count
+        .filter(|it| *it != rows.len() && errors.is_empty())
+    {
+        let text = format!(
+            "the file's row count says {count}, but it has {}; export it again, with the heading `interface`",
+            rows.len()
+        );
+        errors.add(0, "", &text);
     } else if rows.is_empty() && errors.is_empty() {
         errors.add(0, "", "the file names no interface");
     }

@@ -20,7 +20,7 @@ use crate::{args, input};
 #[derive(Debug, clap::Args)]
 pub struct SetFirstSequences {
     /// A CSV file with each interface's name and the last sequence that it has used (0 for none), or `-` for standard
-    /// input. A header is needed only if there are further columns.
+    /// input. A header is needed only if there are further columns. The output of sqlplus, sqlcmd or psql is read too.
     file: PathBuf,
     /// Change the interfaces whose names start with this prefix. With this option or --names-from, each selected
     /// interface needs a row, and other rows are ignored. Default: the interfaces of all rows.
