@@ -1,6 +1,7 @@
 //! Nodes that fill their own disks: they keep running, and the space comes back without an operator. Also the
 //! erasure of dropped contents.
 
+use crate::support::shell::Shell;
 use bytes::Bytes;
 use ordo_client::proto::ClusterProblemKind;
 use ordo_client::{Message, OnRefusal, Outcome};
@@ -300,4 +301,64 @@ async fn an_erasure_that_waits_for_the_archive_is_reported_also_after_a_restart(
     erased(&mut nodes).await;
     assert_marker(&nodes, "", false).await;
     assert_eq!(warning(&nodes).await, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_procedure_for_a_wrong_interface_erases_its_messages_and_ends_no_other_hold() {
+    let page = include_str!("../../../../docs/operating/deploy.md");
+    let section = page
+        .split("\n##")
+        .find(|it| it.contains("the wrong interface\n"))
+        .unwrap();
+    let nodes = Nodes::running(1, ERASE).await.unwrap();
+    let mut shell = Shell { nodes };
+    // Sequence 1 is delivered, 2 is a dead letter, 3 waits, and 4 belongs here.
+    shell
+        .ok("ordo interface create RAD --destination lis --keep-payload 7d")
+        .await;
+    shell
+        .ok(&format!(
+            "printf '%s\\n' {MARKER}1 {MARKER}2 {MARKER}3 right | ordo produce RAD"
+        ))
+        .await;
+    shell
+        .ok("ordo consume RAD --destination lis --count 1")
+        .await;
+    let turn = &shell.json("ordo interface show RAD").await["destinations"][0]["turn"];
+    shell
+        .ok(&format!(
+            "ordo delivery skip RAD --destination lis --sequence 2 --turn {turn}"
+        ))
+        .await;
+    shell.ok("ordo delivery hold RAD --reason downtime").await;
+    shell.ok("ordo backup create --to backups").await;
+    let _receiver = shell.start("ordo consume RAD --destination lis >received");
+
+    for line in section
+        .lines()
+        .map(str::trim)
+        .filter(|it| it.starts_with("ordo "))
+    {
+        if line.starts_with("ordo message read") {
+            shell.says(line, 0, MARKER).await;
+            shell
+                .says("ordo delivery resume RAD --reason downtime", 0, "ended")
+                .await;
+            shell.until(&format!("! {line}")).await;
+            continue;
+        }
+        if line.starts_with("ordo backup create") {
+            erased(&mut shell.nodes).await;
+        }
+        shell
+            .ok(&line.replace("s3://backups/ordo", "backups"))
+            .await;
+    }
+    shell.until("grep right received").await;
+    assert!(!shell.read("received").contains(MARKER));
+    assert_marker(&shell.nodes, "", false).await;
+    assert_eq!(
+        has_marker(&shell.nodes.directory().join("backups")),
+        Some(false)
+    );
 }
