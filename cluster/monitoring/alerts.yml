@@ -346,6 +346,14 @@ groups:
           summary: "Interfaces with messages that a receiver rejected after their delivery: {{ $value }}."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-message-was-rejected-after-its-delivery
 
+      - alert: OrdoRejectionUnmatched
+        expr: max by (job, kind) (ordo_problem_interfaces{kind="rejection_unmatched"}) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Interfaces whose receiver sent rejections that match no message: {{ $value }}."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#a-rejection-matches-no-message
+
       - alert: OrdoInterfaceSilent
         expr: max by (job, kind) (ordo_problem_interfaces{kind="silent"}) > 0
         for: 1m

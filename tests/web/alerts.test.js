@@ -63,6 +63,7 @@ const CASES = {
   OrdoMessagesLate: ["head_stuck", "delivery_stuck", "destination_retrying"].map(kind),
   OrdoDeadLetters: [kind("dead_letters")],
   OrdoRejectedAfterDelivery: [kind("rejected_late")],
+  OrdoRejectionUnmatched: [kind("rejection_unmatched")],
   OrdoInterfaceSilent: [kind("silent")],
   OrdoCertificateExpires: ["ordo_tls_certificate_expiry_days", "ordo_gateway_tls_certificate_expiry_days"].map(days),
   OrdoAuthorityExpires: ["ordo_tls_ca_expiry_days", "ordo_gateway_tls_ca_expiry_days"].map(days),

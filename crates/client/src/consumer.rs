@@ -410,8 +410,9 @@ impl Consumer {
             epoch,
             code: reply.code.clone(),
             text: text.to_owned(),
-            is_rejection: false,
+            is_rejection: reply.is_rejection,
             reply: (!reply.body.is_empty()).then(|| delivery::bounded_reply(reply)),
+            ..v1::NoteDeliveryRequest::default()
         };
         self.admin.note_delivery(note).await
     }

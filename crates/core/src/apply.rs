@@ -46,7 +46,7 @@ mod terms;
 mod watch;
 
 pub use answer::GIVEN_UP;
-pub use delivery::note_text;
+pub use delivery::{note_text, split_note};
 
 use crate::command::Command;
 use crate::reply::Reply;
@@ -76,6 +76,8 @@ impl CommandContext<'_> {
             Command::SkipDelivery(command) => self.skip_delivery(command),
             Command::ResumeDelivery(command) => self.resume_delivery(command),
             Command::NoteDelivery(command) => self.note_delivery(command.clone()),
+            Command::CountUnmatched(command) => self.count_unmatched(command),
+            Command::DismissUnmatched(command) => self.dismiss_unmatched(command),
             Command::Restore(command) => self.restore(command),
             Command::ReleaseInterfaces(command) => self.release_interfaces(command),
             Command::MarkReceived(command) => self.mark_received(*command),

@@ -22,8 +22,8 @@ pub use decision::{
     RedriveDeadLetters, Reprocess, Resend, ResendMessage, Resolve, ResolveKey,
 };
 pub use delivery::{
-    Answer, AnswerKind, DismissRejections, Grant, GrantEnd, NoteDelivery, ReceiverReply,
-    ResumeDelivery, SkipDelivery,
+    Answer, AnswerKind, CountUnmatched, DismissRejections, DismissUnmatched, Grant, GrantEnd,
+    NoteDelivery, ReceiverReply, ResumeDelivery, SkipDelivery,
 };
 pub use interface::{
     Continue, CreateInterface, DeleteInterface, ForgetFinished, QuarantineInterface,
@@ -111,6 +111,8 @@ pub enum Command {
     SkipDelivery(SkipDelivery),
     ResumeDelivery(ResumeDelivery),
     NoteDelivery(NoteDelivery),
+    CountUnmatched(CountUnmatched),
+    DismissUnmatched(DismissUnmatched),
     Restore(Restore),
     ReleaseInterfaces(ReleaseInterfaces),
     MarkReceived(MarkReceived),
@@ -171,6 +173,8 @@ impl Command {
             Self::SkipDelivery(command) => command.interface,
             Self::ResumeDelivery(command) => command.interface,
             Self::NoteDelivery(command) => command.interface,
+            Self::CountUnmatched(command) => command.interface,
+            Self::DismissUnmatched(command) => command.interface,
             Self::MarkReceived(command) => command.interface,
             Self::HoldDelivery(command) => command.interface,
             Self::EndDeliveryHold(command) => command.interface,

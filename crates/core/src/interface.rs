@@ -50,7 +50,9 @@ pub use repairs::{
     REPAIR_HOLD_REASON, RepairProgress, Repairs, UnfinishedRepair, WaitingCopy, WaitingPlace,
 };
 pub use restored::{Branch, Receiver, ReceiverAhead, Restored};
-pub use settlement::{Attempts, Decider, DestinationReplies, ReplyKind, Settlement, Unlisted};
+pub use settlement::{
+    Attempts, Decider, DestinationReplies, ReplyKind, Settlement, Unlisted, UnmatchedRejections,
+};
 pub use slot::{FailCause, Slot, Status};
 pub use slot_history::Setbacks;
 pub use stage::{Outage, StageState, Stopwatch};

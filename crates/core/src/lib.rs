@@ -40,19 +40,19 @@ mod timings;
 mod variants;
 mod watch;
 
-pub use apply::{GIVEN_UP, note_text};
+pub use apply::{GIVEN_UP, note_text, split_note};
 pub use audit::{AuditChain, AuditHash, AuditHead, AuditRow};
 pub use command::{
     AbandonOrder, AccessChange, AddItems, Answer, AnswerKind, BeginOrder, Cancel, ChainedOutcome,
-    ChangeAccess, Command, Continue, CreateInterface, Decision, DeleteInterface, DiscardDeadLetter,
-    DiscardDeadLetters, DismissRejections, Edit, EndDeliveryHold, Entry, ExpireDeadline,
-    ExpireOrder, FinishOrder, ForgetFinished, Grant, GrantEnd, HashState, Header, HoldDelivery,
-    Ingest, InterfaceStart, Loss, MarkReceived, NewItem, NoteDelivery, Operate, Outcome,
-    ProbeStage, QuarantineInterface, RaiseLevel, ReceiverReply, RecordAction, RedriveDeadLetter,
-    RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairBasis, RepairChange, RepairCopy,
-    RepairInterface, RepairMessages, RepairPart, Report, Reprocess, Resend, ResendMessage, Resolve,
-    ResolveKey, Restore, ResumeDelivery, RunPosition, SetFirstSequence, SetForwarding,
-    SetProducerSequence, SkipDelivery, UpdateInterface,
+    ChangeAccess, Command, Continue, CountUnmatched, CreateInterface, Decision, DeleteInterface,
+    DiscardDeadLetter, DiscardDeadLetters, DismissRejections, DismissUnmatched, Edit,
+    EndDeliveryHold, Entry, ExpireDeadline, ExpireOrder, FinishOrder, ForgetFinished, Grant,
+    GrantEnd, HashState, Header, HoldDelivery, Ingest, InterfaceStart, Loss, MarkReceived, NewItem,
+    NoteDelivery, Operate, Outcome, ProbeStage, QuarantineInterface, RaiseLevel, ReceiverReply,
+    RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces,
+    RepairBasis, RepairChange, RepairCopy, RepairInterface, RepairMessages, RepairPart, Report,
+    Reprocess, Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery, RunPosition,
+    SetFirstSequence, SetForwarding, SetProducerSequence, SkipDelivery, UpdateInterface,
 };
 pub use config::{
     ConfigError, DestinationConfig, InterfaceConfig, OnFailure, StageConfig,
@@ -75,7 +75,7 @@ pub use interface::{
     OrderRow, Outage, Producer, Quarantine, REPAIR_HOLD_REASON, Receiver, ReceiverAhead, Refused,
     Renumbered, RepairProgress, Repairs, ReplyKind, Restored, Setbacks, Settlement, Slot,
     StageState, Status, Stopwatch, TimeOrder, Try, TryKind, Undelivered, UnfinishedRepair,
-    Unlisted, Wait, WaitingCopy, WaitingPlace,
+    Unlisted, UnmatchedRejections, Wait, WaitingCopy, WaitingPlace,
 };
 pub use interface::{
     DeadLetterGroup, DeadLetterGroupId, DeadLetterGroupKey, DeadLetterPlace, normalize_reason,

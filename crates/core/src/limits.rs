@@ -37,6 +37,8 @@ pub const TRIES_MAX: usize = 8;
 pub const TRY_REASON_BYTES_MAX: usize = 256;
 /// Notes on one message that are kept.
 pub const NOTES_MAX: usize = 8;
+/// Unmatched rejections of a destination whose ids are remembered, so that a repeated report counts once.
+pub const UNMATCHED_IDS_MAX: usize = 64;
 /// Bytes of a note's code.
 pub const NOTE_CODE_BYTES_MAX: usize = 32;
 /// Bytes of a note's text; a longer one is refused.

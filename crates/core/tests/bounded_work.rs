@@ -325,6 +325,17 @@ fn dead_letters(measured: &mut Measured) {
                 .map(|it| (resent(it), original.clone()))
                 .collect(),
         }),
+        Command::CountUnmatched(ordo_core::CountUnmatched {
+            interface,
+            destination: DestinationNumber(0),
+            id: 1,
+            reason: "AR".to_owned(),
+        }),
+        Command::DismissUnmatched(ordo_core::DismissUnmatched {
+            interface,
+            destination: DestinationNumber(0),
+            count: 1,
+        }),
         Command::DismissRejections(DismissRejections {
             interface,
             destination: DestinationNumber(0),
@@ -458,7 +469,7 @@ macro_rules! kinds {
 }
 
 kinds!(
-    HashState
+    HashState CountUnmatched DismissUnmatched
     Ingest RefuseIngest Report Loss Grant GrantEnd Answer CreateInterface UpdateInterface DiscardDeadLetter RedriveDeadLetter
     ForgetFinished QuarantineInterface RepairInterface SkipDelivery ResumeDelivery NoteDelivery SetProducerSequence ProbeStage
     ExpireDeadline Resolve Cancel DeleteInterface ResolveKey RedriveDeadLetters Resend BeginOrder AddItems FinishOrder

@@ -4,6 +4,7 @@
 mod tests;
 
 use ordo_client::proto::{self, Decider, DeliveryState, ReplyKind};
+pub use ordo_core::split_note;
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -22,6 +23,8 @@ pub struct DeliveryResult {
     /// The receiver's last reply: `none`, `accepted`, `error`, `rejected`, `unavailable`, or `unknown` (the record does
     /// not say).
     pub reply: String,
+    /// True if `reply` is `accepted` only by a commit (the HL7 code `CA`): the receiver's application has not answered.
+    pub is_committed: bool,
     /// The code of that reply; may be empty.
     pub code: String,
     /// The short text of that reply, or else the reason why the message was not delivered.
@@ -47,6 +50,8 @@ pub struct ReceiverAnswer {
     /// out of service), `waiting` (it has not answered yet, and another one has accepted) and `unknown` (the record does
     /// not say).
     pub kind: String,
+    /// True if it has only committed the message, and its application has not answered.
+    pub is_committed: bool,
     /// Name of the destination; empty for `accepted`.
     pub destination: String,
     /// The code and text that were reported; empty for `accepted`.
@@ -65,6 +70,7 @@ impl From<&proto::DeliveryResult> for DeliveryResult {
                 decider => word(decider.as_str_name(), "DECIDER_"),
             },
             reply: word(reply(wire).as_str_name(), "REPLY_KIND_"),
+            is_committed: wire.is_committed,
             code: wire.code.clone(),
             text: wire.text.clone(),
             times_sent: (reply(wire) != ReplyKind::Unknown).then_some(wire.times_sent),
@@ -88,12 +94,13 @@ impl ReceiverAnswer {
     /// The answer that stands for all destinations, or for `only` unless that is empty. One that has not accepted the
     /// message comes first.
     pub(crate) fn foremost(results: &[DeliveryResult], only: &str) -> Option<Self> {
-        const ORDER: [&str; 7] = [
+        const ORDER: [&str; 8] = [
             "rejected",
             "retry",
             "unavailable",
             "waiting",
             "unknown",
+            "committed",
             "noted",
             "accepted",
         ];
@@ -104,13 +111,24 @@ impl ReceiverAnswer {
         let answers = results.filter_map(|it| match &it.answer {
             None if has_arrived && it.state == "waiting" => Some(Self {
                 kind: "waiting".to_owned(),
+                is_committed: false,
                 destination: it.destination.clone(),
                 reason: String::new(),
                 text: format!("{} has not answered yet", it.destination),
             }),
             answer => answer.clone(),
         });
-        answers.min_by_key(|it| ORDER.iter().position(|kind| *kind == it.kind))
+        answers.min_by_key(|it| {
+            let kind = if it.is_committed {
+                "committed"
+            } else {
+                &it.kind
+            };
+            (
+                ORDER.iter().position(|known| *known == kind),
+                it.kind == "accepted",
+            )
+        })
     }
 
     fn of(result: &proto::DeliveryResult) -> Option<Self> {
@@ -118,6 +136,10 @@ impl ReceiverAnswer {
         let is_delivered = result.state() == DeliveryState::Delivered;
         let is_waiting = result.state() == DeliveryState::Waiting;
         let (kind, mut text) = match reply(result) {
+            ReplyKind::Accepted if result.is_committed && reason.is_empty() => {
+                ("accepted", "committed".to_owned())
+            }
+            ReplyKind::Accepted if result.is_committed => ("noted", format!("{name} committed it")),
             ReplyKind::Accepted if reason.is_empty() => ("accepted", "accepted".to_owned()),
             ReplyKind::Accepted => ("noted", name.clone()),
             ReplyKind::Error => ("retry", format!("{name} asked for a retry")),
@@ -173,6 +195,7 @@ impl ReceiverAnswer {
         }
         Some(Self {
             kind: kind.to_owned(),
+            is_committed: result.is_committed,
             destination: if kind == "accepted" { "" } else { name }.to_owned(),
             reason,
             text,

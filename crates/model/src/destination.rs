@@ -62,6 +62,8 @@ pub struct Destination {
     pub held_keys: u64,
     /// Number of messages that the receiver rejected after their delivery, and that no operator has resent or dismissed.
     pub late_rejections: u64,
+    /// Number of the receiver's rejections that match no message, and that no operator has dismissed.
+    pub unmatched_rejections: u64,
     /// The turn that a decision names, so that it is refused if the state has changed since.
     pub turn: u32,
     /// The reason that was reported.
@@ -160,6 +162,7 @@ impl From<proto::DestinationState> for Destination {
             failures_in_a_row: state.failures_in_a_row,
             held_keys: state.held_keys,
             late_rejections: state.late_rejections,
+            unmatched_rejections: state.unmatched_rejections,
             turn: state.turn,
             reason: state.reason,
             tries: state.tries.into_iter().map(Try::from).collect(),
@@ -213,6 +216,12 @@ impl Destination {
             text.push_str(&format!(
                 ", {} rejected after delivery",
                 self.late_rejections
+            ));
+        }
+        if self.unmatched_rejections > 0 {
+            text.push_str(&format!(
+                ", {} rejected but unmatched",
+                self.unmatched_rejections
             ));
         }
         for hold in &self.operator_holds {

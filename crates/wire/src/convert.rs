@@ -303,5 +303,7 @@ pub fn reply_to_proto(reply: &ordo_core::ReceiverReply) -> v1::ReceiverReply {
         body_bytes: reply.body_bytes,
         is_absent: reply.is_absent,
         is_late: reply.is_late,
+        // An entry has it in the note that follows the answer.
+        is_rejection: false,
     }
 }

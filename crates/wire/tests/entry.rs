@@ -493,7 +493,26 @@ fn decisions() -> impl Strategy<Value = Command> {
                 sequences,
             })
         });
+    let unmatched =
+        (interface(), destination(), any::<u64>()).prop_flat_map(|(interface, destination, id)| {
+            let count = ordo_core::CountUnmatched {
+                interface,
+                destination,
+                id,
+                reason: format!("AR: {id}"),
+            };
+            let dismiss = ordo_core::DismissUnmatched {
+                interface,
+                destination,
+                count: id,
+            };
+            prop::sample::select(vec![
+                Command::CountUnmatched(count),
+                Command::DismissUnmatched(dismiss),
+            ])
+        });
     prop_oneof![
+        unmatched.boxed(),
         resolve,
         cancel,
         resolve_key,

@@ -57,6 +57,10 @@ pub struct Dismiss {
     /// The messages' sequences, at most 10,000. Default: all open rejections of the destination.
     #[arg(value_name = "SEQUENCE", value_parser = clap::value_parser!(u64).range(1..))]
     sequences: Vec<u64>,
+    /// Dismiss this number of the rejections that match no message instead, as counted by `ordo status`. Needs feature
+    /// level 6.
+    #[arg(long, value_name = "COUNT", conflicts_with = "sequences", value_parser = clap::value_parser!(u64).range(1..))]
+    unmatched: Option<u64>,
     /// The destination's name.
     #[arg(long, value_name = "NAME", default_value = "default", value_parser = args::not_blank)]
     destination: String,
@@ -71,6 +75,7 @@ impl Dismiss {
             interface: interface.clone(),
             destination: destination.clone(),
             sequences: self.sequences,
+            unmatched: self.unmatched.unwrap_or(0),
         };
         let answer = self
             .expected

@@ -132,6 +132,7 @@ mod tests {
                 destination: "-lab".to_owned(),
                 dead_letter_group: "ba9876543210".to_owned(),
                 interfaces,
+                count: 1,
                 examples: vec![proto::ProblemExample {
                     interface: name.to_owned(),
                     sequence: 7,

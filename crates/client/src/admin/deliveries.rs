@@ -112,6 +112,11 @@ impl Admin {
         &self,
         request: DismissRejectionsRequest,
     ) -> Result<DismissRejectionsResponse, CallError> {
+        if request.unmatched > 0 {
+            // An older node would dismiss all late rejections instead.
+            self.require_level(super::levels::LEVEL_6, "dismissing unmatched rejections")
+                .await?;
+        }
         let response = self.call(Kind::Change, request).await;
         response.map_err(before_version_0_4("dismissing a rejection", None))
     }

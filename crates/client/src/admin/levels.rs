@@ -15,6 +15,8 @@ const DESTINATION_POLICIES_LEVEL: u32 = 3;
 pub(super) const LEVEL_4: u32 = 4;
 /// Feature level that brings originals, the receivers' replies, `managed_by`, pending first sequences and holds by reason.
 pub(super) const LEVEL_5: u32 = 5;
+/// Feature level that brings unmatched rejections.
+pub(super) const LEVEL_6: u32 = 6;
 
 impl Admin {
     /// Raises the cluster's feature level to the highest that its leader supports. This cannot be undone; repeating it

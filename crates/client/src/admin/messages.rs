@@ -125,7 +125,7 @@ impl Admin {
     /// # Errors
     /// See [`CallError`].
     pub async fn has_repairs(&self) -> Result<bool, CallError> {
-        self.has_level(6).await
+        self.has_level(super::levels::LEVEL_6).await
     }
 
     /// Sends the originals of finished messages through the stages again, as new sequences at the tail in order of

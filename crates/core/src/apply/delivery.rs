@@ -1,14 +1,17 @@
 //! `SkipDelivery` and `ResumeDelivery` are an operator's decisions about a destination's head. `NoteDelivery` records a
-//! receiver's late reply about a message that is already settled.
+//! receiver's late reply about a message that is already settled, and `CountUnmatched` a rejection that names none.
 //!
 //! A decision names the turn that the operator saw, so it changes nothing if an answer or another decision came first.
 
 use super::answer::{GIVEN_UP, RejectedBy};
 use super::{CommandContext, InterfaceContext};
-use crate::command::{NoteDelivery, ResumeDelivery, SkipDelivery};
+use crate::command::{
+    CountUnmatched, DismissUnmatched, NoteDelivery, ResumeDelivery, SkipDelivery,
+};
 use crate::ids::{DestinationNumber, Turn};
 use crate::interface::{FailCause, ReplyKind};
 use crate::level::FeatureLevel;
+use crate::limits::{TRY_REASON_BYTES_MAX, UNMATCHED_IDS_MAX};
 use crate::mutation::EventKind;
 use crate::reply::{Refusal, Reply};
 
@@ -73,6 +76,53 @@ impl CommandContext<'_> {
         context.event(sequence, event, place, said);
         Ok(Reply::Done)
     }
+
+    pub(super) fn count_unmatched(&mut self, command: &CountUnmatched) -> Result<Reply, Refusal> {
+        self.check_level(FeatureLevel::V6, "counting unmatched rejections")?;
+        let mut context = self.interface(command.interface)?;
+        context.known_destination(command.destination)?;
+        let now = context.clock.wall_time;
+        context.change_replies(command.destination, |replies| {
+            let open = replies.unmatched.get_or_insert_default();
+            if open.ids.contains(&command.id) {
+                return;
+            }
+            if open.count == 0 {
+                open.since = now;
+            }
+            if open.ids.len() == UNMATCHED_IDS_MAX {
+                open.ids.remove(0);
+            }
+            open.ids.push(command.id);
+            open.count += 1;
+            let cut = command.reason.floor_char_boundary(TRY_REASON_BYTES_MAX);
+            command.reason[..cut].clone_into(&mut open.reason);
+        });
+        context.interface.touch_destination(command.destination);
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn dismiss_unmatched(
+        &mut self,
+        command: &DismissUnmatched,
+    ) -> Result<Reply, Refusal> {
+        self.check_level(FeatureLevel::V6, "dismissing unmatched rejections")?;
+        let mut context = self.interface(command.interface)?;
+        let destination = context.known_destination(command.destination)?;
+        let before = destination.extension.replies.unmatched_rejections();
+        let left = before.saturating_sub(command.count);
+        context.change_replies(command.destination, |replies| {
+            match &mut replies.unmatched {
+                Some(open) if left > 0 => open.count = left,
+                open => *open = None,
+            }
+        });
+        context.interface.touch_destination(command.destination);
+        Ok(Reply::Dismissed {
+            dismissed: before - left,
+            left,
+        })
+    }
 }
 
 /// Text of a note in a message's history.
@@ -82,6 +132,12 @@ pub fn note_text(code: &str, text: &str) -> String {
         true => code.to_owned(),
         false => format!("{code}: {text}"),
     }
+}
+
+/// The code and the text in what [`note_text`] has written.
+#[must_use]
+pub fn split_note(note: &str) -> (&str, &str) {
+    note.split_once(": ").unwrap_or((note, ""))
 }
 
 impl InterfaceContext<'_> {

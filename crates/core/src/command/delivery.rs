@@ -159,6 +159,30 @@ impl fmt::Debug for NoteDelivery {
     }
 }
 
+/// Counts a receiver's rejection that matches no message.
+#[derive(Clone, Debug)]
+pub struct CountUnmatched {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The destination.
+    pub destination: DestinationNumber,
+    /// Chosen by the consumer, so that a repeated report counts once.
+    pub id: u64,
+    /// Code and text of the reply.
+    pub reason: String,
+}
+
+/// Records that an operator has dealt with unmatched rejections.
+#[derive(Clone, Debug)]
+pub struct DismissUnmatched {
+    /// The interface.
+    pub interface: InterfaceId,
+    /// The destination.
+    pub destination: DestinationNumber,
+    /// The number that the operator saw. Those that came since stay open.
+    pub count: u64,
+}
+
 /// Records that an operator has dealt with late rejections.
 #[derive(Clone, Debug)]
 pub struct DismissRejections {

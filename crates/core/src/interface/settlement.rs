@@ -120,6 +120,22 @@ pub struct DestinationReplies {
     pub late_unlisted: u64,
     /// Code and text of the newest.
     pub late_reason: String,
+    /// Since feature level 6. A row has it only where it is not the default.
+    #[serde(skip)]
+    pub unmatched: Option<Box<UnmatchedRejections>>,
+}
+
+/// A receiver's rejections that match no message, and that no operator has dealt with.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UnmatchedRejections {
+    /// Their number.
+    pub count: u64,
+    /// Time of the first.
+    pub since: WallTime,
+    /// Code and text of the newest.
+    pub reason: String,
+    /// Ids of the last [`UNMATCHED_IDS_MAX`](crate::limits::UNMATCHED_IDS_MAX), oldest first.
+    pub ids: Vec<u64>,
 }
 
 impl DestinationReplies {
@@ -130,7 +146,14 @@ impl DestinationReplies {
         late: Vec::new(),
         late_unlisted: 0,
         late_reason: String::new(),
+        unmatched: None,
     };
+
+    /// Number of unmatched rejections that no operator has dealt with.
+    #[must_use]
+    pub fn unmatched_rejections(&self) -> u64 {
+        self.unmatched.as_ref().map_or(0, |it| it.count)
+    }
 
     /// Number of late rejections that no operator has dealt with.
     #[must_use]

@@ -75,6 +75,9 @@ pub(super) const fn advice(kind: ProblemKind) -> &'static str {
         ProblemKind::ShadowUnread => {
             "No live message waits. Read the copies, or delete the shadow interface when you are done with it."
         }
+        ProblemKind::RejectionUnmatched => {
+            "These messages may show as delivered. Find them at the receiver, or by the replies in the gateway's refused_interface."
+        }
         ProblemKind::RejectedLate => {
             "The receiver has not filed these messages, and Ordo does not send them again by itself."
         }
@@ -189,6 +192,15 @@ impl Commands<'_> {
             }
             ProblemKind::NoWorkers => vec![workers()],
             ProblemKind::HeadStuck => vec![why(), workers()],
+            ProblemKind::RejectionUnmatched => {
+                let options = format!(
+                    "{} --unmatched {}{}",
+                    option("destination", &self.problem.destination),
+                    self.problem.count,
+                    instance::option(&self.first.instance)
+                );
+                vec![self.for_first("Once they are dealt with", "delivery dismiss", &options)]
+            }
             ProblemKind::RejectedLate => self.late_rejections(),
             ProblemKind::DeadLetters => self.dead_letters(),
             ProblemKind::DeadLetterCap => {

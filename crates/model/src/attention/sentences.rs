@@ -98,6 +98,9 @@ fn statement(problem: &proto::Problem, now_ms: u64) -> String {
         ProblemKind::KeysHeld => has("held key"),
         ProblemKind::OrdersExpired => has("expired order"),
         ProblemKind::DeadLetters => has("dead letter") + cause(problem),
+        ProblemKind::RejectionUnmatched => {
+            has("rejection") + " that could not be matched with a message"
+        }
         ProblemKind::RejectedLate => has("message") + " that the receiver rejected after delivery",
         ProblemKind::DeadLetterCap => format!("{who} {have} reached the dead letter limit"),
         ProblemKind::WindowFull => format!("{who} {refuse} ingest because the window is full"),

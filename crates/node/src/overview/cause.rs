@@ -35,7 +35,11 @@ impl ProblemId {
             Reason::Group(group, _) => return Self(group.number()),
             Reason::DeadLetter(_, group) => hash.update(group.number().to_be_bytes()),
             // Only the newest rejection's text is kept, and it says nothing of the others.
-            Reason::Text(_) if kind == ProblemKind::RejectedLate => {}
+            Reason::Text(_)
+                if matches!(
+                    kind,
+                    ProblemKind::RejectedLate | ProblemKind::RejectionUnmatched
+                ) => {}
             // An operator's words: "batch 1" and "batch 2" are different holds.
             Reason::Text(text) if kind == ProblemKind::OperatorHold => hash.update(&**text),
             Reason::Text(text) => {
@@ -108,6 +112,7 @@ pub(super) const fn severity_of(kind: ProblemKind) -> Severity {
         | ProblemKind::BacklogFull
         | ProblemKind::SenderRefused
         | ProblemKind::RejectedLate
+        | ProblemKind::RejectionUnmatched
         | ProblemKind::BridgeDown
         | ProblemKind::RestoreHold => Severity::Critical,
     }

@@ -97,6 +97,7 @@ impl Examination<'_> {
             found.extend(self.operator_holds(number, destination));
             found.extend(self.destination(number, destination));
             found.extend(self.late_rejections(number, destination));
+            found.extend(self.unmatched_rejections(number, destination));
         }
         self.add_standstills(&mut found);
         found.extend(self.dead_letter_cap());
@@ -312,6 +313,23 @@ impl Examination<'_> {
             place: Some(DeadLetterPlace::Destination(number)),
             head: (oldest.map_or(Sequence::ZERO, |(sequence, _)| *sequence), 0),
             ..finding.because(&replies.late_reason)
+        })
+    }
+
+    fn unmatched_rejections(
+        &self,
+        number: DestinationNumber,
+        destination: &Destination,
+    ) -> Option<Finding> {
+        let open = destination.extension.replies.unmatched.as_ref()?;
+        let finding = Finding::new(
+            ProblemKind::RejectionUnmatched,
+            self.view.time_ms(open.since),
+            0,
+        );
+        Some(Finding {
+            place: Some(DeadLetterPlace::Destination(number)),
+            ..finding.counting(open.count).because(&open.reason)
         })
     }
 

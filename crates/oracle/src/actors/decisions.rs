@@ -249,6 +249,7 @@ impl Operator<'_> {
     /// Dismisses one late rejection of a destination, or all.
     pub(super) async fn dismiss(&self, interface: &Name, destination: &str, only: Option<u64>) {
         let request = proto::DismissRejectionsRequest {
+            unmatched: 0,
             interface: interface.to_string(),
             destination: destination.to_owned(),
             sequences: Vec::from_iter(only),

@@ -59,10 +59,12 @@ const SLOT_UNCHAINED: u8 = 5;
 const WITH_LEVEL_5: u8 = 6;
 /// Version of a destination that has those behind a list of operator holds.
 const DESTINATION_WITH_LEVEL_5: u8 = 7;
+/// Version of a destination that has unmatched rejections behind the fields of version 7.
+const DESTINATION_WITH_UNMATCHED: u8 = 8;
 /// Version of a configuration whose first sequence is pending. It has the fields of version 4.
 const CONFIG_PENDING: u8 = 5;
 /// The highest version of any kind.
-const HIGHEST: u8 = 7;
+const HIGHEST: u8 = 8;
 /// Marks the end of a payload that is followed by a row number. Random bytes, drawn once.
 const MARK: [u8; 16] = [
     0x9f, 0xb4, 0x52, 0xc5, 0x9f, 0xe6, 0xe5, 0x1c, 0x8c, 0xf2, 0x7a, 0xb7, 0xf1, 0x56, 0x60, 0xf7,
@@ -434,18 +436,21 @@ fn encode_destination(row: &Destination, out: &mut Vec<u8>) {
     let receiver = &row.extension.receiver;
     if has_level_5(&row.extension) {
         let it = &row.extension;
-        encode_fields(
-            &(
-                row,
-                it,
-                receiver,
-                &it.operator_holds,
-                &it.replies,
-                it.vacant_since,
-            ),
-            out,
+        let fields = (
+            row,
+            it,
+            receiver,
+            &it.operator_holds,
+            &it.replies,
+            it.vacant_since,
         );
-        out[0] = DESTINATION_WITH_LEVEL_5;
+        if let Some(unmatched) = &it.replies.unmatched {
+            encode_fields(&(fields, unmatched), out);
+            out[0] = DESTINATION_WITH_UNMATCHED;
+        } else {
+            encode_fields(&fields, out);
+            out[0] = DESTINATION_WITH_LEVEL_5;
+        }
         return;
     }
     if let Some(hold) = row.operator_hold() {
@@ -469,13 +474,24 @@ fn decode_destination(bytes: &[u8]) -> Result<Destination, RowError> {
         }
         .boxed();
     };
-    if let Some(fields) = bytes.strip_prefix(&[DESTINATION_WITH_LEVEL_5]) {
-        let (mut row, extension, receiver, operator_holds, replies, vacant_since) =
-            read(fields, bytes.len())?;
+    if let [
+        version @ (DESTINATION_WITH_LEVEL_5 | DESTINATION_WITH_UNMATCHED),
+        fields @ ..,
+    ] = bytes
+    {
+        let (fields, unmatched) = if *version == DESTINATION_WITH_UNMATCHED {
+            read(fields, bytes.len()).map(|(fields, unmatched)| (fields, Some(unmatched)))?
+        } else {
+            (read(fields, bytes.len())?, None)
+        };
+        let (mut row, extension, receiver, operator_holds, replies, vacant_since) = fields;
         let extension = DestinationExtension {
             receiver,
             operator_holds,
-            replies,
+            replies: DestinationReplies {
+                unmatched,
+                ..replies
+            },
             vacant_since,
             ..extension
         };

@@ -152,6 +152,8 @@ impl Model {
             | Command::MarkReceived(_)
             | Command::HashState(_)
             | Command::RepairMessages(_)
+            | Command::CountUnmatched(_)
+            | Command::DismissUnmatched(_)
             | Command::QuarantineInterface(_)
             | Command::Continue(_) => unreachable!("the model does not have {command:?}"),
         };

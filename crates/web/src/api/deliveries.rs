@@ -267,7 +267,7 @@ async fn note_delivery(
         code: body.code,
         text: body.text,
         is_rejection: body.is_rejection,
-        reply: None,
+        ..Default::default()
     };
     caller.admin().note_delivery(request).await?;
     Ok(StatusCode::NO_CONTENT)
@@ -284,6 +284,9 @@ struct DismissRejections {
     /// 1 to 10,000 sequences. Omit it for all open rejections of the destination.
     #[schema(min_items = 1)]
     sequences: Option<Vec<u64>>,
+    /// Dismiss this number of the rejections that match no message instead. Needs feature level 6.
+    #[schema(value_type = Option<u64>, minimum = 1)]
+    unmatched: Option<std::num::NonZeroU64>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -313,6 +316,7 @@ async fn dismiss_rejections(
         interface: body.interface,
         destination: body.destination,
         sequences: body.sequences.unwrap_or_default(),
+        unmatched: body.unmatched.map_or(0, u64::from),
     };
     let answer = admin.dismiss_rejections(request).await?;
     Ok(Json(RejectionsDismissed {

@@ -63,6 +63,7 @@ pub(super) fn label(problem: &Problem) -> String {
         "head_stuck" => "message stuck",
         "rejected_late" => "rejected after delivery",
         "dead_letter_cap" => "dead letter limit",
+        "rejection_unmatched" => "unmatched rejection",
         "shadow_unread" => "shadow not read",
         "restore_hold" => "held since a restore",
         kind => ["destination_", "stage_"]
@@ -163,6 +164,10 @@ fn buttons(problem: &Problem) -> Vec<Button> {
                 .into_iter()
                 .chain([button("Show messages", "/messages", &rejected)])
                 .collect()
+        }
+        ("rejection_unmatched", true) => {
+            let unmatched = [deliveries.as_slice(), &[("unmatched", "true")]].concat();
+            vec![button("Dismiss", "/actions/dismiss", &unmatched)]
         }
         ("head_stuck", true) => vec![button("Show message", "/message", &message)],
         ("orders_expired" | "receiver_ahead", _) => vec![holds()],

@@ -117,9 +117,7 @@ fn entry(sequence: u64, event: &MessageEvent) -> Entry {
     };
     let next = related_sequence(event).filter(|it| *it >= sequence);
     let (code, reason) = match event.kind() {
-        Kind::Noted | Kind::RejectedLate => {
-            event.reason.split_once(": ").unwrap_or((&event.reason, ""))
-        }
+        Kind::Noted | Kind::RejectedLate => ordo_model::delivery_result::split_note(&event.reason),
         _ => ("", event.reason.as_str()),
     };
     Entry {

@@ -7,16 +7,17 @@ use crate::migration::first_sequence_of;
 use ordo_core::limits::DESTINATIONS_MAX;
 use ordo_core::{
     AbandonOrder, AddItems, Answer, AnswerKind, BeginOrder, BodyId, Cancel, ChainedOutcome,
-    Command, ConsumerId, Continue, CreateInterface, DeadLetterKey, Decision, DeleteInterface,
-    DestinationNumber, Digest, DiscardDeadLetter, DiscardDeadLetters, DismissRejections, Edit,
-    EndDeliveryHold, Epoch, ExpireDeadline, ExpireOrder, FeatureLevel, FinishOrder, ForgetFinished,
-    Grant, GrantEnd, HashState, Header, HoldDelivery, Incarnation, Ingest, InterfaceId,
-    InterfaceStart, Loss, MarkReceived, MessageId, MessageKey, NewItem, NoteDelivery, Operate,
-    Outcome, ProbeStage, ProducerSession, QuarantineInterface, RaiseLevel, RecordAction,
-    RedriveDeadLetter, RedriveDeadLetters, RefuseIngest, ReleaseInterfaces, RepairInterface,
-    Report, Reprocess, Resend, ResendMessage, Resolve, ResolveKey, Restore, ResumeDelivery,
-    Sequence, SetFirstSequence, SetForwarding, SetProducerSequence, SharedHistory, SharedInterface,
-    SkipDelivery, StageNumber, Turn, UpdateInterface, WallTime,
+    Command, ConsumerId, Continue, CountUnmatched, CreateInterface, DeadLetterKey, Decision,
+    DeleteInterface, DestinationNumber, Digest, DiscardDeadLetter, DiscardDeadLetters,
+    DismissRejections, DismissUnmatched, Edit, EndDeliveryHold, Epoch, ExpireDeadline, ExpireOrder,
+    FeatureLevel, FinishOrder, ForgetFinished, Grant, GrantEnd, HashState, Header, HoldDelivery,
+    Incarnation, Ingest, InterfaceId, InterfaceStart, Loss, MarkReceived, MessageId, MessageKey,
+    NewItem, NoteDelivery, Operate, Outcome, ProbeStage, ProducerSession, QuarantineInterface,
+    RaiseLevel, RecordAction, RedriveDeadLetter, RedriveDeadLetters, RefuseIngest,
+    ReleaseInterfaces, RepairInterface, Report, Reprocess, Resend, ResendMessage, Resolve,
+    ResolveKey, Restore, ResumeDelivery, Sequence, SetFirstSequence, SetForwarding,
+    SetProducerSequence, SharedHistory, SharedInterface, SkipDelivery, StageNumber, Turn,
+    UpdateInterface, WallTime,
 };
 use std::num::NonZeroU64;
 use uuid::Uuid;
@@ -113,6 +114,17 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                 interface: interface(&c.interface_id)?,
                 destination: destination(c.destination)?,
                 turn: (c.turn != 0).then_some(Turn(c.turn)),
+            }),
+            From::CountUnmatched(c) => Command::CountUnmatched(CountUnmatched {
+                interface: interface(&c.interface_id)?,
+                destination: destination(c.destination)?,
+                id: c.id,
+                reason: c.reason,
+            }),
+            From::DismissUnmatched(c) => Command::DismissUnmatched(DismissUnmatched {
+                interface: interface(&c.interface_id)?,
+                destination: destination(c.destination)?,
+                count: c.count,
             }),
             From::NoteDelivery(c) => Command::NoteDelivery(NoteDelivery {
                 interface: interface(&c.interface_id)?,

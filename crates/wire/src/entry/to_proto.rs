@@ -104,6 +104,17 @@ pub fn command_to_proto(command: &Command) -> proto::Command {
             destination: c.destination.0.into(),
             turn: c.turn.map_or(0, |turn| turn.0),
         }),
+        Command::CountUnmatched(c) => To::CountUnmatched(proto::CountUnmatched {
+            interface_id: id(c.interface.0),
+            destination: c.destination.0.into(),
+            id: c.id,
+            reason: c.reason.clone(),
+        }),
+        Command::DismissUnmatched(c) => To::DismissUnmatched(proto::DismissUnmatched {
+            interface_id: id(c.interface.0),
+            destination: c.destination.0.into(),
+            count: c.count,
+        }),
         Command::NoteDelivery(c) => To::NoteDelivery(proto::NoteDelivery {
             interface_id: id(c.interface.0),
             destination: c.destination.0.into(),

@@ -227,3 +227,4 @@ class ProblemKind(_Open):
     REJECTED_LATE = 23
     BRIDGE_DOWN = 24
     SHADOW_UNREAD = 25
+    REJECTION_UNMATCHED = 26

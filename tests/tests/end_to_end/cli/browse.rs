@@ -103,6 +103,7 @@ async fn a_rejection_is_found_if_it_holds_its_destination_or_comes_late() {
                 body: "ERR|the real reason".into(),
                 ..Default::default()
             }),
+            ..Default::default()
         };
         admin.note_delivery(note).await.unwrap();
     }

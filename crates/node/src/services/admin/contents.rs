@@ -68,7 +68,7 @@ classify! {
         deadline_in_ms outages instance outcomes outcomes_incomplete resends results made_at_ms is_reprocessed [headers key]
     }
     DeliveryResult {
-        destination state decided_by reply code text times_sent decided_at_ms is_late needs_operator reply_bytes
+        destination state decided_by reply code text times_sent decided_at_ms is_late needs_operator reply_bytes is_committed
     }
     MessageOutcome { destination status sequence corrected }
     DeadLetter {
@@ -190,6 +190,7 @@ classify! {
     DestinationState {
         name checkpoint epoch holder suspended_ms attempts reason delivered skipped in_flight repeats turn tries held
         losses held_keys failures_in_a_row ahead received_through operator_hold operator_holds late_rejections
+        unmatched_rejections
     }
     OperatorHold { since_ms reason }
     Quarantine { invariant sentence log_index at_ms }

@@ -5,7 +5,7 @@
 
 use super::scope::Scope;
 use crate::access::Caller;
-use ordo_core::GIVEN_UP;
+use ordo_core::{GIVEN_UP, split_note};
 use ordo_wire::v1::{self, DeadLetterCause, MessageEventKind, ProblemKind};
 use std::any::Any;
 use std::net::SocketAddr;
@@ -155,7 +155,7 @@ impl HasReasons for v1::Problem {
         match self.kind() {
             _ if shown.contains(&self.common_prefix) || !is_reported(self.cause()) => {}
             OperatorHold | Quarantined | RestoreHold | SenderRefused => {}
-            RejectedLate => hide_note(&mut self.reason),
+            RejectedLate | ProblemKind::RejectionUnmatched => hide_note(&mut self.reason),
             _ => self.reason.hide(shown),
         }
     }
@@ -187,7 +187,8 @@ const fn is_reported(cause: DeadLetterCause) -> bool {
 
 /// Keeps the code of what [`ordo_core::note_text`] writes.
 fn hide_note(note: &mut String) {
-    if let Some((code, _)) = note.split_once(": ") {
+    let (code, text) = split_note(note);
+    if !text.is_empty() {
         *note = format!("{code} {HIDDEN}");
     }
 }

@@ -53,7 +53,7 @@ impl Answers {
         for answer in answers {
             let number = answer.subscription;
             let granted = subscriptions.get_mut(&number).and_then(Option::as_mut);
-            let (mut command, name) = match command_of(rules, granted, answer, &mut notes) {
+            let (mut command, name) = match command_of(rules, level, granted, answer, &mut notes) {
                 Ok(there) => there,
                 Err(failure) => {
                     plan.push((number, Plan::Refused(failure.into())));
@@ -119,6 +119,7 @@ impl Answers {
 
 fn command_of(
     rules: &dyn Rules,
+    level: FeatureLevel,
     granted: Option<&mut Granted>,
     mut answer: v1::Answer,
     notes: &mut Vec<NoteDelivery>,
@@ -145,6 +146,8 @@ fn command_of(
         return Err(Failure::new(Reason::NotReleased, text));
     }
     let (interface, destination) = (granted.interface, granted.destination);
+    let is_rejection =
+        level >= FeatureLevel::V5 && answer.reply.as_ref().is_some_and(|it| it.is_rejection);
     let reply = answer.reply.map(reply_of).transpose()?;
     if let Some(v1::answer::Answer::Ack(ack)) = &mut answer.answer {
         check_reply(ack)?;
@@ -158,7 +161,7 @@ fn command_of(
                 epoch: given,
                 code,
                 text,
-                is_rejection: false,
+                is_rejection,
                 reply: None,
             });
         }

@@ -152,8 +152,7 @@ async fn what_a_receiver_says_later_stands_in_the_history_eight_times_at_most() 
         epoch: 2,
         code: "AE".into(),
         text: text.into(),
-        is_rejection: false,
-        reply: None,
+        ..Default::default()
     };
     let early = node.admin.note_delivery(note(1, "no")).await.unwrap_err();
     let early = Failure::from_status(&early);

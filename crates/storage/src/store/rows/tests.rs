@@ -704,6 +704,11 @@ proptest! {
                 row.details.get_or_insert_default().extension.operator_holds = vec![hold; 2];
                 version = 7;
             }
+            Row::Destination(row) if row.attempts % 4 == 1 => {
+                let open = ordo_core::UnmatchedRejections { count: 2, since: WallTime(9), reason: "AR".to_owned(), ids: vec![5] };
+                row.details.get_or_insert_default().extension.replies.unmatched = Some(Box::new(open));
+                version = 8;
+            }
             Row::Destination(row) => {
                 row.details.get_or_insert_default().extension.replies.late.push((Sequence(7), WallTime(9)));
                 version = 7;

@@ -15,7 +15,12 @@ pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action
     let interface = target.read_interface(visitor).await?;
     let there = target.destination_in(&interface)?;
     let there = there.ok_or_else(|| Failure::invalid("The address names no destination."))?;
-    let (name, destination, open) = (&interface.name, &there.name, there.late_rejections);
+    let (name, destination) = (&interface.name, &there.name);
+    let open = if target.unmatched {
+        there.unmatched_rejections
+    } else {
+        there.late_rejections
+    };
     if open == 0 {
         return Err(nothing_to_do(format!(
             "{name} has no open rejection of {destination}."
@@ -26,13 +31,23 @@ pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action
             format!("Dismiss the rejection of #{sequence}"),
             format!(" {sequence}"),
         ),
+        None if target.unmatched => (
+            format!("Dismiss {}", counted(open, "unmatched rejection")),
+            String::new(),
+        ),
         None => (
             format!("Dismiss {}", counted(open, "rejection")),
             String::new(),
         ),
     };
     let instance = instance::of(&interface);
-    let options = option("destination", destination) + &instance::option(&instance);
+    let mut options = option("destination", destination) + &instance::option(&instance);
+    let mut effect = "A dismissed rejection is no longer a problem.".to_owned();
+    if target.unmatched {
+        options += &format!(" --unmatched {open}");
+    } else {
+        effect += " It stays in the message's history.";
+    }
     let list = [
         ("interface", name.as_str()),
         ("destination", destination),
@@ -48,10 +63,7 @@ pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action
             ("Destination", destination.clone()),
             ("Open rejections", number(open)),
         ],
-        effects: vec![
-            "A dismissed rejection is no longer a problem. It stays in the message's history."
-                .to_owned(),
-        ],
+        effects: vec![effect],
         warnings: vec![
             "Nothing is sent again, and the receiver has not filed what it rejected.".to_owned(),
         ],
@@ -63,6 +75,7 @@ pub(super) async fn prepare(visitor: &Visitor, target: &Target) -> Result<Action
         interface: name.clone(),
         destination: destination.clone(),
         sequences: target.sequence.into_iter().collect(),
+        unmatched: if target.unmatched { open } else { 0 },
     };
     Ok(Action::new(preview, move |admin| async move {
         let result = dismiss(&admin, request, open).await;
@@ -75,7 +88,7 @@ async fn dismiss(
     request: DismissRejectionsRequest,
     shown: u64,
 ) -> Result<Outcome, CallError> {
-    if request.sequences.is_empty() {
+    if request.sequences.is_empty() && request.unmatched == 0 {
         let destinations = admin.get_interface(&request.interface).await?.destinations;
         if destinations
             .iter()

@@ -33,7 +33,11 @@ pub(super) struct Target {
     /// For the end of an operator hold: its reason.
     pub(super) hold: String,
     /// An edit is of a message that its destination has received.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) delivered: bool,
+    /// For a dismissal: it is about the rejections that match no message.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) unmatched: bool,
 }
 
 /// A message as it was when an action was prepared.

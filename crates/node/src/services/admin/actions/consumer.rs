@@ -1,29 +1,33 @@
 //! Calls of consumers: notes about what a receiver says of a finished message.
 
+use super::check_level;
 use crate::services::admin::arguments::sequence_of;
 use crate::services::admin::change::propose;
 use crate::services::admin::convert::results::is_rejection_code;
 use crate::services::admin::queries::Reader;
 use ordo_core::limits::{NOTE_CODE_BYTES_MAX, NOTE_TEXT_BYTES_MAX, NOTES_MAX};
-use ordo_core::{Command, Epoch, EventKind, FeatureLevel, NoteDelivery, note_text};
+use ordo_core::{Command, CountUnmatched, Epoch, EventKind, FeatureLevel, NoteDelivery, note_text};
 use ordo_storage::StateStore;
 use ordo_wire::request::{check_bytes, destination_or_default, reply_of};
 use ordo_wire::status::Failure;
 use ordo_wire::v1::{self, Reason};
 use tokio::sync::Mutex;
 
+/// Locks over which the messages are spread, so that the notes of a backlog share log entries.
+const LOCKS: usize = 256;
+
 /// Serves the calls of consumers.
 pub(crate) struct Consumer {
     reader: Reader,
-    /// Held while a note is added: a message's notes are counted before the next one is proposed.
-    noting: Mutex<()>,
+    /// One is held while a note is added: a message's notes are counted before the next one is proposed.
+    noting: Box<[Mutex<()>]>,
 }
 
 impl Consumer {
     pub(crate) fn new(reader: Reader) -> Self {
         Self {
             reader,
-            noting: Mutex::default(),
+            noting: (0..LOCKS).map(|_| Mutex::default()).collect(),
         }
     }
 
@@ -37,6 +41,9 @@ impl Consumer {
         if request.code.is_empty() {
             return Err(Failure::field("code", "code is empty"));
         }
+        if request.unmatched_id != 0 {
+            return self.count_unmatched(&request).await;
+        }
         let sequence = sequence_of("sequence", request.sequence)?;
         let is_level_5 =
             self.reader.read(false, |view| view.state.level()).await? >= FeatureLevel::V5;
@@ -47,7 +54,15 @@ impl Consumer {
             .transpose()?;
         let name = destination_or_default(&request.destination);
         let (interface, destination) = self.reader.place(&request.interface, name).await?;
-        let _one = self.noting.lock().await;
+        if !request.interface_id.is_empty() && request.interface_id != interface.0.as_bytes()[..] {
+            let text = format!(
+                "interface {:?} was deleted and created again",
+                request.interface
+            );
+            return Err(Failure::new(Reason::UnknownInterface, text));
+        }
+        let lock = (interface.0.as_u64_pair().1 ^ sequence.0) as usize % LOCKS;
+        let _one = self.noting[lock].lock().await;
         let said = note_text(&request.code, &request.text);
         let read = move |store: &StateStore| store.events(interface, sequence);
         let rows = self.reader.read_store(read).await?;
@@ -77,6 +92,33 @@ impl Consumer {
             text: request.text,
         };
         let command = Command::NoteDelivery(note);
+        propose(&self.reader.context, None, command, Vec::new()).await?;
+        Ok(v1::NoteDeliveryResponse {})
+    }
+
+    async fn count_unmatched(
+        &self,
+        request: &v1::NoteDeliveryRequest,
+    ) -> Result<v1::NoteDeliveryResponse, Failure> {
+        if request.sequence != 0 {
+            let text = format!(
+                "sequence is {}; with unmatched_id it must be 0",
+                request.sequence
+            );
+            return Err(Failure::field("sequence", text));
+        }
+        let level = self.reader.read(false, |view| view.state.level()).await?;
+        check_level(level, FeatureLevel::V6, "counting unmatched rejections")?;
+        let (interface, destination) = self
+            .reader
+            .place(&request.interface, &request.destination)
+            .await?;
+        let command = Command::CountUnmatched(CountUnmatched {
+            interface,
+            destination,
+            id: request.unmatched_id,
+            reason: note_text(&request.code, &request.text),
+        });
         propose(&self.reader.context, None, command, Vec::new()).await?;
         Ok(v1::NoteDeliveryResponse {})
     }

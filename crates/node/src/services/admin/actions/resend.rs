@@ -123,12 +123,31 @@ impl Operator {
             .reader
             .place(&request.interface, &request.destination)
             .await?;
-        let command = DismissRejections {
-            interface,
-            destination,
-            sequences,
+        let command = if request.unmatched == 0 {
+            Command::DismissRejections(DismissRejections {
+                interface,
+                destination,
+                sequences,
+            })
+        } else if sequences.is_empty() {
+            let level = self.reader.read(false, |view| view.state.level()).await?;
+            super::check_level(
+                level,
+                ordo_core::FeatureLevel::V6,
+                "dismissing unmatched rejections",
+            )?;
+            Command::DismissUnmatched(ordo_core::DismissUnmatched {
+                interface,
+                destination,
+                count: request.unmatched,
+            })
+        } else {
+            return Err(Failure::field(
+                "unmatched",
+                "give either unmatched or sequences",
+            ));
         };
-        match self.change(Command::DismissRejections(command)).await? {
+        match self.change(command).await? {
             Reply::Dismissed { dismissed, left } => {
                 Ok(v1::DismissRejectionsResponse { dismissed, left })
             }

@@ -134,6 +134,7 @@ pub(crate) fn destination_to_proto(
             .map(operator_hold_to_proto)
             .collect(),
         late_rejections: destination.extension.replies.late_rejections(),
+        unmatched_rejections: destination.extension.replies.unmatched_rejections(),
     }
 }
 

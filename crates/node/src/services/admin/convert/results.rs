@@ -6,9 +6,12 @@
 use ordo_core::{
     Attempts, Decider, Destination, DestinationNumber, Details, EventKind, EventRow, FailCause,
     GIVEN_UP, GivenUp, Interface, Record, ReplyKind, ReplyRow, Sequence, Settlement, Slot, Status,
-    Undelivered,
+    Undelivered, split_note,
 };
 use ordo_wire::v1::{self, DeliveryState};
+
+/// The HL7 code with which a receiver commits a message to its storage, before its application has seen it.
+const COMMIT: &str = "CA";
 
 /// What the state says of a destination that existed when a sequence was released.
 pub(crate) struct Recipient {
@@ -139,6 +142,11 @@ impl Recipient {
         {
             result.code.clone_from(&reply.code);
         }
+        result.is_committed = result.reply() == v1::ReplyKind::Accepted && result.code == COMMIT;
+        if result.is_committed && result.text.is_empty() {
+            // Clients take an acceptance with a code for a remark.
+            result.code.clear();
+        }
         Some(result)
     }
 
@@ -159,7 +167,11 @@ impl Recipient {
         result.decided_at_ms = settlement.at.0;
         describe_attempts(result, settlement.attempts);
         if result.state() != DeliveryState::Delivered || settlement.by == Decider::Operator {
-            result.text = self.last_reason(events, settlement.attempts.is_refused());
+            result.text = self.last_reason(
+                events,
+                result.decided_by(),
+                settlement.attempts.is_refused(),
+            );
         }
     }
 
@@ -170,19 +182,21 @@ impl Recipient {
         let mut own = events.iter().filter(|it| it.place == self.name);
         if let Some(event) = own.find(|it| it.kind == EventKind::DeliveryRejected) {
             result.decided_at_ms = event.at.0;
-            result.text = self.last_reason(events, false);
+            // Such a record has only this text to say who decided.
             if event.reason == GIVEN_UP {
                 result.set_decided_by(v1::Decider::Operator);
             }
+            result.text = self.last_reason(events, result.decided_by(), false);
         }
     }
 
     /// The reason of the last attempt that failed; with `is_refusal`, of the last one that the receiver refused.
-    fn last_reason(&self, events: &[EventRow], is_refusal: bool) -> String {
+    fn last_reason(&self, events: &[EventRow], by: v1::Decider, is_refusal: bool) -> String {
         use EventKind::{DeliveryHeld, DeliveryRejected, DeliveryRetried, DeliveryUnavailable};
         let attempts = events.iter().filter(|it| match it.kind {
-            _ if it.place != self.name || it.reason == GIVEN_UP => false,
-            DeliveryRetried | DeliveryHeld | DeliveryRejected => true,
+            _ if it.place != self.name => false,
+            DeliveryRejected => by != v1::Decider::Operator,
+            DeliveryRetried | DeliveryHeld => true,
             kind => kind == DeliveryUnavailable && !is_refusal,
         });
         // The rows of attempts without a reply are written last.
@@ -201,7 +215,7 @@ impl<'a> Note<'a> {
             .filter(|it| it.place == destination)
             .filter(is_note);
         let notes = notes.map(|event| {
-            let (code, text) = event.reason.split_once(": ").unwrap_or((&event.reason, ""));
+            let (code, text) = split_note(&event.reason);
             let is_rejection = event.kind == EventKind::RejectedLate;
             Self {
                 code,
@@ -209,7 +223,7 @@ impl<'a> Note<'a> {
                 is_rejection,
             }
         });
-        notes.max_by_key(|it| it.is_rejection)
+        notes.max_by_key(|it| (it.is_rejection, it.code != COMMIT))
     }
 
     /// The attempts at a message, with this note as their last reply where it changes that.

@@ -152,6 +152,9 @@ fn look_at(interface: &Interface, view: &LeaderView<'_>) -> Seen {
             response.sentences.push(sentence);
         }
         response.sentences.extend(hold);
+        if let Some(open) = &destination.extension.replies.unmatched {
+            response.sentences.push(format!("destination {} has rejected messages that could not be identified ({}); see `ordo status`", interface.destination_name(number), open.count));
+        }
         response.sentences.extend(late_rejections(
             interface.destination_name(number),
             destination,

@@ -100,6 +100,8 @@ public record Problem(
     BRIDGE_DOWN,
     /** Messages wait for a shadow destination that has no consumer. */
     SHADOW_UNREAD,
+    /** A receiver sent rejections that match no message. */
+    REJECTION_UNMATCHED,
     /** A value that this client does not know, from a newer server. */
     UNKNOWN
   }
