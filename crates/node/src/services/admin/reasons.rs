@@ -14,6 +14,28 @@ use tonic::Request;
 const HIDDEN: &str = "(text for readers only)";
 /// How the gateway introduces a reply's code.
 const INTRODUCTIONS: [&str; 2] = ["the receiver answered ", "the endpoint responded "];
+/// The phrases in which the gateway describes an outage. `*` stands for a time span, `@` for an address and `#` for an
+/// interface. Reasons are free text in the protocol, so only what is recognized word for word is shown.
+const OWN_PHRASES: [&str; 18] = [
+    "no connection to @",
+    " within *",
+    "DNS does not answer",
+    "DNS",
+    "TLS handshake failed",
+    "the connection failed",
+    "no acknowledgement",
+    "no complete response",
+    "the peer did not read the message",
+    "the receiver closed the connection",
+    " without an acknowledgement",
+    "committed, unanswered: the receiver committed the message (CA)",
+    " and has not answered",
+    " and has closed the connection",
+    "; it is not resent automatically",
+    "given up: the grant may have been assigned to another consumer",
+    "given up: the gateway stopped before the receiver answered",
+    "not sent: the shared connection is paused after a failed attempt for interface #",
+];
 
 /// The interfaces whose reasons the caller of one request gets; `None` for all.
 pub(crate) struct Reasons(Option<Scope>);
@@ -193,16 +215,22 @@ fn hide_note(note: &mut String) {
     }
 }
 
-/// What is left of a reason: the address and the code with which the gateway begins it.
+/// What is left of a reason: the gateway's own words at its beginning, with the address and the code.
 pub(super) fn hidden(reason: &str) -> String {
     if reason.is_empty() || reason == GIVEN_UP {
         return reason.to_owned();
     }
-    let address = reason
-        .split_once(": ")
-        .filter(|(first, _)| is_address(first));
-    let mut left = address.map_or_else(String::new, |(address, _)| format!("{address}: "));
-    let rest = &reason[left.len()..];
+    let mut rest = reason;
+    while let Some(after) = after_own_phrase(rest).or_else(|| after_address(rest)) {
+        rest = after.strip_prefix(": ").unwrap_or(after);
+    }
+    if rest.is_empty() || is_system_error(rest) {
+        return reason.to_owned();
+    }
+    let mut left = reason[..reason.len() - rest.len()].to_owned();
+    if !left.is_empty() && !left.ends_with(' ') {
+        left.push(' ');
+    }
     for introduction in INTRODUCTIONS {
         let code = rest
             .strip_prefix(introduction)
@@ -216,13 +244,45 @@ pub(super) fn hidden(reason: &str) -> String {
     left + HIDDEN
 }
 
-/// A host without a dot is not taken for one, since `MRN:4711` looks the same.
-fn is_address(word: &str) -> bool {
+fn after_own_phrase(text: &str) -> Option<&str> {
+    OWN_PHRASES.iter().find_map(|phrase| {
+        let rest = text.strip_prefix(phrase.trim_end_matches(['*', '@', '#']))?;
+        let word = rest.split([' ', ';']).next()?.trim_end_matches(':');
+        let fits = match phrase.chars().last()? {
+            '*' => word
+                .strip_suffix('s')
+                .is_some_and(|it| it.trim_end_matches('m').parse::<f64>().is_ok()),
+            '@' => is_address(word, true),
+            '#' => ordo_core::validate_interface_name(word).is_ok(),
+            _ => return Some(rest),
+        };
+        fits.then_some(&rest[word.len()..])
+    })
+}
+
+fn after_address(text: &str) -> Option<&str> {
+    let (first, rest) = text.split_once(": ")?;
+    let is_announced =
+        after_own_phrase(rest).is_some() || INTRODUCTIONS.iter().any(|it| rest.starts_with(it));
+    is_address(first, is_announced).then_some(rest)
+}
+
+/// True for the operating system's text for an error, such as `Connection refused (os error 111)`.
+fn is_system_error(text: &str) -> bool {
+    let code = text
+        .trim_end_matches(')')
+        .rsplit(' ')
+        .next()
+        .and_then(|it| it.parse().ok());
+    code.is_some_and(|code| std::io::Error::from_raw_os_error(code).to_string() == text)
+}
+
+/// A host without a dot, or in capitals, counts only beside the gateway's own words, since `MRN:4711` looks the same.
+fn is_address(word: &str, is_announced: bool) -> bool {
     let is_name = |host: &str| {
-        host.contains('.')
-            && host
-                .bytes()
-                .all(|it| it.is_ascii_lowercase() || it.is_ascii_digit() || b".-".contains(&it))
+        host.bytes()
+            .all(|it| it.is_ascii_alphanumeric() || b".-_".contains(&it))
+            && (is_announced || host.contains('.') && !host.contains(char::is_uppercase))
     };
     let named = word.rsplit_once(':');
     word.parse::<SocketAddr>().is_ok()
@@ -238,6 +298,15 @@ mod tests {
         for (reason, left) in [
             ("Patient 77 DOE not found", ""),
             ("MRN:4711: not found", ""),
+            ("no connection to DOE", ""),
+            (
+                "no connection to lis:2575: DOE (os error 111)",
+                "no connection to lis:2575: ",
+            ),
+            (
+                "lis:2575: no acknowledgement within DOE",
+                "lis:2575: no acknowledgement ",
+            ),
             ("the receiver answered DOE77 is unknown", ""),
             (
                 "the receiver answered AR: Patient 77 DOE",
@@ -251,6 +320,18 @@ mod tests {
         ] {
             assert_eq!(hidden(reason), format!("{left}{HIDDEN}"));
         }
-        assert_eq!(hidden(""), "");
+        let refused = format!(
+            "no connection to 10.0.0.1:2575: {}",
+            std::io::Error::from_raw_os_error(111)
+        );
+        for own in [
+            "",
+            &refused,
+            "no connection to LIS:2575 within 5s",
+            "no connection to [::1]:2575: DNS does not answer",
+            "lis:2575: no acknowledgement within 1.5s",
+        ] {
+            assert_eq!(hidden(own), own);
+        }
     }
 }
