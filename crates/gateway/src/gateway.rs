@@ -19,7 +19,7 @@ use crate::inbound::{
     LogThrottle, Numbers, ReplyIds, Route, SHARE_BYTES, Target,
 };
 use crate::metrics::Metrics;
-use crate::outbound::{Outbound, PrefixSender};
+use crate::outbound::{LateReplies, Outbound, PrefixSender};
 use crate::refusals::Refusals;
 use crate::refused_frames::RefusedFrames;
 use crate::template::Template;
@@ -207,7 +207,8 @@ impl Gateway {
             });
             gateway.tasks.spawn(inbound.listen(listener));
         }
-        gateway.start_senders(&config, cluster, &tls)?;
+        let late = LateReplies::new(gateway.metrics.clone(), refusals, refused_frames);
+        gateway.start_senders(&config, cluster, &tls, &late)?;
         gateway.start_stages(&config, cluster, &tls);
         Ok(gateway)
     }
@@ -271,6 +272,7 @@ impl Gateway {
         config: &GatewayConfig,
         cluster: &Cluster,
         tls: &Tls,
+        late: &LateReplies,
     ) -> Result<(), StartError> {
         if config.send.is_empty() {
             return Ok(());
@@ -311,7 +313,7 @@ impl Gateway {
                     webhook,
                     denials: self.health.denials.clone(),
                     limits: config.outbound.clone(),
-                    metrics: self.metrics.clone(),
+                    late: late.clone(),
                     admin: cluster.admin(),
                     stop: self.stop.clone(),
                     abort: self.abort.clone(),
@@ -330,7 +332,7 @@ impl Gateway {
                 tls.clone(),
                 self.health.denials.clone(),
                 config.outbound.clone(),
-                self.metrics.clone(),
+                late.clone(),
                 self.stop.clone(),
                 self.abort.clone(),
             );

@@ -76,6 +76,8 @@ struct Registered {
     unavailable: Family<OfInterface, Counter>,
     surplus_replies: Family<OfInterface, Counter>,
     late_replies: Family<OfTwo, Counter>,
+    unmatched_rejections: Family<OfInterface, Counter>,
+    dropped_replies: Family<[(&'static str, &'static str); 1], Counter>,
     refused_frames: Family<[(&'static str, &'static str); 1], Counter>,
     unanswered: Family<OfInterface, Counter>,
     repeat_alarms: Family<OfInterface, Counter>,
@@ -129,6 +131,8 @@ impl Metrics {
             unavailable: Family::default(),
             surplus_replies: Family::default(),
             late_replies: Family::default(),
+            unmatched_rejections: Family::default(),
+            dropped_replies: Family::default(),
             refused_frames: Family::default(),
             unanswered: Family::default(),
             repeat_alarms: Family::default(),
@@ -280,6 +284,24 @@ impl Metrics {
     pub(crate) fn late_reply(&self, interface: &str, code: &'static str) {
         let labels = [self.interface(interface), ("code", code.into())];
         self.0.late_replies.get_or_create(&labels).inc();
+    }
+
+    /// Counts a receiver's rejection that matches no message.
+    pub(crate) fn unmatched_rejection(&self, interface: &str) {
+        self.0
+            .unmatched_rejections
+            .get_or_create(&[self.interface(interface)])
+            .inc();
+    }
+
+    /// Counts late replies for which the queue had no capacity.
+    pub(crate) fn dropped_replies(&self, acceptances: u64, rejections: u64) {
+        for (kind, count) in [("acceptance", acceptances), ("rejection", rejections)] {
+            self.0
+                .dropped_replies
+                .get_or_create(&[("kind", kind)])
+                .inc_by(count);
+        }
     }
 
     /// Counts refused frames that were stored in the cluster, and those that were not.
@@ -474,6 +496,16 @@ impl Registered {
             "late_replies",
             "Number of replies from receivers to messages that were already settled, by MSA-1 code",
             self.late_replies.clone(),
+        );
+        r.register(
+            "unmatched_rejections",
+            "Number of rejections from receivers that match no message",
+            self.unmatched_rejections.clone(),
+        );
+        r.register(
+            "dropped_replies",
+            "Number of late replies that were dropped because too many waited to be stored",
+            self.dropped_replies.clone(),
         );
         r.register(
             "refused_frames",

@@ -7,6 +7,7 @@
 //! | receiver | answer | what follows |
 //! | --- | --- | --- |
 //! | AA, or CA where no AA is awaited | `ack`, with its text if it has any | the next sequence |
+//! | the same with an order control code that refuses an order | `ack`, as a rejection after the delivery | the next sequence |
 //! | AE, CE | `retry` | an attempt is counted; again after a pause that doubles with each |
 //! | AR, CR | `reject` | a dead letter for this destination, then the next sequence |
 //! | AR, CR with error code 206 or 207 | `unavailable` | no attempt is counted; again after a pause that doubles with each failure |
@@ -20,7 +21,7 @@
 //! the cluster keeps so: whichever gateway comes next does not send it. Where its reply comes late the hold is ended,
 //! the message delivered here once more, and answered with that reply. A reply that comes after its message was
 //! acknowledged to the cluster changes nothing and is kept with the message's history; where it refuses the message, the
-//! cluster reports a problem, and an error is logged.
+//! cluster reports a problem, and an error is logged (see [`late_replies`]).
 //!
 //! Every reply other than a plain acceptance goes to the cluster whole, and so does the fact that there was none.
 //!
@@ -33,32 +34,33 @@
 pub(crate) mod dial;
 mod expect;
 mod inbox;
+mod late_replies;
 mod prefix_sender;
 mod receiver_client;
 pub(crate) mod resubscribe;
+mod sent_history;
 mod sent_messages;
 mod shared_pause;
 
 use std::collections::HashMap;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ordo_client::{
-    Admin, Answer, CallError, ConsumeError, Consumer, Content, Delivery, Held, Position,
-    ReceiverReply, SubscribeTo, Subscription, Uuid,
+    Admin, Answer, ConsumeError, Consumer, Content, Delivery, Held, Position, ReceiverReply,
+    SubscribeTo, Subscription, Uuid,
 };
-use ordo_hl7::ack::{AckCode, Verdict};
-use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, timeout};
+use ordo_hl7::ack::AckCode;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::late_replies::LateReplies;
 pub(crate) use self::prefix_sender::PrefixSender;
 
+use self::late_replies::LateQueue;
 use self::receiver_client::{ReceiverClient, SendOutcome};
 use self::resubscribe::Resubscribe;
-use self::sent_messages::{Acknowledgement, Message, Note};
+use self::sent_messages::{Acknowledgement, Message};
 use crate::backoff::Backoff;
 use crate::config::{OnReply, OutboundConfig, SendConfig};
 use crate::denials::Denials;
@@ -69,14 +71,6 @@ use crate::tls::TlsClient;
 pub(crate) const CREDITS: u32 = 16;
 /// Time after its pause for which an unsettled message is still counted as waiting here.
 pub(crate) const COMES_AGAIN_WITHIN: Duration = Duration::from_secs(10);
-/// Most late replies waiting to be stored, of which acceptances may be half, and the tries and pauses for each. A rejection
-/// is tried for as long as the cluster cannot be reached.
-const NOTES_MAX: usize = 1_024;
-const NOTE_ATTEMPTS_MAX: u32 = 7;
-const NOTE_PAUSE_MIN: Duration = Duration::from_millis(100);
-const NOTE_PAUSE_MAX: Duration = Duration::from_secs(5);
-/// Time for storing the remaining late replies when the gateway stops.
-const NOTES_END_MAX: Duration = Duration::from_secs(1);
 /// Time between two questions whether the interface of an idle connection is switched back, and the same where each
 /// interface of a prefix has a connection: there may be thousands.
 const IDLE_ASKED_EVERY: Duration = Duration::from_secs(5);
@@ -106,14 +100,6 @@ struct Unsettled {
     waiting: Waiting,
 }
 
-/// What a receiver said late, for the cluster.
-enum Late {
-    /// Of a message that was settled.
-    Note(Note),
-    /// Of one that is held: it settles it.
-    Settles(Held),
-}
-
 /// Delivers messages to one receiver.
 pub(crate) struct Outbound {
     to: SendConfig,
@@ -127,7 +113,7 @@ pub(crate) struct Outbound {
     /// The last message that was logged as committed and unanswered.
     unanswered: Option<Position>,
     /// Queue of late replies to be stored.
-    notes: Option<mpsc::Sender<Late>>,
+    late: Arc<LateQueue>,
     metrics: Metrics,
     denials: Denials,
     /// The message of each interface that was sent and is not settled.
@@ -151,12 +137,13 @@ impl Outbound {
         tls: Option<Arc<TlsClient>>,
         denials: Denials,
         limits: OutboundConfig,
-        metrics: Metrics,
+        late: LateReplies,
         stop: CancellationToken,
         abort: CancellationToken,
     ) -> Self {
+        let late = late.queue(&to);
         Self {
-            metrics,
+            metrics: late.shared.metrics.clone(),
             denials,
             unsettled: HashMap::new(),
             name: to.interface.clone(),
@@ -167,8 +154,8 @@ impl Outbound {
             hold_after_repeats: limits.hold_after_repeats,
             repeated: None,
             unanswered: None,
-            notes: None,
-            client: ReceiverClient::to(&to, tls, limits).until(stop.clone()),
+            late: Arc::clone(&late),
+            client: ReceiverClient::to(&to, tls, limits, late).until(stop.clone()),
             to,
             contact: None,
             idle_asked_every: IDLE_ASKED_EVERY,
@@ -180,24 +167,15 @@ impl Outbound {
 
     /// Delivers until it is stopped; then finishes the message in flight and returns the grant.
     pub(crate) async fn run(mut self, consumer: &Consumer, admin: &Admin) {
-        let (kept, destination) = (self.keep(), self.to.destination.clone());
-        keeping_notes(
-            consumer,
-            &destination,
-            kept,
-            self.run_deliveries(consumer, admin),
-        )
-        .await;
+        let (late, abort) = (Arc::clone(&self.late), self.abort.clone());
+        let deliver = async {
+            self.run_deliveries(consumer, admin).await;
+            self.client.close().await;
+        };
+        late.report_during(deliver, consumer, admin, &abort).await;
     }
 
-    /// Opens the queue of late replies for [`keeping_notes`].
-    fn keep(&mut self) -> mpsc::Receiver<Late> {
-        let (notes, kept) = mpsc::channel(NOTES_MAX);
-        self.notes = Some(notes);
-        kept
-    }
-
-    async fn run_deliveries(mut self, consumer: &Consumer, admin: &Admin) {
+    async fn run_deliveries(&mut self, consumer: &Consumer, admin: &Admin) {
         let mut resubscribe = Resubscribe::new(self.denials.clone());
         loop {
             let to = SubscribeTo::interface(&self.to.interface)
@@ -312,6 +290,7 @@ impl Outbound {
         let begin = Instant::now();
         let outgoing = Message {
             interface: delivery.interface().into(),
+            destination: self.to.destination.as_str().into(),
             position,
             epoch: delivery.epoch(),
             repeats: delivery.repeats(),
@@ -332,8 +311,21 @@ impl Outbound {
         self.tell_late();
         self.count(&outcome, begin.elapsed());
         self.reply = self.client.take_reply(&outcome);
-        if let SendOutcome::Acknowledged(Acknowledgement::Remarked { text, .. }) = &outcome {
-            delivery.ack_with_reply(text, self.reply.take().unwrap_or_default());
+        match &outcome {
+            SendOutcome::Acknowledged(
+                Acknowledgement::Remarked { text, .. } | Acknowledgement::OrderRefused { text, .. },
+            ) => {
+                delivery.ack_with_reply(text, self.reply.take().unwrap_or_default());
+            }
+            SendOutcome::Acknowledged(Acknowledgement::Accepted) => {
+                match self.reply.take_if(|it| !it.code.is_empty()) {
+                    Some(commit) if commit.is_late => delivery.ack_with_reply("", commit),
+                    // Only a note, so that the reply to an earlier attempt stays.
+                    Some(commit) => delivery.ack_with(&commit.code, ""),
+                    None => {}
+                }
+            }
+            _ => {}
         }
         let is_answered = matches!(outcome, SendOutcome::Acknowledged(_));
         let answer = self.judge(outcome, position, delivery.attempts(), delivery.repeats());
@@ -460,6 +452,16 @@ impl Outbound {
                 Acknowledgement::Accepted | Acknowledgement::Remarked { .. },
             ) => {
                 tracing::debug!(interface, destination, sequence, "delivered");
+                self.answers_again();
+                Answer::Ack
+            }
+            SendOutcome::Acknowledged(Acknowledgement::OrderRefused { .. }) => {
+                tracing::error!(
+                    interface,
+                    destination,
+                    sequence,
+                    "the receiver took a message, but refused an order in it"
+                );
                 self.answers_again();
                 Answer::Ack
             }
@@ -619,53 +621,15 @@ impl Outbound {
         often
     }
 
-    /// Tells what followed on replies that had settled their messages, and what settles one that is held.
+    /// Reports the replies that settle held messages.
     fn tell_late(&mut self) {
-        for note in self.client.take_notes() {
-            self.tell(&note);
-            self.metrics
-                .late_reply(&note.message.interface, note.code.as_str());
-            self.keep_late(Late::Note(note));
-        }
         for position in self.client.take_settled() {
             let unsettled = self.unsettled.get_mut(&position.interface_id);
             let unsettled = unsettled.filter(|there| there.position == position);
             if let Some(held) = unsettled.and_then(|there| there.held.take()) {
                 tracing::info!(?held, "the receiver responded to a held message");
-                self.keep_late(Late::Settles(held));
+                self.late.add_settled(held);
             }
-        }
-    }
-
-    fn keep_late(&self, late: Late) {
-        let is_acceptance =
-            matches!(&late, Late::Note(note) if note.code.verdict() == Verdict::Accept);
-        if is_acceptance
-            && self
-                .notes
-                .as_ref()
-                .is_some_and(|notes| notes.capacity() <= NOTES_MAX / 2)
-        {
-            tracing::warn!(
-                "too many late replies are waiting to be stored in the cluster; dropping an acceptance"
-            );
-            return;
-        }
-        if let Some(notes) = &self.notes
-            && let Err(error) = notes.try_send(late)
-        {
-            tracing::warn!(%error, "too many late replies are waiting to be stored in the cluster; dropping one");
-        }
-    }
-
-    fn tell(&self, note: &Note) {
-        let (interface, destination) = (&*note.message.interface, &self.to.destination);
-        let (sequence, code) = (note.message.position.sequence, note.code);
-        if code.verdict() == Verdict::Accept {
-            tracing::debug!(interface, destination, sequence, %code, "the application confirmed a message");
-        } else {
-            // The message was already acknowledged to the cluster.
-            tracing::error!(interface, destination, sequence, %code, "the receiver refused a message that it had accepted earlier; check the message at the receiver");
         }
     }
 }
@@ -682,92 +646,6 @@ async fn switched_back(admin: &Admin, interface: &str, every: Duration) {
             return;
         }
     }
-}
-
-/// Delivers, and stores late replies meanwhile. `deliver` has the sending end of `kept`.
-async fn keeping_notes(
-    consumer: &Consumer,
-    destination: &str,
-    kept: mpsc::Receiver<Late>,
-    deliver: impl Future<Output = ()>,
-) {
-    let mut keeping = pin!(keep_notes(consumer, destination, kept));
-    tokio::select! {
-        () = deliver => {}
-        // Polled after `deliver`, which sends to it.
-        () = &mut keeping => return,
-    }
-    if timeout(NOTES_END_MAX, keeping).await.is_err() {
-        tracing::debug!("dropping late replies that were not yet stored");
-    }
-}
-
-/// Stores receivers' late replies in the history of their messages, if the cluster takes them. A message whose
-/// acknowledgement is still under way takes no note yet, so storing is retried for a while.
-async fn keep_notes(consumer: &Consumer, destination: &str, mut notes: mpsc::Receiver<Late>) {
-    while let Some(late) = notes.recv().await {
-        let note = match late {
-            Late::Note(note) => note,
-            Late::Settles(held) => {
-                resume(consumer, &held).await;
-                continue;
-            }
-        };
-        let Message {
-            interface,
-            position,
-            epoch,
-            ..
-        } = &note.message;
-        let (sequence, code) = (position.sequence, note.code.as_str());
-        let is_plain = note.code.verdict() == Verdict::Accept && note.text.is_empty();
-        let reply = ReceiverReply {
-            code: code.to_owned(),
-            body: if is_plain {
-                Bytes::new()
-            } else {
-                note.frame.clone()
-            },
-            ..ReceiverReply::default()
-        };
-        let mut pauses = Backoff::new(NOTE_PAUSE_MIN, NOTE_PAUSE_MAX);
-        for attempt in 1.. {
-            let kept = consumer.note_with(
-                (interface, destination),
-                (sequence, *epoch),
-                &note.text,
-                reply.clone(),
-            );
-            match kept.await {
-                Ok(()) => break,
-                Err(error)
-                    if attempt >= NOTE_ATTEMPTS_MAX
-                        && (is_final(&error) || note.code.verdict() == Verdict::Accept) =>
-                {
-                    tracing::warn!(interface = %interface, destination, sequence, code, %error, "could not store the receiver's late reply in the message's history");
-                }
-                Err(_) => sleep(pauses.next()).await,
-            }
-        }
-    }
-}
-
-/// Has a held message delivered once more, to be answered with what its receiver said late. Without a leader that is
-/// tried until there is one: nobody else would.
-async fn resume(consumer: &Consumer, held: &Held) {
-    let mut pauses = Backoff::new(NOTE_PAUSE_MIN, NOTE_PAUSE_MAX);
-    while let Err(error) = consumer.resume(held).await {
-        if is_final(&error) {
-            tracing::info!(?held, %error, "could not resume a held message after its receiver responded");
-            return;
-        }
-        sleep(pauses.next()).await;
-    }
-}
-
-/// True if the cluster has refused a call for a reason that does not pass.
-fn is_final(error: &CallError) -> bool {
-    matches!(error, CallError::Refused(refusal) if !refusal.is_about_credentials())
 }
 
 fn reply_text(code: AckCode, text: &str) -> String {

@@ -14,7 +14,9 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{SystemTime, UNIX_EPOCH};
 
+use ordo_hl7::msh::printable;
 use serde::{Deserialize, Serialize};
 
 /// Most rows kept; the oldest go first.
@@ -25,6 +27,8 @@ pub const FILE_NAME: &str = "refusals.jsonl";
 const LINES_MAX: usize = 2 * ROWS_MAX;
 /// Most rows waiting for the disk.
 const QUEUED_MAX: usize = 256;
+/// Longest MSH-10 that HL7 allows.
+const CONTROL_ID_SHOWN: usize = 199;
 
 /// A message that was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,6 +43,21 @@ pub struct Refused {
     pub control_id: String,
     /// Reason for the refusal.
     pub reason: String,
+}
+
+impl Refused {
+    pub(crate) fn now(interface: &str, peer: &str, control_id: &[u8], reason: &str) -> Self {
+        let since = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default();
+        Self {
+            unix_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
+            interface: interface.to_owned(),
+            peer: peer.to_owned(),
+            control_id: printable(control_id, CONTROL_ID_SHOWN),
+            reason: reason.to_owned(),
+        }
+    }
 }
 
 /// The list of refusals. Cheap to clone; clones share it.

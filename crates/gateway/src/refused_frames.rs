@@ -3,6 +3,8 @@
 //! A listener only puts a frame into a bounded queue, so no reply waits for the cluster. The gateway itself filters each
 //! frame in the stage [`STAGE`], with the reason of its refusal, and acknowledges the skip markers. So the interface needs
 //! no other worker or consumer, and a list does not call a refused frame delivered.
+//!
+//! Receivers' rejections that match no message are stored here too.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -20,6 +22,8 @@ use crate::refusals::Refused;
 
 /// The one stage of the interface.
 const STAGE: &str = "refused";
+/// Header of a rejection that the cluster could not count. It becomes a dead letter, so that status shows it.
+const UNCOUNTED: &str = "uncounted";
 /// Frames that wait to be stored.
 const QUEUED_MAX: usize = 256;
 /// Bytes that are stored of a frame, and of its reply.
@@ -78,6 +82,32 @@ impl RefusedFrames {
 
     /// Queues a frame, or drops it if the queue is full.
     pub(crate) fn add(&self, frame: &[u8], refused: &Refused, reply: &[u8]) {
+        if self
+            .queue
+            .try_send(Self::message(frame, refused, reply))
+            .is_err()
+        {
+            self.metrics.refused_frames(0, 1);
+        }
+    }
+
+    /// Queues a receiver's rejection that matches no message. It waits for capacity, since a backlog's come all at once.
+    pub(crate) async fn add_rejection(&self, frame: &[u8], refused: &Refused, is_counted: bool) {
+        let mut message = Self::message(frame, refused, b"");
+        if !is_counted {
+            message = message.with_header(UNCOUNTED, "true");
+        }
+        if self
+            .queue
+            .send_timeout(message, STORED_WITHIN)
+            .await
+            .is_err()
+        {
+            self.metrics.refused_frames(0, 1);
+        }
+    }
+
+    fn message(frame: &[u8], refused: &Refused, reply: &[u8]) -> Message {
         let reply = String::from_utf8_lossy(&reply[..reply.len().min(REPLY_BYTES_MAX)]);
         let stored = Bytes::copy_from_slice(&frame[..frame.len().min(FRAME_BYTES_MAX)]);
         let mut message = Message::new(stored);
@@ -93,9 +123,7 @@ impl RefusedFrames {
                 message = message.with_header(name, value);
             }
         }
-        if self.queue.try_send(message).is_err() {
-            self.metrics.refused_frames(0, 1);
-        }
+        message
     }
 }
 
@@ -180,6 +208,7 @@ async fn filter(cluster: Cluster, interface: String, stop: CancellationToken) {
         let worker = cluster.worker().name(NAME).interface_prefix(prefix);
         let worker = worker.stage_spawned(STAGE, |assignment| async move {
             match assignment.header("reason") {
+                Some(reason) if assignment.header(UNCOUNTED).is_some() => Outcome::reject(reason),
                 Some(reason) => Outcome::filter(reason),
                 // Such as an order that a template has routed here: it must not vanish.
                 None => Outcome::reject(

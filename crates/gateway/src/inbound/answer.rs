@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use ordo_client::{Accepted, Reason, SendError};
@@ -12,7 +11,7 @@ use ordo_hl7::ack::{
 use ordo_hl7::batch::{Frame, MESSAGES_MAX};
 use ordo_hl7::charset::Reading;
 use ordo_hl7::message::Message;
-use ordo_hl7::msh::{Msh, MshError, from_header, is_segment_end, printable};
+use ordo_hl7::msh::{Msh, MshError, from_header, is_segment_end};
 use ordo_hl7::time::Hl7Time;
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -28,9 +27,6 @@ use crate::refusals::Refused;
 
 /// A sender's address, as shown in logs.
 pub(super) type Peer<'a> = &'a (dyn fmt::Display + Sync);
-
-/// Longest control id in the list of refusals, in characters: no version of HL7 allows more than 199.
-const CONTROL_ID_SHOWN: usize = 199;
 
 impl<K: Sink> Inbound<K> {
     /// Hands over the messages of a frame and returns the replies, in order. If the future is dropped, no further
@@ -299,23 +295,14 @@ impl<K: Sink> Inbound<K> {
         let reason = refusal.text.as_str();
         let control_id = self
             .addressed(payload)
-            .map(|message| printable(message.msh().field(10), CONTROL_ID_SHOWN))
+            .map(|message| message.msh().field(10).to_vec())
             .unwrap_or_default();
         if self.warnings.may_warn(interface) {
             tracing::warn!(interface, %peer, reason, "a message was refused");
         } else {
             tracing::debug!(interface, %peer, reason, "a message was refused");
         }
-        let since = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
-        let refused = Refused {
-            unix_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
-            interface: interface.to_owned(),
-            peer: peer.to_string(),
-            control_id,
-            reason: reason.to_owned(),
-        };
+        let refused = Refused::now(interface, &peer.to_string(), &control_id, reason);
         self.refusals.add(refused.clone());
         Some(refused)
     }

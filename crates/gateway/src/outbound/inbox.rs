@@ -1,6 +1,7 @@
 //! An open connection, and the replies received on it that were not yet passed on.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +12,8 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 
 use super::expect::{Commit, Expect};
-use super::sent_messages::{Acknowledgement, Message, Note, Reply, SentMessages};
+use super::late_replies::LateQueue;
+use super::sent_messages::{Acknowledgement, Message, Reply, SentMessages};
 use crate::config::{Match, SendConfig};
 use crate::connection::{Connection, ReadError};
 use crate::mllp::{FrameError, PAYLOAD_BYTES_MAX};
@@ -55,8 +57,14 @@ pub(super) struct Inbox {
     pub(super) heads: HashMap<Uuid, Head>,
     /// The reply to the message that was last removed from `heads`, if it had one.
     pub(super) last_frame: Option<Bytes>,
-    /// Replies that arrived for messages already settled.
-    pub(super) notes: Vec<Note>,
+    /// The last reply to that message was a CA.
+    pub(super) last_is_commit: bool,
+    /// Takes the replies to messages already settled, and the rejections that match none.
+    pub(super) late: Arc<LateQueue>,
+    /// The interface whose message was delivered last.
+    pub(super) interface: Arc<str>,
+    /// No late reply has come since one was waited for in vain.
+    pub(super) has_waited_in_vain: bool,
     /// Messages that a reply has settled, whether somebody waited for it or not.
     pub(super) settled: Vec<Position>,
     /// Replies that settled nothing, over all connections.
@@ -78,6 +86,8 @@ pub(super) struct Head {
     pub(super) state: HeadState,
     /// The reply that `state` comes from.
     frame: Option<Bytes>,
+    /// The last reply was a CA.
+    is_commit: bool,
 }
 
 /// Replies received for it so far.
@@ -91,10 +101,10 @@ pub(super) enum HeadState {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> MllpSession<S> {
-    pub(super) fn new(stream: S, matching: Match, frame_end: Duration) -> Self {
+    pub(super) fn new(stream: S, sent_messages: SentMessages, frame_end: Duration) -> Self {
         Self {
             connection: Connection::new(stream, PAYLOAD_BYTES_MAX).with_frame_end(frame_end),
-            sent_messages: SentMessages::new(matching),
+            sent_messages,
             spent: false,
             ended: false,
             close_at: None,
@@ -127,12 +137,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MllpSession<S> {
 }
 
 impl Inbox {
-    pub(super) fn new(to: SendConfig) -> Self {
+    pub(super) fn new(to: SendConfig, late: Arc<LateQueue>) -> Self {
         Self {
+            interface: to.interface.as_str().into(),
             to,
             heads: HashMap::new(),
             last_frame: None,
-            notes: Vec::new(),
+            last_is_commit: false,
+            late,
+            has_waited_in_vain: false,
             settled: Vec::new(),
             surplus: 0,
             nameless: false,
@@ -148,6 +161,7 @@ impl Inbox {
             expect,
             state: HeadState::Out,
             frame: None,
+            is_commit: false,
         };
         self.heads.insert(message.position.interface_id, head);
     }
@@ -172,14 +186,21 @@ impl Inbox {
                     *position,
                     HeadState::Settled(acknowledgement.clone()),
                     frame,
+                    session.sent_messages.is_commit(),
                 );
                 self.settled.push(*position);
             }
-            Reply::Commits(position) => self.set(*position, HeadState::Committed, frame),
-            Reply::Follows(note) => self.notes.push(Note {
-                frame,
-                ..note.clone()
-            }),
+            Reply::Commits(position) => self.set(*position, HeadState::Committed, frame, true),
+            Reply::Follows(note) => {
+                self.has_waited_in_vain = false;
+                self.late.add(note.clone(), &frame, &self.interface);
+            }
+            Reply::Unmatched(why, note) => {
+                if note.is_rejection {
+                    self.late.add(note.clone(), &frame, &self.interface);
+                }
+                self.surplus(session, why);
+            }
             Reply::Repeated => self.surplus(session, "it duplicates an earlier reply"),
             Reply::Unrecognized(why) => self.surplus(session, why),
         }
@@ -207,7 +228,7 @@ impl Inbox {
         }
     }
 
-    fn set(&mut self, position: Position, state: HeadState, frame: Bytes) {
+    fn set(&mut self, position: Position, state: HeadState, frame: Bytes, is_commit: bool) {
         if let Some(head) = self.heads.get_mut(&position.interface_id)
             && head.position == position
         {
@@ -221,6 +242,7 @@ impl Inbox {
             );
             head.frame = head.frame.take().filter(|_| is_of_commit).or(Some(frame));
             head.state = state;
+            head.is_commit = is_commit;
         }
     }
 
@@ -267,6 +289,7 @@ impl Inbox {
     /// Stops waiting for replies for this message's interface.
     pub(super) fn forget(&mut self, position: Position) {
         let head = self.heads.remove(&position.interface_id);
+        self.last_is_commit = head.as_ref().is_some_and(|head| head.is_commit);
         self.last_frame = head.and_then(|head| head.frame);
     }
 
@@ -276,6 +299,7 @@ impl Inbox {
         match head.state {
             HeadState::Settled(acknowledgement) => {
                 self.last_frame = head.frame;
+                self.last_is_commit = head.is_commit;
                 Some(acknowledgement)
             }
             HeadState::Out | HeadState::Committed => {

@@ -21,10 +21,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::shared_pause::SharedPause;
-use super::{Contact, Outbound, keeping_notes};
+use super::{Contact, LateReplies, Outbound};
 use crate::config::{Connections, OutboundConfig, SendConfig};
 use crate::denials::Denials;
-use crate::metrics::Metrics;
 use crate::tls::TlsClient;
 use crate::webhook::Receiver;
 
@@ -45,7 +44,7 @@ pub(crate) struct PrefixSender {
     pub(crate) webhook: Option<Arc<Receiver>>,
     pub(crate) denials: Denials,
     pub(crate) limits: OutboundConfig,
-    pub(crate) metrics: Metrics,
+    pub(crate) late: LateReplies,
     pub(crate) admin: Admin,
     pub(crate) stop: CancellationToken,
     pub(crate) abort: CancellationToken,
@@ -127,7 +126,7 @@ impl PrefixSender {
             self.tls.clone(),
             self.denials.clone(),
             self.limits.clone(),
-            self.metrics.clone(),
+            self.late.clone(),
             stop,
             self.abort.clone(),
         )
@@ -173,14 +172,18 @@ impl PrefixSender {
     /// Delivers the messages of all interfaces on one connection.
     async fn deliver_together(&self, found: watch::Receiver<Names>, consumer: &Consumer) {
         let mut outbound = self.outbound(&self.to.interface, self.stop.clone());
-        let kept = outbound.keep();
-        let deliver = self.deliver_shared(outbound, found, consumer);
-        keeping_notes(consumer, &self.to.destination, kept, deliver).await;
+        let late = Arc::clone(&outbound.late);
+        let deliver = async {
+            self.deliver_shared(&mut outbound, found, consumer).await;
+            outbound.client.close().await;
+        };
+        late.report_during(deliver, consumer, &self.admin, &self.abort)
+            .await;
     }
 
     async fn deliver_shared(
         &self,
-        mut outbound: Outbound,
+        outbound: &mut Outbound,
         mut found: watch::Receiver<Names>,
         consumer: &Consumer,
     ) {
@@ -246,7 +249,7 @@ impl PrefixSender {
                 }
                 Some(Ok(delivery)) => {
                     outbound.to.interface.clone_from(&name);
-                    let answer = self.deliver_or_postpone(&mut outbound, &mut pause, &delivery);
+                    let answer = self.deliver_or_postpone(outbound, &mut pause, &delivery);
                     let answer = answer.await;
                     outbound.answer(&delivery, answer);
                     subscriptions.push(next(name, subscription));

@@ -22,6 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use ordo_client::{Position, ReceiverReply};
+use ordo_hl7::ack::AckCode;
 use ordo_hl7::msh::{Msh, MshError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::yield_now;
@@ -31,13 +32,18 @@ use tokio_util::sync::CancellationToken;
 use super::dial::{Dial, Tcp};
 use super::expect::{Commit, Expect};
 use super::inbox::{HeadState, Inbox, MllpSession, Read, UNBOUNDED};
-use super::sent_messages::{Acknowledgement, Message, Note, Reply};
+use super::late_replies::LateQueue;
+use super::sent_history::PENDING_MAX;
+use super::sent_messages::{Acknowledgement, Message, Reply, SentMessages};
 use crate::config::{ConnectionUse, Match, OutboundConfig, SendConfig};
 use crate::connection::WriteError;
 use crate::tls::TlsClient;
 
-/// Most replies read before a message is sent; a receiver that has sent more is talking to itself.
+/// Most frames read before a message is sent; a receiver that has sent more is talking to itself. Late replies count
+/// apart, since those to a whole backlog may come at once.
 const AHEAD_MAX: usize = 256;
+/// Multiple of `silence` for which the next application reply is waited for before a connection is replaced.
+const PARTING_SILENCES: u32 = 10;
 
 /// Result of trying to deliver a message.
 #[derive(Debug, PartialEq, Eq)]
@@ -73,25 +79,37 @@ struct AckTimer {
     last: Instant,
 }
 
+/// Counts the frames that are read before a message is sent.
+#[derive(Default)]
+struct Ahead {
+    late: usize,
+    others: usize,
+}
+
 impl ReceiverClient<Tcp> {
-    pub(super) fn to(to: &SendConfig, tls: Option<Arc<TlsClient>>, limits: OutboundConfig) -> Self {
+    pub(super) fn to(
+        to: &SendConfig,
+        tls: Option<Arc<TlsClient>>,
+        limits: OutboundConfig,
+        late: Arc<LateQueue>,
+    ) -> Self {
         let dial = Tcp {
             address: to.address.clone(),
             limit: limits.connect,
             tls,
         };
-        Self::new(dial, to, limits)
+        Self::new(dial, to, limits, late)
     }
 }
 
 impl<D: Dial> ReceiverClient<D> {
-    fn new(dial: D, to: &SendConfig, limits: OutboundConfig) -> Self {
+    fn new(dial: D, to: &SendConfig, limits: OutboundConfig, late: Arc<LateQueue>) -> Self {
         Self {
             dial,
             to: to.clone(),
             limits,
             session: None,
-            inbox: Inbox::new(to.clone()),
+            inbox: Inbox::new(to.clone(), late),
             hasher: RandomState::new(),
             written: false,
             stop: CancellationToken::new(),
@@ -106,7 +124,7 @@ impl<D: Dial> ReceiverClient<D> {
     }
 
     /// Sends a message, unless it is already out, and returns what the receiver made of it. If the future is dropped
-    /// halfway, the connection is closed. Nothing is sent before `begin` has finished: connecting may take so long that
+    /// after `begin`, the connection is closed. Nothing is sent before `begin` has finished: connecting may take so long that
     /// another consumer holds the grant by then.
     pub(super) async fn deliver(
         &mut self,
@@ -115,6 +133,7 @@ impl<D: Dial> ReceiverClient<D> {
         begin: impl Future<Output = ()>,
     ) -> SendOutcome {
         self.written = false;
+        self.inbox.interface = Arc::clone(&message.interface);
         let position = message.position;
         let msh = match readable(payload, &self.to) {
             Ok(msh) => msh,
@@ -138,14 +157,13 @@ impl<D: Dial> ReceiverClient<D> {
         if let Some(acknowledgement) = self.inbox.take_settled(position) {
             return SendOutcome::Acknowledged(acknowledgement);
         }
-        let mut session = match self.session_for(msh.field(10)).await {
-            Ok(session) => session,
-            Err(reason) => {
-                let sent = false;
-                return SendOutcome::Nothing { reason, sent };
-            }
-        };
+        if let Err(reason) = self.connect_for(msh.field(10)).await {
+            let sent = false;
+            return SendOutcome::Nothing { reason, sent };
+        }
+        // The connection stays if this is dropped for want of a leader: late replies may be due on it.
         begin.await;
+        let mut session = self.session.take().expect("it is connected");
         if let Err(reason) = self.listen_first(&mut session).await {
             return self.lost(&session, reason, false);
         }
@@ -209,18 +227,28 @@ impl<D: Dial> ReceiverClient<D> {
         std::mem::take(&mut self.inbox.settled)
     }
 
-    /// What the cluster has to know of the reply behind the last delivery's outcome; `None` for a plain acceptance, and
+    /// What the cluster has to know of the reply behind the last delivery's outcome; `None` for a plain AA, and
     /// if the message is not settled.
     pub(super) fn take_reply(&mut self, outcome: &SendOutcome) -> Option<ReceiverReply> {
-        use Acknowledgement::{Accepted, Error, Outage, Rejected, Remarked};
+        use Acknowledgement::{Accepted, Error, OrderRefused, Outage, Rejected, Remarked};
         let (frame, mut reply) = (self.inbox.last_frame.take(), ReceiverReply::default());
         reply.is_late = !self.written;
+        reply.is_rejection = matches!(outcome, SendOutcome::Acknowledged(OrderRefused { .. }));
         match outcome {
             SendOutcome::Nothing { .. } | SendOutcome::Unanswered { .. } => return None,
             SendOutcome::Unsendable { .. } => reply.is_absent = true,
+            SendOutcome::Acknowledged(Accepted) if self.inbox.last_is_commit => {
+                reply.code = AckCode::CommitAccept.as_str().to_owned();
+            }
             SendOutcome::Acknowledged(Accepted) => reply.is_absent = frame.is_none(),
+            // The remark may be that of a CA which a plain AA has followed.
+            SendOutcome::Acknowledged(Remarked { .. }) if !self.inbox.last_is_commit => {
+                reply.code = AckCode::ApplicationAccept.as_str().to_owned();
+                reply.body = frame.unwrap_or_default();
+            }
             SendOutcome::Acknowledged(
                 Remarked { code, .. }
+                | OrderRefused { code, .. }
                 | Error { code, .. }
                 | Rejected { code, .. }
                 | Outage { code, .. },
@@ -229,16 +257,41 @@ impl<D: Dial> ReceiverClient<D> {
         (reply != ReceiverReply::default()).then_some(reply)
     }
 
-    /// Closes the connection, if there is one.
+    /// Closes the connection, if there is one. Many receivers reply only on the connection that brought the message, so it
+    /// is first listened to for as long as pending application replies keep coming. Keeping it beside the next one would
+    /// block the receivers that serve only one.
     pub(super) async fn close(&mut self) {
-        if let Some(session) = self.session.take() {
-            self.part_with(session).await;
+        let Some(session) = &mut self.session else {
+            return;
+        };
+        let silence = self.limits.silence;
+        let patience = if self.inbox.has_waited_in_vain {
+            silence
+        } else {
+            silence * PARTING_SILENCES
+        };
+        let mut until = Instant::now() + patience;
+        let mut stops = false;
+        while session.sent_messages.is_followed() {
+            let read = tokio::select! {
+                biased;
+                () = self.stop.cancelled(), if !stops => {
+                    stops = true;
+                    until = until.min(Instant::now() + silence);
+                    continue;
+                }
+                read = read_until(session, until) => read,
+            };
+            self.inbox.has_waited_in_vain |= read.is_none();
+            match read.and_then(|read| self.inbox.take(session, read)) {
+                Some(Reply::Follows(_)) if !stops => until = Instant::now() + patience,
+                Some(_) => {}
+                None => break,
+            }
         }
-    }
-
-    /// Takes the replies that arrived for messages already settled.
-    pub(super) fn take_notes(&mut self) -> Vec<Note> {
-        std::mem::take(&mut self.inbox.notes)
+        if let Some(session) = self.session.take() {
+            session.connection.close().await;
+        }
     }
 
     /// Takes the number of replies that settled nothing.
@@ -246,8 +299,8 @@ impl<D: Dial> ReceiverClient<D> {
         std::mem::take(&mut self.inbox.surplus)
     }
 
-    /// Listens between messages; returns where the connection ended, or where there is a note or a settled message to
-    /// take. Never returns where there is no connection. Loses nothing when dropped.
+    /// Listens between messages; returns where the connection ended, or after a reply that is late or settles a
+    /// message. Never returns where there is no connection. Loses nothing when dropped.
     pub(super) async fn watch(&mut self) {
         loop {
             let Some(session) = &mut self.session else {
@@ -272,7 +325,8 @@ impl<D: Dial> ReceiverClient<D> {
     async fn catch_up(&mut self) {
         // Lets the runtime notice what has arrived.
         yield_now().await;
-        for _ in 0..AHEAD_MAX {
+        let mut ahead = Ahead::default();
+        while ahead.is_within_limits() {
             let Some(session) = &mut self.session else {
                 return;
             };
@@ -289,7 +343,9 @@ impl<D: Dial> ReceiverClient<D> {
                     }
                 },
             };
-            if self.inbox.take(session, read).is_none() {
+            let reply = self.inbox.take(session, read);
+            ahead.count(reply.as_ref());
+            if reply.is_none() {
                 self.session = None;
             }
         }
@@ -298,29 +354,33 @@ impl<D: Dial> ReceiverClient<D> {
         }
     }
 
-    /// Returns the present connection if replies to a message with this MSH-10 could be distinguished from all others
+    /// Keeps the present connection if replies to a message with this MSH-10 could be distinguished from all others
     /// on it, else opens a new one.
-    async fn session_for(&mut self, id: &[u8]) -> Result<MllpSession<D::Stream>, String> {
-        if let Some(session) = self.session.take() {
+    async fn connect_for(&mut self, id: &[u8]) -> Result<(), String> {
+        if let Some(session) = &self.session {
             let alone = self.inbox.nameless || self.to.connection == ConnectionUse::PerMessage;
             let is_used = session.sent_messages.count() > 0;
             if !session.spent && session.sent_messages.can_tell(id) && !(alone && is_used) {
-                return Ok(session);
+                return Ok(());
             }
-            self.part_with(session).await;
+            self.close().await;
         }
         let stream = self.dial.dial().await?;
-        Ok(MllpSession::new(
+        let history = self.inbox.late.shared.history.connect(&self.to.address);
+        let sent_messages = SentMessages::new(self.to.matching, history);
+        self.session = Some(MllpSession::new(
             stream,
-            self.to.matching,
+            sent_messages,
             self.limits.frame_end,
-        ))
+        ));
+        Ok(())
     }
 
     /// Reads unsolicited replies, so that they are not taken for the reply to the next message.
     async fn listen_first(&mut self, session: &mut MllpSession<D::Stream>) -> Result<(), String> {
         yield_now().await;
-        for _ in 0..AHEAD_MAX {
+        let mut ahead = Ahead::default();
+        while ahead.is_within_limits() {
             let Some(read) = session.read().now_or_never() else {
                 return Ok(());
             };
@@ -329,20 +389,9 @@ impl<D: Dial> ReceiverClient<D> {
                     reason.unwrap_or_else(|| "the receiver closed the connection".to_owned())
                 );
             }
-            self.inbox.take(session, read);
+            ahead.count(self.inbox.take(session, read).as_ref());
         }
         Err("the receiver keeps sending unsolicited data".to_owned())
-    }
-
-    /// Closes a connection; if an application reply may still arrive on it, waits for a short while first.
-    async fn part_with(&mut self, mut session: MllpSession<D::Stream>) {
-        let until = Instant::now() + self.limits.silence;
-        while session.sent_messages.is_followed()
-            && Instant::now() < until
-            && let Ok(read) = timeout_at(until, session.read()).await
-            && self.inbox.take(&mut session, read).is_some()
-        {}
-        session.connection.close().await;
     }
 
     /// Decides about the connection after a message: keep it, or close it now or later.
@@ -427,7 +476,9 @@ impl<D: Dial> ReceiverClient<D> {
                     };
                     timer = AckTimer::of(Instant::now(), wait, wait);
                 }
-                Some(Reply::Unrecognized(why)) => unrecognized = Some(why),
+                Some(Reply::Unrecognized(why) | Reply::Unmatched(why, _)) => {
+                    unrecognized = Some(why)
+                }
                 _ => {}
             }
         }
@@ -510,6 +561,19 @@ impl<D: Dial> ReceiverClient<D> {
     fn taken(&mut self, session: &mut MllpSession<D::Stream>, position: Position) -> SendOutcome {
         self.inbox.forget(position);
         SendOutcome::Acknowledged(session.sent_messages.take_for_accepted(position))
+    }
+}
+
+impl Ahead {
+    fn count(&mut self, reply: Option<&Reply>) {
+        match reply {
+            Some(Reply::Follows(_) | Reply::Unmatched(..) | Reply::Repeated) => self.late += 1,
+            _ => self.others += 1,
+        }
+    }
+
+    fn is_within_limits(&self) -> bool {
+        self.late < PENDING_MAX && self.others < AHEAD_MAX
     }
 }
 

@@ -5,12 +5,10 @@
 //! remembered. A message whose id was sent before (or, with lenient matching, one like it) goes out on a connection of
 //! its own. A reply that names no message can only be understood if a single message was sent.
 //!
-//! Memory is bounded: the last [`RECENT_MAX`] messages are kept as they are, so that a late reply finds them; of all
-//! others only a hash of the id, so that no id is sent twice; and after [`SENT_MAX`] messages a new connection is
-//! opened.
+//! The last [`RECENT_MAX`] messages are kept here as they are. What was said of settled messages is in the receiver's
+//! [history](super::sent_history), where a late reply also finds earlier ones, and those of other connections.
 
-use std::collections::{HashSet, VecDeque};
-use std::hash::{BuildHasher, RandomState};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -19,24 +17,23 @@ use ordo_hl7::ack::{AckCode, AckError, ReceivedAck, Verdict};
 use ordo_hl7::msh::is_blank;
 
 use super::expect::{Commit, Expect};
+use super::sent_history::{ConnectionHistory, Late, Place, Said};
 use crate::config::Match;
 
-/// Number of recent messages for which a late reply is recognized.
+/// Number of recent messages that a reply can settle.
 const RECENT_MAX: usize = 64;
-/// Most messages sent on one connection.
-const SENT_MAX: usize = 1_024;
 /// Characters of MSH-10 kept by receivers whose field has the length of versions before 2.7.
 const CUT_CHARACTERS: usize = 20;
-/// Longest value of an ERR segment that is taken for a code.
-const ERR_CODE_BYTES_MAX: usize = 20;
 
 /// A receiver's reply to a message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Acknowledgement {
     /// AA or CA.
     Accepted,
-    /// AA or CA with a text or an ERR segment.
+    /// AA or CA with a text, an ERR segment or further segments.
     Remarked { code: AckCode, text: String },
+    /// AA or CA with an order control code that refuses an order.
+    OrderRefused { code: AckCode, text: String },
     /// AE or CE.
     Error { code: AckCode, text: String },
     /// AR or CR.
@@ -49,6 +46,7 @@ impl From<ReceivedAck> for Acknowledgement {
     fn from(ack: ReceivedAck) -> Self {
         let (code, text) = (ack.code, ack.text);
         match code.verdict() {
+            Verdict::Accept if ack.refuses_order => Self::OrderRefused { code, text },
             Verdict::Accept if text.is_empty() => Self::Accepted,
             Verdict::Accept => Self::Remarked { code, text },
             Verdict::Error => Self::Error { code, text },
@@ -63,6 +61,8 @@ impl From<ReceivedAck> for Acknowledgement {
 pub(super) struct Message {
     /// Name of its interface.
     pub(super) interface: Arc<str>,
+    /// Name of its destination.
+    pub(super) destination: Arc<str>,
     /// Permanent identity of the message.
     pub(super) position: Position,
     /// Epoch of the grant.
@@ -71,17 +71,31 @@ pub(super) struct Message {
     pub(super) repeats: u32,
 }
 
-/// A reply to a message that had already been settled as accepted.
+/// A reply to a message that had already been settled as accepted, or a rejection that matches no message.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Note {
-    /// The message it is about.
-    pub(super) message: Message,
+    /// The message it is about, if that is known.
+    pub(super) message: Option<Message>,
+    /// It refuses the message, or an order in it.
+    pub(super) is_rejection: bool,
     /// MSA-1.
     pub(super) code: AckCode,
     /// The receiver's own words.
     pub(super) text: String,
     /// The whole reply, which the inbox adds.
     pub(super) frame: Bytes,
+}
+
+impl Note {
+    fn of(message: Option<Message>, ack: ReceivedAck) -> Self {
+        Self {
+            message,
+            is_rejection: ack.is_rejection(),
+            code: ack.code,
+            text: ack.text,
+            frame: Bytes::new(),
+        }
+    }
 }
 
 /// Meaning of a reply.
@@ -95,6 +109,8 @@ pub(super) enum Reply {
     Follows(Note),
     /// It repeats an earlier reply.
     Repeated,
+    /// It is an acknowledgement, but of no message that is known, for this reason.
+    Unmatched(String, Note),
     /// It can't be understood, for this reason. Contains nothing of the message.
     Unrecognized(String),
 }
@@ -102,16 +118,18 @@ pub(super) enum Reply {
 /// The messages sent on one connection.
 pub(super) struct SentMessages {
     matching: Match,
-    hasher: RandomState,
-    ids: HashSet<u64>,
+    history: ConnectionHistory,
     count: usize,
     /// Recent messages, oldest first.
     recent: VecDeque<Sent>,
     nameless: bool,
+    /// The last reply was a CA.
+    is_commit: bool,
 }
 
 struct Sent {
-    message: Message,
+    position: Position,
+    place: Place,
     id: Vec<u8>,
     expect: Expect,
     state: State,
@@ -125,20 +143,18 @@ enum State {
     Out,
     /// CA, while an application reply is expected.
     Committed,
-    /// Settled by CA or silence: an application reply may follow.
-    Taken,
-    /// Settled by AA.
-    Accepted,
-    /// Settled by any other reply, or sent again in another version.
-    Refused,
+    /// The history says how.
+    Settled,
+    /// Sent again in another version.
+    Replaced,
 }
 
 impl SentMessages {
-    pub(super) fn new(matching: Match) -> Self {
+    pub(super) fn new(matching: Match, history: ConnectionHistory) -> Self {
         Self {
             matching,
-            hasher: RandomState::new(),
-            ids: HashSet::new(),
+            history,
+            is_commit: false,
             count: 0,
             recent: VecDeque::new(),
             nameless: false,
@@ -155,28 +171,34 @@ impl SentMessages {
         self.nameless
     }
 
+    /// Returns true if the last reply was a CA.
+    pub(super) fn is_commit(&self) -> bool {
+        self.is_commit
+    }
+
     /// Returns true if an application reply may still arrive for a message that was settled without one.
     pub(super) fn is_followed(&self) -> bool {
-        let is_followed = |sent: &Sent| sent.state == State::Taken && sent.expect.follows;
-        self.recent.iter().any(is_followed)
+        self.history.has_pending()
     }
 
     /// Returns true if a reply to a message with this MSH-10 could be distinguished from those to all others sent here.
     pub(super) fn can_tell(&self, id: &[u8]) -> bool {
-        match is_blank(id) {
-            true => self.count == 0,
-            false => self.count < SENT_MAX && !self.ids.contains(&self.key(id)),
+        if is_blank(id) {
+            return self.count == 0;
         }
+        let place = self.place(id);
+        self.recent.iter().all(|sent| sent.place != place) && !self.history.contains(place)
     }
 
     /// Records a message that was sent.
     pub(super) fn sent(&mut self, message: Message, id: &[u8], expect: Expect) {
-        self.ids.insert(self.key(id));
+        let place = self.place(id);
+        self.history.sent(place, &message, id);
         self.count += 1;
         // An operator may have edited a message under way, MSH-10 included: replies to the earlier version no longer count.
         let versions = self.recent.iter_mut();
-        for before in versions.filter(|sent| sent.message.position == message.position) {
-            before.state = State::Refused;
+        for before in versions.filter(|sent| sent.position == message.position) {
+            before.state = State::Replaced;
         }
         if self.recent.len() == RECENT_MAX {
             // One that is owed a reply stays: that reply may end a hold.
@@ -185,7 +207,8 @@ impl SentMessages {
             self.recent.remove(oldest.unwrap_or(0));
         }
         self.recent.push_back(Sent {
-            message,
+            position: message.position,
+            place,
             id: id.to_vec(),
             expect,
             state: State::Out,
@@ -196,95 +219,132 @@ impl SentMessages {
     /// Records that a message counts as accepted, without an application reply. Returns what its CA said, if any.
     pub(super) fn take_for_accepted(&mut self, position: Position) -> Acknowledgement {
         let mut newest_first = self.recent.iter_mut().rev();
-        let Some(sent) = newest_first.find(|sent| sent.message.position == position) else {
+        let Some(sent) = newest_first.find(|sent| sent.position == position) else {
             return Acknowledgement::Accepted;
         };
-        sent.state = State::Taken;
+        sent.state = State::Settled;
+        self.history
+            .settled(sent.place, Said::taken(sent.expect.follows));
         sent.commit.clone()
     }
 
     /// Finds the meaning of a reply, and remembers it.
     pub(super) fn receive(&mut self, reply: &[u8]) -> Reply {
-        let read = match self.matching {
-            Match::Strict => ReceivedAck::read(reply),
-            Match::Lenient | Match::Any => ReceivedAck::read_in_any_case(reply),
+        let (read, is_lower_case) = match ReceivedAck::read(reply) {
+            Err(AckError::CodeInLowerCase) => (ReceivedAck::read_in_any_case(reply), true),
+            read => (read, false),
         };
         let mut ack = match read {
             Ok(ack) => ack,
-            Err(error @ AckError::CodeInLowerCase) => {
-                return Reply::Unrecognized(format!(
-                    "{error}; match = \"lenient\" would accept it"
-                ));
-            }
             Err(error) => return Reply::Unrecognized(error.to_string()),
         };
-        let Some(at) = self.meant(&ack.control_id) else {
-            return Reply::Unrecognized(self.mismatch(&ack.control_id));
-        };
-        let sent = &mut self.recent[at];
-        let (position, code) = (sent.message.position, ack.code);
-        let accepts = code.verdict() == Verdict::Accept;
-        if accepts && let Some(err) = err_of(reply) {
-            ack.text = match ack.text.is_empty() {
-                true => err,
-                false => format!("{} ({err})", ack.text),
+        self.is_commit = ack.code == AckCode::CommitAccept;
+        if ack.code.verdict() == Verdict::Accept && !ack.remark.is_empty() {
+            ack.text = if ack.text.is_empty() {
+                ack.remark.clone()
+            } else {
+                format!("{} ({})", ack.text, ack.remark)
             };
         }
-        match sent.state {
-            State::Out
-                if code == AckCode::CommitAccept && sent.expect.commit != Commit::Settles =>
-            {
-                sent.state = State::Committed;
-                sent.commit = ack.into();
-                Reply::Commits(position)
-            }
-            State::Committed if code == AckCode::CommitAccept => Reply::Repeated,
-            State::Out | State::Committed => {
-                sent.state = match code {
-                    AckCode::CommitAccept => State::Taken,
-                    AckCode::ApplicationAccept => State::Accepted,
-                    _ => State::Refused,
-                };
-                match ack.into() {
-                    Acknowledgement::Accepted => Reply::Settles(position, sent.commit.clone()),
-                    more => Reply::Settles(position, more),
-                }
-            }
-            State::Taken if code == AckCode::CommitAccept => Reply::Repeated,
-            State::Accepted if accepts => Reply::Repeated,
-            State::Taken | State::Accepted => {
-                sent.state = match accepts {
-                    true => State::Accepted,
-                    false => State::Refused,
-                };
-                Reply::Follows(Note {
-                    message: sent.message.clone(),
-                    code,
-                    text: ack.text,
-                    frame: Bytes::new(),
-                })
-            }
-            State::Refused => Reply::Repeated,
+        if is_lower_case && self.matching == Match::Strict {
+            let why = format!(
+                "{}; match = \"lenient\" would accept it",
+                AckError::CodeInLowerCase
+            );
+            return Reply::Unmatched(why, Note::of(None, ack));
+        }
+        let id = &ack.control_id;
+        let is_of_application = !ack.code.as_str().starts_with('C');
+        let recent = self.meant(id, is_of_application);
+        let own = recent
+            .map(|at| self.recent[at].place)
+            .or_else(|| self.earlier(id));
+        // Unless a CA has to come first, the first reply to a message is its own.
+        let is_first = |sent: &Sent| {
+            sent.state == State::Out
+                && (sent.expect.consents || sent.expect.commit != Commit::Settles)
+        };
+        if is_of_application
+            && !is_blank(id)
+            && !recent.is_some_and(|at| is_first(&self.recent[at]))
+            && own.is_some_and(|place| self.history.doubts(place))
+        {
+            let why = "the reply may be meant for an earlier message with the same MSH-10";
+            return Reply::Unmatched(why.to_owned(), Note::of(None, ack));
+        }
+        if let Some(at) = recent.filter(|at| self.recent[*at].state != State::Settled) {
+            return self.settle(at, ack);
+        }
+        let place = own.or_else(|| self.history.unique(id).filter(|_| !is_blank(id)));
+        match place.and_then(|place| self.history.follow(place, &ack)) {
+            Some(Late::Follows(message)) => Reply::Follows(Note::of(Some(message), ack)),
+            Some(Late::Repeated) => Reply::Repeated,
+            None => Reply::Unmatched(self.mismatch(id), Note::of(None, ack)),
         }
     }
 
-    /// Finds the only message that a reply with this MSA-2 can mean.
-    fn meant(&mut self, msa_2: &[u8]) -> Option<usize> {
+    /// Applies a reply to a recent message that is not settled.
+    fn settle(&mut self, at: usize, ack: ReceivedAck) -> Reply {
+        let sent = &mut self.recent[at];
+        let only_commits = ack.code == AckCode::CommitAccept && !ack.refuses_order;
+        match sent.state {
+            State::Out if only_commits && sent.expect.commit != Commit::Settles => {
+                sent.state = State::Committed;
+                sent.commit = ack.into();
+                Reply::Commits(sent.position)
+            }
+            State::Committed if only_commits => Reply::Repeated,
+            State::Out | State::Committed => {
+                sent.state = State::Settled;
+                self.history
+                    .settled(sent.place, Said::of(&ack, sent.expect.follows));
+                match ack.into() {
+                    Acknowledgement::Accepted => Reply::Settles(sent.position, sent.commit.clone()),
+                    more => Reply::Settles(sent.position, more),
+                }
+            }
+            State::Settled | State::Replaced => Reply::Repeated,
+        }
+    }
+
+    /// Finds the only recent message that a reply with this MSA-2 can mean.
+    fn meant(&mut self, msa_2: &[u8], is_of_application: bool) -> Option<usize> {
         let named = |means: fn(&[u8], &[u8]) -> bool| {
             let is_meant = |sent: &Sent| !is_blank(&sent.id) && means(msa_2, &sent.id);
             self.recent.iter().rposition(is_meant)
         };
-        let by_name = match self.matching {
-            Match::Strict => return named(|msa_2, id| msa_2 == id),
-            Match::Lenient | Match::Any => {
-                named(|msa_2, id| msa_2 == id).or_else(|| named(is_alike))
-            }
-        };
-        if by_name.is_some() || (self.matching == Match::Lenient && !is_blank(msa_2)) {
-            return by_name;
+        let exact = named(|msa_2, id| msa_2 == id);
+        if exact.is_some() || self.matching == Match::Strict {
+            return exact;
+        }
+        // An MSA-2 that means nothing may equal an earlier id by chance, so only one that is owed a reply takes precedence.
+        if is_of_application && !is_blank(msa_2) && self.history.is_owed(msa_2) {
+            return None;
+        }
+        let alike = named(is_alike);
+        if alike.is_some()
+            || self.earlier(msa_2).is_some()
+            || (self.matching == Match::Lenient && !is_blank(msa_2))
+        {
+            return alike;
         }
         self.nameless = true;
         (self.count == 1).then_some(0)
+    }
+
+    /// Finds the message of this connection, before the recent ones, that a reply with this MSA-2 names.
+    fn earlier(&self, msa_2: &[u8]) -> Option<Place> {
+        let place = self.place(msa_2);
+        if is_blank(msa_2) || self.recent.iter().any(|sent| sent.place == place) {
+            return None;
+        }
+        let may_be_cut = String::from_utf8_lossy(trimmed(msa_2)).chars().count() <= CUT_CHARACTERS;
+        let is_named = if may_be_cut {
+            self.history.contains(place)
+        } else {
+            self.history.has_id(place, msa_2) || self.history.has_id(place, trimmed(msa_2))
+        };
+        is_named.then_some(place)
     }
 
     /// Explains why a reply with this MSA-2 was not taken, and which setting would have taken it.
@@ -315,8 +375,8 @@ impl SentMessages {
         }
     }
 
-    /// Hash that is equal for ids which this matching can't tell apart.
-    fn key(&self, id: &[u8]) -> u64 {
+    /// The place in the history, which is the same for ids which this matching can't tell apart.
+    fn place(&self, id: &[u8]) -> Place {
         let compared = match self.matching {
             Match::Strict => id,
             Match::Lenient | Match::Any => {
@@ -324,22 +384,8 @@ impl SentMessages {
                 trimmed(&id[..id.len().min(CUT_CHARACTERS)])
             }
         };
-        self.hasher.hash_one(compared)
+        self.history.place(compared)
     }
-}
-
-/// Names a reply's first ERR segment by its code (ERR-3.1) and severity (ERR-4), as in `ERR 102 W`: it may have no text.
-fn err_of(reply: &[u8]) -> Option<String> {
-    let reply = ordo_hl7::message::Message::read(reply).ok()?;
-    let err = reply.first("ERR")?;
-    let mut name = "ERR".to_owned();
-    for code in [err.field(3).component(1), err.field(4).raw()].map(trimmed) {
-        if (1..=ERR_CODE_BYTES_MAX).contains(&code.len()) && code.iter().all(u8::is_ascii_graphic) {
-            name.push(' ');
-            name.extend(code.iter().copied().map(char::from));
-        }
-    }
-    Some(name)
 }
 
 fn trimmed(id: &[u8]) -> &[u8] {

@@ -19,10 +19,14 @@ fn outbound() -> Outbound {
         None,
         Denials::default(),
         limits,
-        Metrics::new(),
+        late_replies(),
         CancellationToken::new(),
         CancellationToken::new(),
     )
+}
+
+pub(super) fn late_replies() -> LateReplies {
+    LateReplies::new(Metrics::new(), crate::refusals::Refusals::in_memory(), None)
 }
 
 /// Returns true if the metric has this count.
@@ -60,6 +64,7 @@ pub(super) fn at(sequence: u64) -> Position {
 pub(super) fn outgoing(sequence: u64) -> Message {
     Message {
         interface: "RAD".into(),
+        destination: "default".into(),
         position: at(sequence),
         epoch: 1,
         repeats: 0,

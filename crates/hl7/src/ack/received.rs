@@ -5,10 +5,26 @@ use std::fmt;
 
 use encoding_rs::{Encoding, ISO_2022_JP};
 
-use super::{AckCode, REASON_CHARACTERS_MAX};
+use super::{AckCode, REASON_CHARACTERS_MAX, Verdict};
 use crate::charset::{Charset, Reading, with_ascii_delimiters};
 use crate::message::{Message, Segment};
 use crate::msh::{EncodingCharacters, Msh, MshError, is_blank};
+
+/// The order control codes of table 0119 with which a receiver refuses what an order asks for.
+const ORDER_REFUSALS: [(&str, &str); 10] = [
+    ("DE", "data errors"),
+    ("DF", "refill request denied"),
+    ("UA", "unable to accept"),
+    ("UC", "unable to cancel"),
+    ("UD", "unable to discontinue"),
+    ("UF", "unable to refill"),
+    ("UH", "unable to put on hold"),
+    ("UM", "unable to replace"),
+    ("UR", "unable to release"),
+    ("UX", "unable to change"),
+];
+/// Longest value of an ERR segment that is taken for a code.
+const ERR_CODE_BYTES_MAX: usize = 20;
 
 /// Reasons why a reply is not an acknowledgement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -34,12 +50,16 @@ pub struct ReceivedAck {
     pub code: AckCode,
     /// MSA-2, raw: the control id of the message it answers. Empty where it is missing.
     pub control_id: Vec<u8>,
-    /// The receiver's reason: MSA-3, else the user message or code text of the first ERR; empty where it gave none.
+    /// The receiver's reason: MSA-3, else the user message or code text of the most severe ERR, or empty.
     /// Read in the character set that MSH-18 of the reply names, without control characters, 250 characters at most. It
     /// is the receiver's own wording, so keep it with the message (its dead letter) and out of logs.
     pub text: String,
     /// The reply has error code 206 (application record locked) or 207 (application internal error) of table 0357.
     pub is_outage: bool,
+    /// An ORC segment has an order control code that refuses an order, whatever MSA-1 says.
+    pub refuses_order: bool,
+    /// Names what the reply has beyond a plain acknowledgement, such as `ERR 102 W`; empty if it has nothing.
+    pub remark: String,
 }
 
 impl fmt::Debug for ReceivedAck {
@@ -74,7 +94,19 @@ impl ReceivedAck {
         let msa = message.first("MSA").ok_or(AckError::NoMsa)?;
         let code = msa.field(1).raw().trim_ascii().to_ascii_uppercase();
         let code = AckCode::from_bytes(&code).ok_or(AckError::UnknownCode)?;
-        let err = message.first("ERR");
+        let err = message.named("ERR").min_by_key(severity_rank);
+        let refusal = order_refusal(&message);
+        let refuses_order = refusal.is_some();
+        let is_plain = |it: Segment<'_>| {
+            matches!(
+                it.name().trim_ascii(),
+                b"MSH" | b"SFT" | b"UAC" | b"MSA" | b""
+            )
+        };
+        let remark = refusal.or_else(|| err.as_ref().map(err_name));
+        let remark = remark.or_else(|| {
+            (!message.segments().all(is_plain)).then(|| "with further segments".to_owned())
+        });
         // ERR-8 user message, ERR-7 diagnostics, ERR-3.2 (from 2.5 on) and ERR-1.5 (before): the first one that is not
         // blank.
         let candidates = [
@@ -93,13 +125,60 @@ impl ReceivedAck {
             control_id: msa.field(2).raw().to_vec(),
             text: readable(reason, &message.msh()),
             is_outage: is_outage(&message, &msa),
+            refuses_order,
+            remark: remark.unwrap_or_default(),
         })
+    }
+
+    /// Returns true if it refuses the message, or an order in it.
+    pub fn is_rejection(&self) -> bool {
+        self.refuses_order || self.code.verdict() != Verdict::Accept
     }
 
     /// Returns true if this answers the message with the given header: MSA-2 equals its MSH-10, byte for byte.
     pub fn answers(&self, msh: &Msh<'_>) -> bool {
         self.control_id == msh.field(10)
     }
+}
+
+/// Orders ERR segments by ERR-4, the most severe first. One without a severity, as before version 2.5, is an error.
+fn severity_rank(err: &Segment<'_>) -> u8 {
+    match err.field(4).component(1).trim_ascii() {
+        b"F" => 0,
+        b"E" => 1,
+        b"W" => 3,
+        b"I" => 4,
+        _ => 2,
+    }
+}
+
+/// Names an ERR segment by its code (ERR-3.1) and severity (ERR-4): it may have no text.
+fn err_name(err: &Segment<'_>) -> String {
+    let mut name = "ERR".to_owned();
+    for code in [3, 4].map(|field| err.field(field).component(1).trim_ascii()) {
+        if (1..=ERR_CODE_BYTES_MAX).contains(&code.len()) && code.iter().all(u8::is_ascii_graphic) {
+            name.push(' ');
+            name.extend(code.iter().copied().map(char::from));
+        }
+    }
+    name
+}
+
+/// Names the first refusal of an order. If the reply has several orders, it says how many are refused: sending the
+/// message again would double the others.
+fn order_refusal(message: &Message<'_>) -> Option<String> {
+    let mut refusals = message.named("ORC").filter_map(|orc| {
+        let given = orc.field(1).component(1).trim_ascii();
+        ORDER_REFUSALS
+            .iter()
+            .find(|(code, _)| given.eq_ignore_ascii_case(code.as_bytes()))
+    });
+    let (code, meaning) = refusals.next()?;
+    let refused = 1 + refusals.count();
+    Some(match message.named("ORC").count() {
+        1 => format!("ORC {code}, {meaning}"),
+        all => format!("ORC {code}, {meaning}; {refused} of {all} orders refused"),
+    })
 }
 
 /// Looks for error code 206 or 207 wherever a version of HL7 puts it: ERR-3 from 2.5 on, and ERR-1.4 or MSA-6 before.

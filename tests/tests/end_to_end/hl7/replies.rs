@@ -1,5 +1,6 @@
 //! What the gateway tells the cluster of a receiver's replies, and the frames that it refuses.
 
+use crate::support::shell::Shell;
 use ordo_client::proto::{self, Decider, DeliveryState, MessagePart, ReplyKind};
 use ordo_client::{Admin, Message, MessageSelector};
 use ordo_tests::clients::create;
@@ -10,6 +11,12 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 const ERRORS: &str = "ERR|||204|E||||unknown patient\rERR|||101|E||||no ward\r";
+
+fn reply_to(id: &str, code: &str, more: &str) -> Step {
+    let reply =
+        format!("MSH|^~\\&|LIS|LAB|HIS|WARD|20240101||ACK|A{id}|P|2.5\rMSA|{code}|{id}\r{more}");
+    Step::Write(framed(reply.as_bytes()))
+}
 
 async fn read(
     admin: &Admin,
@@ -52,12 +59,7 @@ async fn silence_rejections_and_refused_frames_are_recorded_as_what_they_are() {
     producer.send("LAB", Message::new("no HL7")).await.unwrap();
     let lab = ScriptedLab::start(|order| {
         let id = &order.control_id;
-        let reply = |code: &str, more: &str| {
-            let reply = format!(
-                "MSH|^~\\&|LIS|LAB|HIS|WARD|20240101||ACK|A{id}|P|2.5\rMSA|{code}|{id}\r{more}"
-            );
-            Step::Write(framed(reply.as_bytes()))
-        };
+        let reply = |code, more| reply_to(id, code, more);
         match id.as_str() {
             "1" => vec![reply("AA", "")],
             "2" => vec![],
@@ -137,4 +139,108 @@ async fn silence_rejections_and_refused_frames_are_recorded_as_what_they_are() {
     let stored_reply = stored.headers.iter().find(|it| it.name == "reply").unwrap();
     assert_eq!(stored_reply.value.as_bytes(), &reply[1..reply.len() - 1]);
     gateway.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rejections_in_a_backlog_in_an_order_response_and_after_a_restart_all_reach_the_operator() {
+    let mut shell = Shell::new().await;
+    shell
+        .ok("ordo interface create RAD --destination lis")
+        .await;
+    shell
+        .ok("ordo interface create refused --stage refused --keep-payload 1h")
+        .await;
+    let producer = shell.nodes.cluster().unwrap().producer().start().unwrap();
+    let send = async |n: u64| {
+        let order = format!("MSH|^~\\&|HIS|WARD|LIS|LAB|20240101||ORM^O01|{n}|P|2.5|||AL|AL\r");
+        producer
+            .send("RAD", Message::new(order.into_bytes()))
+            .await
+            .unwrap();
+    };
+    for n in 1..=100 {
+        send(n).await;
+    }
+    let lab = ScriptedLab::start(|order| match order.control_id.as_str() {
+        "1" => vec![reply_to("1", "AA", "ORC|OK|1\rORC|UA|2\r")],
+        "2" => vec![reply_to("2", "AA", "ORC|OK|1|F2\r")],
+        "99" => vec![reply_to("99", "CA", ""), Step::Close],
+        "100" => {
+            let late = (10..40).map(|n| reply_to(&n.to_string(), "AR", ERRORS));
+            late.chain([reply_to("3", "AA", "ORC|UC|1\r"), reply_to("100", "AA", "")])
+                .collect()
+        }
+        "101" => vec![
+            reply_to("50", "AR", ERRORS),
+            reply_to("51", "AE", ERRORS),
+            reply_to("101", "AA", ""),
+        ],
+        id => vec![reply_to(id, "CA", "")],
+    });
+    let lab = lab.await.unwrap();
+    let settings = format!(
+        "[[send]]\ninterface = 'RAD'\ndestination = 'lis'\naddress = '{}'\n\
+     [inbound]\nrefused_interface = 'refused'\n[outbound]\nsilence_ms = 10\n",
+        lab.address()
+    );
+    let first = gateway(&shell.nodes, &settings).await.unwrap();
+    shell
+        .until("ordo status | grep '32 messages .* rejected after delivery'")
+        .await;
+    first.shutdown().await;
+    for (line, part) in [
+        (
+            "show RAD 1",
+            "after its delivery: AA: ORC UA, unable to accept; 1 of 2",
+        ),
+        ("read RAD 1 --reply", "ORC|UA|2"),
+        ("read RAD 2 --reply", "ORC|OK|1|F2"),
+        ("read RAD 3 --reply", "ORC|UC|1"),
+        (
+            "list RAD --outcome rejected | grep -c 'unknown patient'",
+            "30",
+        ),
+        ("list RAD", "committed"),
+    ] {
+        shell.says(&format!("ordo message {line}"), 0, part).await;
+    }
+    let committed = &shell.json("ordo message show RAD 50").await["results"][0];
+    assert_eq!(committed["is_committed"], true);
+    assert_eq!(
+        [
+            &committed["reply"],
+            &committed["answer"]["kind"],
+            &committed["code"]
+        ],
+        ["accepted", "accepted", ""]
+    );
+
+    let second = gateway(&shell.nodes, &settings).await.unwrap();
+    send(101).await;
+    shell
+        .until("ordo message list refused --outcome filtered | grep -c 'matches no' | grep -x 2")
+        .await;
+    second.shutdown().await;
+    shell
+        .says("ordo message read refused 1", 0, "no ward")
+        .await;
+    let repeated = proto::NoteDeliveryRequest {
+        interface: "RAD".into(),
+        destination: "lis".into(),
+        code: "AR".into(),
+        unmatched_id: 7,
+        ..Default::default()
+    };
+    let admin = shell.nodes.cluster().unwrap().admin();
+    admin.note_delivery(repeated.clone()).await.unwrap();
+    admin.note_delivery(repeated).await.unwrap();
+    shell.nodes.nodes[0].stop().await.unwrap();
+    shell.nodes.start(0).await;
+    shell
+        .until("ordo status | grep 'dismiss RAD --destination lis --unmatched 3'")
+        .await;
+    let dismiss = "ordo delivery dismiss RAD --destination lis --unmatched 2";
+    shell.says(dismiss, 0, "2 rejections of lis; 1 still").await;
+    shell.says(dismiss, 0, "1 rejection of lis; 0 still").await;
+    shell.says("ordo why RAD", 0, "has rejected 32").await;
 }

@@ -11,7 +11,8 @@ use tokio_util::codec::Framed;
 use super::*;
 use crate::config::Await;
 use crate::mllp::MllpCodec;
-use crate::outbound::tests::{at, outgoing};
+use crate::outbound::sent_messages::Note;
+use crate::outbound::tests::{at, late_replies, outgoing};
 
 const LIMIT: Duration = Duration::from_secs(10);
 
@@ -22,6 +23,10 @@ fn limits() -> OutboundConfig {
         ack_max: Duration::from_millis(500),
         ..OutboundConfig::default()
     }
+}
+
+fn late() -> Arc<LateQueue> {
+    late_replies().queue(&SendConfig::default())
 }
 
 fn message_in_mode(control_id: &str, mode: &str) -> Bytes {
@@ -44,7 +49,7 @@ async fn lab(limits: OutboundConfig) -> (Lab, ReceiverClient) {
         address: lab.address().to_string(),
         ..SendConfig::default()
     };
-    (lab, ReceiverClient::to(&to, None, limits))
+    (lab, ReceiverClient::to(&to, None, limits, late()))
 }
 
 /// Delivers a message under a sequence that no other message has.
@@ -301,7 +306,7 @@ fn receiver(to: SendConfig) -> (Receiver, ReceiverClient<InMemory>) {
     };
     (
         receiver,
-        ReceiverClient::new(InMemory(sender), &to, OutboundConfig::default()),
+        ReceiverClient::new(InMemory(sender), &to, OutboundConfig::default(), late()),
     )
 }
 
@@ -394,17 +399,21 @@ fn application(connection: ConnectionUse) -> SendConfig {
 
 fn note(code: AckCode) -> Note {
     Note {
-        message: outgoing(1),
+        message: Some(outgoing(1)),
+        is_rejection: code != AA,
         code,
         text: String::new(),
         frame: Default::default(),
     }
 }
 
-/// Checks that each note has its whole reply.
+/// Checks that each rejection has its whole reply.
 fn without_frames(mut notes: Vec<Note>) -> Vec<Note> {
     for note in &mut notes {
-        assert!(std::mem::take(&mut note.frame).starts_with(b"MSH|"));
+        assert_eq!(
+            std::mem::take(&mut note.frame).starts_with(b"MSH|"),
+            note.is_rejection
+        );
     }
     notes
 }
@@ -469,7 +478,7 @@ async fn a_reply_that_follows_silence_is_reported_and_taken_for_no_other() {
     }
     receiver.say(AE, "RAD-1").await;
     watch(&mut client, "a note to be there").await;
-    assert_eq!(without_frames(client.take_notes()), [note(AE)]);
+    assert_eq!(without_frames(client.inbox.late.take_notes()), [note(AE)]);
     // One reply too many, and one to a message that was never sent: neither ends the connection.
     receiver.say(AE, "RAD-1").await;
     receiver.say(AA, "RAD-0").await;
@@ -545,7 +554,8 @@ async fn a_reply_that_came_before_the_message_was_sent_settles_nothing() {
         ..SendConfig::default()
     };
     let (mut receiver, client) = receiver(any.clone());
-    let mut client = ReceiverClient::new(Greets(client.dial), &any, OutboundConfig::default());
+    let mut client =
+        ReceiverClient::new(Greets(client.dial), &any, OutboundConfig::default(), late());
     let sent = message("1");
     let cut = async {
         receiver.received().await;
@@ -571,7 +581,12 @@ async fn a_receiver_that_takes_nothing_is_given_up_in_time() {
             Ok(ours)
         }
     }
-    let mut client = ReceiverClient::new(Narrow, &SendConfig::default(), OutboundConfig::default());
+    let mut client = ReceiverClient::new(
+        Narrow,
+        &SendConfig::default(),
+        OutboundConfig::default(),
+        late(),
+    );
     let begin = Instant::now();
     let reason = "the peer did not read the message within 30s".to_owned();
     let sent = false;
@@ -791,7 +806,7 @@ async fn a_commit_settles_where_it_is_asked_for_and_the_application_s_reply_is_r
         let outcome = exchange(&mut client, 1, &sent, receiver.answers(&[CA, code])).await;
         assert_eq!(outcome, (ACCEPTED, 0));
         watch(&mut client, "a note to be there").await;
-        assert_eq!(without_frames(client.take_notes()), [note(code)]);
+        assert_eq!(without_frames(client.inbox.late.take_notes()), [note(code)]);
         let outcome = exchange(&mut client, 2, &message("RAD-2"), receiver.answers(&[AA])).await;
         assert_eq!((outcome, receiver.connections), ((ACCEPTED, 0), 1));
     }
@@ -809,7 +824,10 @@ async fn a_commit_settles_where_it_is_asked_for_and_the_application_s_reply_is_r
         assert_eq!(outcome, (ACCEPTED, 0));
     }
     assert_eq!(
-        (without_frames(client.take_notes()), receiver.connections),
+        (
+            without_frames(client.inbox.late.take_notes()),
+            receiver.connections
+        ),
         (vec![note(AE)], 1)
     );
 }
@@ -1031,7 +1049,7 @@ async fn a_connection_per_message_is_closed_once_nothing_more_comes() {
     assert!(!receiver.is_closed(LIMIT).await);
     receiver.say(AE, "RAD-2").await;
     watch(&mut client, "a note to be there").await;
-    assert_eq!(without_frames(client.take_notes()), [note(AE)]);
+    assert_eq!(without_frames(client.inbox.late.take_notes()), [note(AE)]);
     let watched = async {
         timeout(LIMIT * 10, client.watch()).await.unwrap();
     };
@@ -1178,4 +1196,35 @@ async fn no_reply_that_comes_twice_settles_the_next_message() {
         }
     }
     assert_eq!(cases, 2_040);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_connection_with_pending_replies_outlasts_a_backlog_a_lost_grant_and_a_repeated_id() {
+    let (mut receiver, mut client) = receiver(SendConfig::default());
+    let order = |id: u64| message_in_mode(&id.to_string(), "AL|AL");
+    for id in 1..=1_100 {
+        exchange(&mut client, id, &order(id), receiver.answers(&[CA])).await;
+    }
+    for id in 1..=600 {
+        receiver.say(AR, &id.to_string()).await;
+    }
+    let next = order(1_101);
+    let without_leader = client.deliver(outgoing(1_101), &next, std::future::pending());
+    assert!(timeout(LIMIT, without_leader).await.is_err());
+    let files_the_rest = async {
+        for id in 601..=1_100 {
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            receiver.say(AR, &id.to_string()).await;
+        }
+        receiver.answers(&[CA]).await;
+    };
+    let (outcome, _) = exchange(&mut client, 1_101, &order(1), files_the_rest).await;
+    assert_eq!((outcome, receiver.connections), (ACCEPTED, 2));
+    let rejected = client
+        .inbox
+        .late
+        .take_notes()
+        .into_iter()
+        .map(|it| it.message.unwrap());
+    assert!(rejected.eq((1..=1_100).map(outgoing)));
 }

@@ -5,6 +5,7 @@ use ordo_hl7::msh::Msh;
 use proptest::prelude::*;
 
 use super::*;
+use crate::outbound::sent_history::SentHistory;
 use crate::outbound::tests::{at, outgoing};
 
 const LONG: &str = "LONGER-CONTROL-ID-0001";
@@ -15,8 +16,30 @@ fn expect() -> Expect {
     Expect::of(&msh, None)
 }
 
+fn connect(history: &SentHistory, matching: Match) -> SentMessages {
+    SentMessages::new(matching, history.connect("lab:2575"))
+}
+
+fn commit(connection: &mut SentMessages, sequence: u64, id: &str) {
+    connection.sent(outgoing(sequence), id.as_bytes(), expect());
+    assert_eq!(
+        receive(connection, AckCode::CommitAccept, id),
+        settles(sequence)
+    );
+}
+
+/// The sequence that a late AR is reported for; `None` if it is reported as unmatched.
+fn reject(connection: &mut SentMessages, id: &str) -> Option<u64> {
+    match receive(connection, AckCode::ApplicationReject, id) {
+        Reply::Follows(note) | Reply::Unmatched(_, note) => {
+            note.message.map(|it| it.position.sequence)
+        }
+        other => panic!("{id}: {other:?}"),
+    }
+}
+
 fn sent_messages(matching: Match, ids: &[&str]) -> SentMessages {
-    let mut sent_messages = SentMessages::new(matching);
+    let mut sent_messages = connect(&SentHistory::default(), matching);
     for (id, sequence) in ids.iter().zip(1..) {
         assert!(sent_messages.can_tell(id.as_bytes()), "{id}");
         sent_messages.sent(outgoing(sequence), id.as_bytes(), expect());
@@ -34,7 +57,7 @@ fn settles(sequence: u64) -> Reply {
 
 fn unrecognized(reply: Reply) -> String {
     match reply {
-        Reply::Unrecognized(why) => why,
+        Reply::Unrecognized(why) | Reply::Unmatched(why, _) => why,
         other => panic!("{other:?}"),
     }
 }
@@ -170,7 +193,8 @@ fn a_reply_is_for_the_message_it_names_and_counts_once() {
         assert_eq!(receive(&mut sent_messages, commit, "1"), Reply::Repeated);
         assert!(sent_messages.is_followed());
         let note = Note {
-            message: outgoing(1),
+            message: Some(outgoing(1)),
+            is_rejection: false,
             code: accept,
             text: String::new(),
             frame: Default::default(),
@@ -182,6 +206,7 @@ fn a_reply_is_for_the_message_it_names_and_counts_once() {
         assert!(!sent_messages.is_followed());
         let refused = Note {
             code: AckCode::ApplicationError,
+            is_rejection: true,
             ..note
         };
         assert_eq!(
@@ -205,23 +230,64 @@ fn a_reply_is_for_the_message_it_names_and_counts_once() {
 }
 
 #[test]
-fn the_memory_is_bounded_and_forgets_no_id_that_could_be_taken_for_another() {
-    let ids: Vec<_> = (0..SENT_MAX).map(|n| n.to_string()).collect();
-    let ids: Vec<_> = ids.iter().map(String::as_str).collect();
-    let mut whole = sent_messages(Match::Strict, &ids);
-    assert_eq!(whole.recent.len(), RECENT_MAX);
-    assert!(!whole.can_tell(b"one more"));
-    let before = sent_messages(Match::Strict, &ids[..SENT_MAX - 1]);
-    assert!(before.can_tell(b"one more") && !before.can_tell(b"0"));
-    unrecognized(receive(&mut whole, AckCode::ApplicationAccept, "0"));
-    assert_eq!(
+fn answered_messages_displace_no_pending_one_and_beyond_the_bound_a_rejection_is_unmatched() {
+    let mut connection = connect(&SentHistory::bounded(2, 3), Match::Lenient);
+    for (id, sequence) in ["1", "2", LONG, "4"].into_iter().zip(1..) {
+        commit(&mut connection, sequence, id);
+    }
+    for sequence in 5..200 {
+        commit(&mut connection, sequence, &sequence.to_string());
         receive(
-            &mut whole,
+            &mut connection,
             AckCode::ApplicationAccept,
-            ids[SENT_MAX - RECENT_MAX]
-        ),
-        settles((SENT_MAX - RECENT_MAX) as u64 + 1)
+            &sequence.to_string(),
+        );
+    }
+    assert_eq!(connection.recent.len(), RECENT_MAX);
+    assert!(!connection.can_tell(b"2") && connection.is_followed());
+    let ids = ["1", " 2", "LONGER-CONTROL-ID-0002", &LONG[..20], "4", "5"];
+    assert_eq!(
+        ids.map(|id| reject(&mut connection, id)),
+        [None, Some(2), None, Some(3), Some(4), None]
     );
+    assert!(!connection.is_followed());
+}
+
+#[test]
+fn across_connections_only_an_exact_and_unique_id_matches_and_nothing_is_settled() {
+    for matching in [Match::Strict, Match::Lenient, Match::Any] {
+        let history = SentHistory::default();
+        for (id, sequence) in [("A", 1), ("A", 1), ("B", 2), ("B", 3), (LONG, 4), ("C", 5)] {
+            commit(&mut connect(&history, matching), sequence, id);
+        }
+        let mut other_receiver = SentMessages::new(matching, history.connect("other:2575"));
+        assert_eq!(reject(&mut other_receiver, "A"), None);
+        let mut busy = connect(&history, matching);
+        busy.sent(outgoing(6), b"D", expect());
+        let mut idle = connect(&history, matching);
+        assert_eq!(
+            [" A", &LONG[..20], "D"].map(|id| reject(&mut idle, id)),
+            [None; 3]
+        );
+        assert_eq!(
+            ["A", "B", LONG].map(|id| reject(&mut busy, id)),
+            [Some(1), None, Some(4)]
+        );
+        assert_eq!(receive(&mut busy, AckCode::CommitAccept, "D"), settles(6));
+
+        // Sequence 5 is still owed a reply with this id.
+        idle.sent(outgoing(7), b"C", expect());
+        assert_eq!(reject(&mut idle, "C"), None);
+        assert_eq!(receive(&mut idle, AckCode::CommitAccept, "C"), settles(7));
+        assert_eq!(reject(&mut idle, "C"), None);
+        // Sequence 1 has had its reply, and sequence 6 still has its connection.
+        commit(&mut idle, 8, "A");
+        commit(&mut idle, 9, "D");
+        assert_eq!(
+            ["A", "D"].map(|id| reject(&mut idle, id)),
+            [Some(8), Some(9)]
+        );
+    }
 }
 
 #[test]
@@ -242,7 +308,7 @@ proptest! {
         steps in proptest::collection::vec((any::<bool>(), 0..6_usize, 0..5_usize), 1..60),
     ) {
         let ids = ["A", " A", "AB", LONG, "LONGER-CONTROL-ID-0002", ""];
-        let mut sent_messages = SentMessages::new(matching);
+        let mut sent_messages = connect(&SentHistory::default(), matching);
         let mut sent: Vec<&str> = Vec::new();
         let mut settled = Vec::new();
         for (sends, which, names) in steps {
@@ -277,6 +343,11 @@ fn an_accept_keeps_its_text_and_its_err_segment() {
     for (msa, text) in [
         ("AA|7|filed twice", "filed twice"),
         ("AA|7\rERR|||102|W", "ERR 102 W"),
+        ("AA|7\rORC|OK|1|F7", "with further segments"),
+        (
+            "AA|7\rERR|||0|I||||a\rERR|||101|E||||b\rERR|||102|W||||c",
+            "b (ERR 101 E)",
+        ),
         ("AA|7\rERR|||0^ok|I||||bed unknown", "bed unknown (ERR 0 I)"),
     ] {
         assert_eq!(
@@ -288,7 +359,7 @@ fn an_accept_keeps_its_text_and_its_err_segment() {
     // In original mode a CA is not final, and what it said stands if nothing more is said.
     let original = Msh::scan(b"MSH|^~\\&|A|B|C|D|||ORM|7|P|2.5").unwrap();
     let committed = || {
-        let mut sent = SentMessages::new(Match::Strict);
+        let mut sent = sent_messages(Match::Strict, &[]);
         sent.sent(outgoing(1), b"7", Expect::of(&original, None));
         let commit = sent.receive(said("CA|7|queued").as_bytes());
         assert_eq!(commit, Reply::Commits(at(1)));
