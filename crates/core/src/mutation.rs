@@ -561,12 +561,36 @@ pub struct EventRow {
     pub place: String,
     /// Reason given by the worker, the consumer or the leader.
     pub reason: String,
-    /// The copy that it made, or else 0. Since feature level 6, and stored as the row's extension.
+    /// The copy that it made, or else 0. Since feature level 6, like the next one; both are the row's extension.
     #[serde(skip)]
     pub copy: Sequence,
+    /// Length of the receiver's code, with which the reason of a note begins; 0 for other events.
+    #[serde(skip)]
+    pub code_bytes: u16,
 }
 
 impl EventRow {
+    /// An event without a copy or a code.
+    #[must_use]
+    pub const fn new(kind: EventKind, at: WallTime, place: String, reason: String) -> Self {
+        Self {
+            kind,
+            at,
+            place,
+            reason,
+            copy: Sequence::ZERO,
+            code_bytes: 0,
+        }
+    }
+
+    /// The receiver's code in a note; empty below feature level 6.
+    #[must_use]
+    pub fn code(&self) -> &str {
+        self.reason
+            .get(..self.code_bytes.into())
+            .unwrap_or_default()
+    }
+
     /// The copy that a redrive, resend, reprocessing or correction made, at any feature level.
     #[must_use]
     pub fn copy(&self) -> Option<Sequence> {

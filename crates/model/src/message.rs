@@ -450,6 +450,7 @@ mod tests {
             place: "enrich".into(),
             reason: "no answer".into(),
             related_sequence: 0,
+            code: String::new(),
         };
         let message = Message::from(proto::Message {
             interface: "rad".into(),

@@ -265,6 +265,7 @@ impl InterfaceContext<'_> {
                 place: interface.destination_name(number).to_owned(),
                 reason: it.reason.clone(),
                 copy: Sequence::ZERO,
+                code_bytes: 0,
             })
             .collect();
         if destination.tries.len() == TRIES_MAX

@@ -161,13 +161,7 @@ impl InterfaceContext<'_> {
         place: String,
         reason: String,
     ) {
-        let row = EventRow {
-            kind,
-            at: self.clock.wall_time,
-            place,
-            reason,
-            copy: Sequence::ZERO,
-        };
+        let row = EventRow::new(kind, self.clock.wall_time, place, reason);
         self.put_event(sequence, row);
     }
 
@@ -179,17 +173,15 @@ impl InterfaceContext<'_> {
         place: String,
         copy: Sequence,
     ) {
-        let row = EventRow {
+        let mut row = EventRow::new(
             kind,
-            at: self.clock.wall_time,
+            self.clock.wall_time,
             place,
-            reason: format!("as sequence {copy}"),
-            copy: if self.level >= FeatureLevel::V6 {
-                copy
-            } else {
-                Sequence::ZERO
-            },
-        };
+            format!("as sequence {copy}"),
+        );
+        if self.level >= FeatureLevel::V6 {
+            row.copy = copy;
+        }
         self.put_event(sequence, row);
     }
 

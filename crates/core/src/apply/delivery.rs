@@ -12,7 +12,7 @@ use crate::ids::{DestinationNumber, Turn};
 use crate::interface::{FailCause, ReplyKind};
 use crate::level::FeatureLevel;
 use crate::limits::{TRY_REASON_BYTES_MAX, UNMATCHED_IDS_MAX};
-use crate::mutation::EventKind;
+use crate::mutation::{EventKind, EventRow};
 use crate::reply::{Refusal, Reply};
 
 impl CommandContext<'_> {
@@ -73,7 +73,11 @@ impl CommandContext<'_> {
         if let Some(reply) = command.reply {
             context.keep_reply(number, sequence, kind, *reply);
         }
-        context.event(sequence, event, place, said);
+        let mut row = EventRow::new(event, context.clock.wall_time, place, said);
+        if context.level >= FeatureLevel::V6 {
+            row.code_bytes = u16::try_from(command.code.len()).unwrap_or(0);
+        }
+        context.put_event(sequence, row);
         Ok(Reply::Done)
     }
 
@@ -134,10 +138,13 @@ pub fn note_text(code: &str, text: &str) -> String {
     }
 }
 
-/// The code and the text in what [`note_text`] has written.
+/// The code and the text in what [`note_text`] has written. `code` is empty in older rows, and from older nodes.
 #[must_use]
-pub fn split_note(note: &str) -> (&str, &str) {
-    note.split_once(": ").unwrap_or((note, ""))
+pub fn split_note<'a>(code: &'a str, note: &'a str) -> (&'a str, &'a str) {
+    match note.strip_prefix(code).filter(|_| !code.is_empty()) {
+        Some(rest) => (code, rest.strip_prefix(": ").unwrap_or(rest)),
+        None => note.split_once(": ").unwrap_or((note, "")),
+    }
 }
 
 impl InterfaceContext<'_> {

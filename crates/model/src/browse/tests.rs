@@ -169,6 +169,7 @@ fn a_skipped_message_says_whether_it_failed_or_was_filtered() {
             reason: "why".into(),
             at_ms: 1,
             related_sequence: 0,
+            code: String::new(),
         });
         let message = proto::Message {
             status: MessageStatus::Skipped.into(),

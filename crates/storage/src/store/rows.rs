@@ -119,7 +119,7 @@ pub fn encode(row: &Row, out: &mut Vec<u8>) {
         Row::Record(row) => encode_record(row, out),
         Row::Reply(row) => encode_fields(row, out),
         Row::KeptHeaders(row) => encode_fields(row, out),
-        Row::Event(row) => encode_extended(row, &[], &row.copy, out),
+        Row::Event(row) => encode_extended(row, &[], &(row.copy, row.code_bytes), out),
         Row::Term | Row::DeniedSerial => encode_fields(&(), out),
         Row::AuditChain(row) => encode_fields(row, out),
         Row::AuditHead(row) => encode_fields(row, out),
@@ -189,8 +189,8 @@ pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, RowError> {
         Key::Record(..) => Row::Record(Box::new(decode_record(bytes)?)),
         Key::Reply(..) => Row::Reply(decode_fields(bytes)?),
         Key::KeptHeaders(..) => Row::KeptHeaders(decode_fields(bytes)?),
-        Key::Event(..) => Row::Event(decode_extended(bytes, &[], |row: &mut EventRow, copy| {
-            row.copy = copy
+        Key::Event(..) => Row::Event(decode_extended(bytes, &[], |row: &mut EventRow, typed| {
+            (row.copy, row.code_bytes) = typed
         })?),
         Key::Term(..) => {
             decode_fields::<()>(bytes)?;

@@ -243,6 +243,7 @@ mod tests {
             }],
             events: vec![MessageEvent {
                 related_sequence: 0,
+                code: String::new(),
                 kind: MessageEventKind::Edited.into(),
                 at_ms: 1,
                 place: text(),

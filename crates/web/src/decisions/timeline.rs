@@ -117,7 +117,9 @@ fn entry(sequence: u64, event: &MessageEvent) -> Entry {
     };
     let next = related_sequence(event).filter(|it| *it >= sequence);
     let (code, reason) = match event.kind() {
-        Kind::Noted | Kind::RejectedLate => ordo_model::delivery_result::split_note(&event.reason),
+        Kind::Noted | Kind::RejectedLate => {
+            ordo_model::delivery_result::split_note(&event.code, &event.reason)
+        }
         _ => ("", event.reason.as_str()),
     };
     Entry {

@@ -184,7 +184,7 @@ classify! {
         destination delivered failed refused filtered cancelled parked passed undelivered unreleased since_sequence
     }
     AuditRow { number at_ms actor why action interface detail hash }
-    MessageEvent { kind at_ms place reason related_sequence }
+    MessageEvent { kind at_ms place reason related_sequence code }
     Redrive { sequence destination in_place redriven_as overtaken_by overtaken_by_key }
     OrderState { sequence items bytes }
     DestinationState {

@@ -141,7 +141,7 @@ impl HasReasons for v1::MessageEvent {
         match self.kind() {
             Accepted | Corrected | Edited | GivenUp | Lost | Redriven | Reprocessed | Resent
             | TimedOut => {}
-            Noted | RejectedLate => hide_note(&mut self.reason),
+            Noted | RejectedLate => hide_note(&self.code, &mut self.reason),
             _ => self.reason.hide(shown),
         }
     }
@@ -177,7 +177,7 @@ impl HasReasons for v1::Problem {
         match self.kind() {
             _ if shown.contains(&self.common_prefix) || !is_reported(self.cause()) => {}
             OperatorHold | Quarantined | RestoreHold | SenderRefused => {}
-            RejectedLate | ProblemKind::RejectionUnmatched => hide_note(&mut self.reason),
+            RejectedLate | ProblemKind::RejectionUnmatched => hide_note("", &mut self.reason),
             _ => self.reason.hide(shown),
         }
     }
@@ -208,8 +208,8 @@ const fn is_reported(cause: DeadLetterCause) -> bool {
 }
 
 /// Keeps the code of what [`ordo_core::note_text`] writes.
-fn hide_note(note: &mut String) {
-    let (code, text) = split_note(note);
+fn hide_note(code: &str, note: &mut String) {
+    let (code, text) = split_note(code, note);
     if !text.is_empty() {
         *note = format!("{code} {HIDDEN}");
     }

@@ -528,6 +528,7 @@ fn event() -> impl Strategy<Value = (Key, Row)> {
     (kind, any::<u64>(), ".{0,9}", ".{0,9}").prop_map(|(kind, at, place, reason)| {
         let row = EventRow {
             copy: Sequence::ZERO,
+            code_bytes: 0,
             kind,
             at: WallTime(at),
             place,
@@ -868,8 +869,9 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
                 place: String::new(),
                 reason: String::new(),
                 copy: Sequence(6),
+                code_bytes: 7,
             }),
-            "02 04 05 00 00 06".to_owned(),
+            "02 04 05 00 00 06 07".to_owned(),
         ),
         (
             Key::LaterEdits(ID, Sequence(1)),
@@ -1159,6 +1161,7 @@ fn written_by_0_1_0() -> Vec<(Key, &'static str, Row)> {
             "01 0a 01 0170 0172",
             Row::Event(EventRow {
                 copy: Sequence::ZERO,
+                code_bytes: 0,
                 kind: EventKind::Corrected,
                 at: WallTime(1),
                 place: "p".to_owned(),
@@ -1189,6 +1192,7 @@ fn the_rows_for_browsing_messages_have_permanent_bytes() {
     };
     let attempt = EventRow {
         copy: Sequence::ZERO,
+        code_bytes: 0,
         kind: EventKind::DeliveryUnavailable,
         at: WallTime(1),
         place: "p".to_owned(),

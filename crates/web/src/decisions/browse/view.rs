@@ -177,6 +177,7 @@ mod tests {
             }],
             events: vec![MessageEvent {
                 related_sequence: 0,
+                code: String::new(),
                 kind: MessageEventKind::DeliveryRejected.into(),
                 at_ms: 1,
                 place: text(),

@@ -79,7 +79,7 @@ pub(crate) fn history(
             at_ms,
             place,
             reason,
-            related_sequence: 0,
+            ..Default::default()
         };
     let stage = |number: usize| {
         if named {
@@ -91,19 +91,19 @@ pub(crate) fn history(
     let mut events: Vec<v1::MessageEvent> = Vec::new();
     for row in rows {
         let related_sequence = row.copy().unwrap_or_default().0;
+        let code = row.code().to_owned();
         let mut reason = row.reason;
         if row.kind == EventKind::RejectedLate {
             // Programs that know only notes still find its text.
             let text = std::mem::take(&mut reason);
-            events.push(event(
-                MessageEventKind::Noted,
-                row.at.0,
-                row.place.clone(),
-                text,
-            ));
+            events.push(v1::MessageEvent {
+                code: code.clone(),
+                ..event(MessageEventKind::Noted, row.at.0, row.place.clone(), text)
+            });
         }
         let event = v1::MessageEvent {
             related_sequence,
+            code,
             ..event(kind_of(row.kind), row.at.0, row.place, reason)
         };
         // Its row is written only when the destination is done with the message.
@@ -236,6 +236,7 @@ mod tests {
     fn row(kind: EventKind, at: u64) -> EventRow {
         EventRow {
             copy: Sequence::ZERO,
+            code_bytes: 0,
             kind,
             at: WallTime(at),
             place: String::new(),

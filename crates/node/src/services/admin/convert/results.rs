@@ -215,7 +215,7 @@ impl<'a> Note<'a> {
             .filter(|it| it.place == destination)
             .filter(is_note);
         let notes = notes.map(|event| {
-            let (code, text) = split_note(&event.reason);
+            let (code, text) = split_note(event.code(), &event.reason);
             let is_rejection = event.kind == EventKind::RejectedLate;
             Self {
                 code,
