@@ -308,14 +308,14 @@ test("a wrong mapping is found and repaired", async () => {
   await analyst.press("Reprocess all matches");
   assert.match(await analyst.text(), /new version of 1 waiting.*lis already has 2 of these.*side effects happen again/s);
   assert.match(await analyst.confirm("Reprocess 3 messages", "mapping fixed"), /Done.*from #4 on/s);
+  await analyst.open("/message?interface=lab/map&sequence=3");
+  assert.match(await analyst.text(), /Withdrawn by a repair/);
   const before = lab.received.length;
   await cluster.ordo("delivery", "resume", "lab/map", "--destination", "lis");
   await untilDelivered();
   const right = ["M1", "M2", "M3"].map((id) => order(id).replace("CBC", "RIGHT"));
   assert.deepEqual(lab.received.slice(before), right);
 
-  await analyst.open("/message?interface=lab/map&sequence=3");
-  assert.match(await analyst.text(), /withdrawn by a repair/i);
   await analyst.open("/message?interface=lab/map&sequence=5");
   await analyst.follow("Edit and resend to lis");
   await analyst.press("Reveal and edit");

@@ -267,11 +267,19 @@ fn describe_unsent(
     events: &[EventRow],
 ) {
     use EventKind::{
-        Cancelled, Expired, Filtered, GivenUp as GaveUp, Lost, Parked, Rejected, Retried, TimedOut,
+        Cancelled, Expired, Filtered, GivenUp as GaveUp, Lost, Parked, Redriven, Rejected,
+        Reprocessed, Retried, TimedOut,
     };
     let given_up = details.and_then(|it| it.given_up);
+    let has = |kind| events.iter().any(|it| it.kind == kind);
     let (by, kinds): (_, &[EventKind]) = match (result.state(), status) {
         (DeliveryState::Cancelled, _) => (v1::Decider::Operator, &[Cancelled]),
+        // A repair has withdrawn or moved it.
+        (DeliveryState::Parked, _)
+            if !has(Parked) && (status == Status::Ready || has(Reprocessed)) =>
+        {
+            (v1::Decider::Operator, &[Redriven, Reprocessed])
+        }
         (DeliveryState::Parked, _) => (v1::Decider::KeyHold, &[Parked]),
         (DeliveryState::Filtered, _) => (v1::Decider::Stage, &[Filtered]),
         (_, Status::Failed(FailCause::Attempts)) => (v1::Decider::AttemptLimit, &[Retried]),
