@@ -93,7 +93,7 @@ impl Loader {
             (Key::Config(id), Row::Config(row)) => self.interface(id, *row)?,
             (Key::Restores, Row::Restores(row)) => self.state.restores = row,
             (Key::Restored(id), Row::Restored(row)) => self.get(id)?.restored = Some(row),
-            (Key::Repairs(id), Row::Repairs(row)) => self.get(id)?.rare.repairs = row,
+            (Key::Repairs(id), Row::Repairs(row)) => self.get(id)?.rare.repairs = *row,
             (Key::LaterEdits(id, origin), Row::LaterEdits(row)) => {
                 self.get(id)?.rare.later_edits.insert(origin, row);
             }

@@ -161,7 +161,7 @@ pub enum Row {
     /// The first edit of an origin in each later incarnation than its own, oldest first.
     LaterEdits(Vec<(u16, Incarnation)>),
     /// The repairs of an interface. Since feature level 6.
-    Repairs(Repairs),
+    Repairs(Box<Repairs>),
     /// Quarantine of an interface.
     Quarantine(Quarantine),
     /// An interface's counters.

@@ -340,9 +340,26 @@ impl InterfaceContext<'_> {
         }
     }
 
+    /// Notes that all late rejections of a destination are about to be dismissed.
+    pub(super) fn note_dismissal_of_all(&mut self, number: DestinationNumber) {
+        if self.level >= FeatureLevel::V6
+            && self.destination(number).extension.replies.late_unlisted > 0
+        {
+            let name = self.interface.destination_name(number).to_owned();
+            let now = self.clock.wall_time;
+            let config = std::sync::Arc::clone(&self.interface.config);
+            self.change_repairs(|repairs| {
+                repairs
+                    .all_dismissed_at
+                    .retain(|it, _| config.destination_number(it).is_some());
+                repairs.all_dismissed_at.insert(name, now);
+            });
+        }
+    }
+
     fn change_repairs(&mut self, change: impl FnOnce(&mut Repairs)) {
         change(&mut self.interface.rare.repairs);
-        let row = Row::Repairs(self.interface.repairs.clone());
+        let row = Row::Repairs(Box::new(self.interface.repairs.clone()));
         self.put(Key::Repairs(self.interface.id), row);
     }
 }

@@ -24,6 +24,9 @@ impl CommandContext<'_> {
         let replies = &context.known_destination(number)?.extension.replies;
         let (before, all) = (replies.late_rejections(), command.sequences.is_empty());
         let named = BTreeSet::from_iter(command.sequences.iter().copied());
+        if all {
+            context.note_dismissal_of_all(number);
+        }
         for sequence in context.close_rejections(number, all, &named) {
             if context.interface.has_history(sequence) {
                 let place = context.interface.destination_name(number).to_owned();

@@ -2,7 +2,7 @@
 
 use super::{GivenUp, Interface, Status};
 use crate::command::RepairBasis;
-use crate::ids::{BodyId, DeadLetterKey, DestinationNumber, DestinationSet, Sequence};
+use crate::ids::{BodyId, DeadLetterKey, DestinationNumber, DestinationSet, Sequence, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -18,6 +18,8 @@ pub struct Repairs {
     pub unfinished: Option<Box<UnfinishedRepair>>,
     /// True once a stage has changed a message's key. The key of a message that runs its stages is then unknown.
     pub stages_set_keys: bool,
+    /// By destination, when more late rejections were last dismissed than it lists. Their histories do not show that.
+    pub all_dismissed_at: BTreeMap<String, WallTime>,
 }
 
 /// What a repair has done so far.
@@ -51,6 +53,7 @@ impl Repairs {
         finished: Vec::new(),
         unfinished: None,
         stages_set_keys: false,
+        all_dismissed_at: BTreeMap::new(),
     };
 
     /// The repair with an id, if it has ended.

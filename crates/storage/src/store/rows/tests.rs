@@ -844,7 +844,7 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
         ),
         (
             Key::Repairs(ID),
-            Row::Repairs(Repairs {
+            Row::Repairs(Box::new(Repairs {
                 finished: vec![RepairProgress {
                     id: "a".to_owned(),
                     preview: "b".to_owned(),
@@ -858,8 +858,9 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
                     request: vec![9],
                 })),
                 stages_set_keys: true,
-            }),
-            "01 01 0161 0162 03 04 01050607 01 0000000000 08 0109 01".to_owned(),
+                all_dismissed_at: [("c".to_owned(), WallTime(2))].into(),
+            })),
+            "01 01 0161 0162 03 04 01050607 01 0000000000 08 0109 01 01016302".to_owned(),
         ),
         (
             Key::Event(ID, Sequence(1), 2, 3),

@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use futures_util::future::try_join_all;
-use ordo_client::proto::{DestinationConfig, Interface, InterfaceConfig, StageConfig};
+use ordo_client::proto::{
+    DestinationConfig, Interface, InterfaceConfig, NoteDeliveryRequest, StageConfig,
+};
 use ordo_client::{Admin, Answer, Delivery, Message, Outcome, SubscribeTo};
 use ordo_tests::{Nodes, PATIENCE, eventually};
 
@@ -189,4 +191,37 @@ async fn a_corrected_order_is_followed_by_its_cancellation() {
         ))
         .await;
     assert_eq!(shell.read("got"), "order\ncancel\nend\n");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dismissed_rejections_are_not_resent_even_if_they_were_too_many_to_list() {
+    let shell = Shell::new().await;
+    shell.ok("ordo interface create lab --keep-payload 1h && seq 2010 | ordo produce lab && ordo consume lab --count 2010").await;
+    let admin = shell.nodes.cluster().unwrap().admin().timeout(PATIENCE);
+    for sequences in [1..=1_005, 1_006..=2_010] {
+        shell.ok("ordo delivery dismiss lab").await;
+        let note = |sequence| NoteDeliveryRequest {
+            interface: "lab".into(),
+            sequence,
+            epoch: 1,
+            code: "AR".into(),
+            is_rejection: true,
+            ..Default::default()
+        };
+        for some in Vec::from_iter(sequences).chunks(67) {
+            try_join_all(some.iter().map(|it| admin.note_delivery(note(*it))))
+                .await
+                .unwrap();
+        }
+    }
+    shell
+        .says(
+            "ordo resend lab --outcome rejected",
+            0,
+            "resending 1005 messages",
+        )
+        .await;
+    shell
+        .says("ordo resend lab --outcome rejected", 3, "nothing was sent")
+        .await;
 }

@@ -6,7 +6,7 @@ use crate::services::admin::queries::Reader;
 use ordo_core::{
     DeadLetterKey, Destination, DestinationNumber, DestinationSet, Details, EventRow, FailCause,
     IndexKey, Interface, InterfaceConfig, InterfaceId, MessageKey, RepairBasis, Repairs,
-    ResendMessage, Sequence, Status, WaitingCopy,
+    ResendMessage, Sequence, Status, WaitingCopy, WallTime,
 };
 use ordo_storage::StateStore;
 use ordo_wire::status::Failure;
@@ -39,6 +39,8 @@ pub(super) struct Target {
     /// The last sequence that may have been sent there.
     pub(super) sent_through: Sequence,
     pub(super) has_deliveries_in_flight: bool,
+    /// Late rejections until this time are dismissed, unless they are listed.
+    pub(super) all_dismissed_at: Option<WallTime>,
 }
 
 /// An origin and the copies that were made from it.
@@ -91,6 +93,11 @@ impl Snapshot {
                     state: state.clone(),
                     sent_through: view.sent_through(key),
                     has_deliveries_in_flight: view.in_flight(key) > 0,
+                    all_dismissed_at: interface
+                        .repairs
+                        .all_dismissed_at
+                        .get(interface.destination_name(number))
+                        .copied(),
                 }
             });
         Self {

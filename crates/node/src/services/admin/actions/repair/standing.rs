@@ -326,11 +326,15 @@ fn settled_state(member: &Member, target: &Target, events: &[&EventRow]) -> Opti
             it.place == target.name
                 && matches!(it.kind, EventKind::RejectedLate | EventKind::Dismissed)
         });
-        let is_open =
-            || replies.late_unlisted > 0 || replies.late.iter().any(|(at, _)| *at == sequence);
+        let is_open = |event: &EventRow| {
+            replies.late_unlisted > 0 && Some(event.at) > target.all_dismissed_at
+                || replies.late.iter().any(|(at, _)| *at == sequence)
+        };
         Some(match last {
             None => State::Delivered,
-            Some(event) if event.kind == EventKind::RejectedLate && is_open() => State::Rejected,
+            Some(event) if event.kind == EventKind::RejectedLate && is_open(event) => {
+                State::Rejected
+            }
             Some(_) => State::Dismissed,
         })
     } else if has(EventKind::Cancelled) {
