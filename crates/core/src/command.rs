@@ -130,7 +130,7 @@ pub enum Command {
     RedriveDeadLetters(RedriveDeadLetters),
     Resend(Resend),
     Reprocess(Reprocess),
-    RepairMessages(RepairMessages),
+    RepairMessages(Box<RepairMessages>),
     DismissRejections(DismissRejections),
     BeginOrder(BeginOrder),
     AddItems(AddItems),

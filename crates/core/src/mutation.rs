@@ -561,7 +561,8 @@ pub struct EventRow {
     pub place: String,
     /// Reason given by the worker, the consumer or the leader.
     pub reason: String,
-    /// The copy that it made, or else 0. Since feature level 6, like the next one; both are the row's extension.
+    /// The copy that it made, or the withdrawn one that it is about, or else 0.
+    /// Since feature level 6, like the next one; both are the row's extension.
     #[serde(skip)]
     pub copy: Sequence,
     /// Length of the receiver's code, with which the reason of a note begins; 0 for other events.
@@ -581,6 +582,14 @@ impl EventRow {
             copy: Sequence::ZERO,
             code_bytes: 0,
         }
+    }
+
+    /// True if it says that a copy which a repair has withdrawn may have reached this destination.
+    #[must_use]
+    pub fn may_have_arrived_before(&self, destination: &str) -> bool {
+        self.kind == EventKind::DeliveryUnavailable
+            && self.copy != Sequence::ZERO
+            && self.place == destination
     }
 
     /// The receiver's code in a note; empty below feature level 6.

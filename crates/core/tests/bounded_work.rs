@@ -299,7 +299,7 @@ fn dead_letters(measured: &mut Measured) {
             destination: DestinationNumber(0),
             messages: sequences().map(resent).collect(),
         }),
-        Command::RepairMessages(RepairMessages {
+        Command::RepairMessages(Box::new(RepairMessages {
             interface,
             id: "id".to_owned(),
             preview: String::new(),
@@ -317,7 +317,8 @@ fn dead_letters(measured: &mut Measured) {
                     }),
                 )
             })),
-        }),
+            possibly_sent: BTreeSet::new(),
+        })),
         Command::Reprocess(Reprocess {
             interface,
             destinations: [DestinationNumber(0)].into_iter().collect(),

@@ -181,6 +181,7 @@ impl ReceiverAnswer {
         let decided = decider(result).map(|by| match result.state() {
             DeliveryState::Delivered => format!("counted as delivered by {by}"),
             DeliveryState::Cancelled => format!("canceled by {by}"),
+            DeliveryState::Parked => format!("withdrawn by {by}"),
             _ => format!("given up by {by}"),
         });
         if !reason.is_empty() {

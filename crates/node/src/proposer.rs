@@ -25,8 +25,8 @@ use crate::level::ClusterLevel;
 use crate::metrics::Metrics;
 use crate::resources::admission::AdmissionPermit;
 use ordo_core::{
-    Command, Decision, Edit, FeatureLevel, Outcome, RedriveDeadLetter, RepairMessages, RepairPart,
-    Reply, Resolve, ResolveKey, WallTime,
+    Command, Decision, Edit, FeatureLevel, Outcome, RedriveDeadLetter, RepairPart, Reply, Resolve,
+    ResolveKey, WallTime,
 };
 use ordo_wire::lease::BootClock;
 use std::future::Future;
@@ -396,11 +396,10 @@ fn encoded_bytes(command: &Command) -> usize {
                 .iter()
                 .map(|(_, edit)| 2 * FIXED + edit_bytes(edit))
                 .sum(),
-            Command::RepairMessages(RepairMessages {
-                part: RepairPart::Begin(request),
-                ..
-            }) => request.len(),
             Command::RepairMessages(repair) => {
+                if let RepairPart::Begin(request) = &repair.part {
+                    return FIXED + request.len();
+                }
                 let edits = repair.copies().filter_map(|it| it.edit.as_ref());
                 repair.changes.len() * 2 * FIXED + edits.map(edit_bytes).sum::<usize>()
             }

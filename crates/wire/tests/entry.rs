@@ -459,7 +459,7 @@ fn decisions() -> impl Strategy<Value = Command> {
                 destinations: [DestinationNumber(3)].into_iter().collect(),
                 replaces: vec![(at, 2)],
             };
-            Command::RepairMessages(RepairMessages {
+            Command::RepairMessages(Box::new(RepairMessages {
                 interface,
                 id: "id".to_owned(),
                 preview: "digest".to_owned(),
@@ -473,7 +473,8 @@ fn decisions() -> impl Strategy<Value = Command> {
                     (Sequence(1), RepairChange::Append(copy)),
                     (Sequence(2), RepairChange::Move(at)),
                 ],
-            })
+                possibly_sent: [at].into(),
+            }))
         },
     );
     let reprocess =

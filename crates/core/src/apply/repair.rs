@@ -10,12 +10,12 @@ use crate::ids::{
     DeadLetterKey, DestinationNumber, DestinationSet, MessageId, MessageKey, Sequence,
 };
 use crate::interface::{
-    Details, REPAIR_HOLD_REASON, RepairProgress, Repairs, Saved, SlotHistory, Status,
-    UnfinishedRepair, WaitingPlace,
+    Attempts, Decider, Details, REPAIR_HOLD_REASON, RepairProgress, Repairs, ReplyKind, Saved,
+    Settlement, SlotHistory, Status, UnfinishedRepair, WaitingPlace,
 };
 use crate::level::FeatureLevel;
 use crate::limits::{EDITS_MAX, REPAIR_ARRIVALS_MAX, REPAIRS_REMEMBERED};
-use crate::mutation::{EventKind, Key, Row};
+use crate::mutation::{EventKind, EventRow, Key, Row};
 use crate::reply::{Refusal, Reply};
 
 impl CommandContext<'_> {
@@ -44,6 +44,12 @@ impl CommandContext<'_> {
             let mut counted = Sequence::ZERO;
             for ((origin, change), message_id) in changes.into_iter().zip(ids) {
                 progress.through_origin = origin;
+                for at in change
+                    .withdrawn()
+                    .filter(|at| command.possibly_sent.contains(at))
+                {
+                    context.note_possibly_sent(at);
+                }
                 match change {
                     RepairChange::Move(at) => context.move_to_tail(at, message_id),
                     RepairChange::Append(copy) => {
@@ -156,6 +162,45 @@ impl InterfaceContext<'_> {
             RepairChange::Move(at) => self.origin_and_id(*at).ok_or(Refusal::RepairOutdated)?.1,
         };
         self.derived_id(old)
+    }
+
+    /// Records that a delivery may have arrived, on it and on the copy that is about to take its place.
+    fn note_possibly_sent(&mut self, at: DeadLetterKey) {
+        let is_released = self
+            .interface
+            .waiting_copy(at)
+            .is_some_and(|it| it.place == WaitingPlace::Released);
+        let Some(number) = at.destination.filter(|_| is_released) else {
+            return;
+        };
+        let now = self.clock.wall_time;
+        let destination = self.destination(number);
+        // The attempts at the head are recorded when it is withdrawn.
+        if at.sequence != destination.checkpoint.next() || destination.head_attempts().sent == 0 {
+            let attempts = Attempts {
+                sent: 1,
+                reply: ReplyKind::None,
+            };
+            self.settle(
+                at.sequence,
+                Settlement {
+                    destination: number,
+                    by: Decider::Operator,
+                    attempts,
+                    at: now,
+                },
+            );
+        }
+        let place = self.interface.destination_name(number).to_owned();
+        let reason = format!(
+            "it may have arrived as sequence {}, which a repair withdrew",
+            at.sequence
+        );
+        let row = EventRow {
+            copy: at.sequence,
+            ..EventRow::new(EventKind::DeliveryUnavailable, now, place, reason)
+        };
+        self.put_event(self.interface.last_sequence.next(), row);
     }
 
     fn append_replacement(&mut self, copy: RepairCopy, message_id: MessageId) {

@@ -3,6 +3,7 @@
 use super::{Edit, ResendMessage};
 use crate::ids::{DeadLetterKey, DestinationSet, InterfaceId, Sequence};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 
 /// Appends copies of messages, withdraws what they replace, and moves later messages behind them. Since feature level 6.
 #[derive(Clone, Debug)]
@@ -19,6 +20,8 @@ pub struct RepairMessages {
     pub part: RepairPart,
     /// In order of origin. All changes of one origin are in one command.
     pub changes: Vec<(Sequence, RepairChange)>,
+    /// The withdrawn or moved deliveries that may have reached their receivers, which only the leader knows.
+    pub possibly_sent: BTreeSet<DeadLetterKey>,
 }
 
 impl RepairMessages {
@@ -76,6 +79,17 @@ pub enum RepairChange {
     Append(RepairCopy),
     /// Moves a waiting copy to the tail as it is.
     Move(DeadLetterKey),
+}
+
+impl RepairChange {
+    /// The waiting copies that become skip markers.
+    pub fn withdrawn(&self) -> impl Iterator<Item = DeadLetterKey> {
+        let (moved, replaced) = match self {
+            Self::Move(at) => (Some(*at), &[][..]),
+            Self::Append(copy) => (None, &copy.replaces[..]),
+        };
+        replaced.iter().map(|(at, _)| *at).chain(moved)
+    }
 }
 
 /// A copy that a repair appends.

@@ -606,7 +606,7 @@ impl Scenario {
         basis.last_sequence = words
             .value_number("seen")
             .map_or(basis.last_sequence, Sequence);
-        Command::RepairMessages(RepairMessages {
+        Command::RepairMessages(Box::new(RepairMessages {
             interface: interface.id,
             id: words.at(1).to_owned(),
             preview: String::new(),
@@ -622,7 +622,8 @@ impl Scenario {
             changes: replaced
                 .chain(named("move").map(|at| (at.sequence, RepairChange::Move(at))))
                 .collect(),
-        })
+            possibly_sent: Default::default(),
+        }))
     }
 
     fn resolve(&self, words: &Words<'_>) -> Command {

@@ -234,7 +234,9 @@ pub fn command_from_proto(command: proto::Command) -> Result<Command, DecodeErro
                     .collect::<Result<_, _>>()?,
             }),
             From::Reprocess(c) => Command::Reprocess(reprocess_from_proto(c)?),
-            From::RepairMessages(c) => Command::RepairMessages(super::repair::from_proto(c)?),
+            From::RepairMessages(c) => {
+                Command::RepairMessages(Box::new(super::repair::from_proto(c)?))
+            }
             From::DismissRejections(c) => Command::DismissRejections(DismissRejections {
                 interface: interface(&c.interface_id)?,
                 destination: destination(c.destination)?,
@@ -328,7 +330,9 @@ pub(super) fn edit_from_proto(edit: crate::v1::MessageEdit) -> Edit {
     }
 }
 
-fn dead_letter_keys(keys: &[proto::DeadLetterKey]) -> Result<Vec<DeadLetterKey>, DecodeError> {
+pub(super) fn dead_letter_keys(
+    keys: &[proto::DeadLetterKey],
+) -> Result<Vec<DeadLetterKey>, DecodeError> {
     let keys = keys.iter();
     keys.map(|key| dead_letter_key(key.sequence, key.destination))
         .collect()

@@ -2,7 +2,8 @@
 
 use super::DecodeError;
 use super::from_proto::{
-    dead_letter_key, destination_set, edit_from_proto, interface, resend_from_proto,
+    dead_letter_key, dead_letter_keys, destination_set, edit_from_proto, interface,
+    resend_from_proto,
 };
 use super::to_proto::{dead_letter_to_proto, edit_to_proto, id, resend_to_proto};
 use crate::internal::v1 as proto;
@@ -20,6 +21,12 @@ pub(super) fn to_proto(command: &RepairMessages) -> proto::RepairMessages {
         watermark: command.basis.watermark.0,
         derived_ids: command.basis.derived_ids,
         changes: command.changes.iter().map(change_to_proto).collect(),
+        possibly_sent: command
+            .possibly_sent
+            .iter()
+            .copied()
+            .map(dead_letter_to_proto)
+            .collect(),
         part: match &command.part {
             RepairPart::Whole => None,
             RepairPart::Begin(request) => Some(Part::Begin(request.clone())),
@@ -71,6 +78,9 @@ pub(super) fn from_proto(command: proto::RepairMessages) -> Result<RepairMessage
             watermark: Sequence(command.watermark),
             derived_ids: command.derived_ids,
         },
+        possibly_sent: dead_letter_keys(&command.possibly_sent)?
+            .into_iter()
+            .collect(),
         part: match command.part {
             None => RepairPart::Whole,
             Some(Part::Begin(request)) => RepairPart::Begin(request),

@@ -225,3 +225,34 @@ async fn dismissed_rejections_are_not_resent_even_if_they_were_too_many_to_list(
         .says("ordo resend lab --outcome rejected", 3, "nothing was sent")
         .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_delivery_that_is_withdrawn_in_flight_stays_possibly_delivered() {
+    let shell = Shell::new().await;
+    shell
+        .ok("ordo interface create lab && echo a | ordo produce lab")
+        .await;
+    let consumer = shell.nodes.cluster().unwrap().consumer().start().unwrap();
+    let mut subscription = consumer.subscribe("lab");
+    let _unanswered = subscription.next().await;
+    shell
+        .ok("ordo delivery hold lab && echo b | ordo produce lab")
+        .await;
+    for (line, part) in [
+        (
+            "resend lab 1 --reprocess --destination default",
+            "may have been sent 1 unacknowledged",
+        ),
+        (
+            "message list lab --outcome unacknowledged",
+            "1 message matches",
+        ),
+        (
+            "cancel lab 3 --destination default",
+            "may already have received it",
+        ),
+        ("cancel lab 4 --destination default", "never sent"),
+    ] {
+        shell.says(&format!("ordo {line}"), 0, part).await;
+    }
+}

@@ -7,8 +7,8 @@ use crate::services::admin::change::unexpected;
 use ordo_core::access::Role;
 use ordo_core::limits::KEY_BYTES_MAX;
 use ordo_core::{
-    Cancel, Command, DeadLetterKey, Decision, DestinationNumber, Edit, FailCause, Interface,
-    MessageKey, Reply, Resolve, ResolveKey,
+    Cancel, Command, DeadLetterKey, Decision, DestinationNumber, Edit, EventRow, FailCause,
+    Interface, MessageKey, Reply, Resolve, ResolveKey,
 };
 use ordo_wire::request::{edit_of, message_key_of};
 use ordo_wire::status::Failure;
@@ -244,7 +244,15 @@ impl Operator {
                 let sent = self
                     .reader
                     .read(true, move |view| view.may_have_been_sent(key, sequence));
-                sent.await.unwrap_or(true)
+                let events = self
+                    .reader
+                    .read_store(move |store| store.events(interface, sequence));
+                let has_arrived_before = |events: Vec<EventRow>| {
+                    events
+                        .iter()
+                        .any(|it| it.may_have_arrived_before(&request.destination))
+                };
+                sent.await.unwrap_or(true) || events.await.map_or(true, has_arrived_before)
             }
         };
         Ok(v1::CancelMessageResponse {

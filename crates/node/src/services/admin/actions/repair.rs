@@ -285,6 +285,11 @@ impl Repair<'_> {
 
     /// Returns false if the plan is out of date.
     async fn propose(&mut self, part: RepairPart, block: Vec<OriginPlan>) -> Result<bool, Failure> {
+        let possibly_sent = block
+            .iter()
+            .flat_map(|it| &it.possibly_sent)
+            .copied()
+            .collect();
         let Some(changes) = self.with_contents(block).await? else {
             return Ok(false);
         };
@@ -295,8 +300,13 @@ impl Repair<'_> {
             basis: self.snapshot.basis,
             part,
             changes,
+            possibly_sent,
         };
-        match self.operator.change(Command::RepairMessages(command)).await {
+        match self
+            .operator
+            .change(Command::RepairMessages(Box::new(command)))
+            .await
+        {
             Ok(Reply::Repaired {
                 progress,
                 derived_ids,

@@ -4,8 +4,8 @@
 use super::families::{Families, Family, Member, Snapshot};
 use super::standing::Standing;
 use ordo_core::{
-    DestinationSet, MessageKey, RepairChange, RepairCopy, ResendMessage, Sequence, WaitingCopy,
-    WaitingPlace,
+    DeadLetterKey, DestinationSet, MessageKey, RepairChange, RepairCopy, ResendMessage, Sequence,
+    WaitingCopy, WaitingPlace,
 };
 use ordo_wire::v1::{self, RepairKind, RepairReason, RepairSelection};
 use sha2::{Digest, Sha256};
@@ -31,6 +31,7 @@ pub(super) struct Plan {
 pub(super) struct OriginPlan {
     pub(super) origin: Sequence,
     pub(super) changes: Vec<RepairChange>,
+    pub(super) possibly_sent: Vec<DeadLetterKey>,
     pub(super) original_bytes: usize,
 }
 
@@ -158,6 +159,7 @@ impl Planner<'_> {
         }
         self.plan.response.messages += u64::from(!copies.is_empty());
         let mut changes = Vec::from_iter(copies.into_iter().map(RepairChange::Append));
+        let mut possibly_sent = Vec::new();
         for (index, standing) in standings.iter().enumerate() {
             let (number, affected) = (standing.target.number, &self.affected[index]);
             let counts = &mut self.plan.response.destinations[index];
@@ -187,8 +189,10 @@ impl Planner<'_> {
             {
                 if copy.place == WaitingPlace::Released {
                     self.plan.withdraws_from.insert(number);
-                    counts.possibly_delivered +=
-                        u64::from(copy.at.sequence <= standing.target.sent_through);
+                    if standing.may_have_been_sent(copy) {
+                        counts.possibly_delivered += 1;
+                        possibly_sent.push(copy.at);
+                    }
                 }
                 if replaces {
                     continue;
@@ -226,6 +230,7 @@ impl Planner<'_> {
             self.plan.origins.push(OriginPlan {
                 origin,
                 changes,
+                possibly_sent,
                 original_bytes: family.original_bytes.unwrap_or(0),
             });
         }

@@ -130,6 +130,30 @@ impl<'a> Standing<'a> {
         !self.delivered.is_empty()
     }
 
+    /// True if a released copy may have reached the destination without a refusal, or an earlier one that was withdrawn.
+    pub(super) fn may_have_been_sent(&self, copy: &WaitingCopy) -> bool {
+        let (state, sequence) = (&self.target.state, copy.at.sequence);
+        let member = self
+            .copies
+            .iter()
+            .find(|it| it.message.sequence == sequence);
+        let came_during_hold = member
+            .zip(state.operator_hold())
+            .is_some_and(|(it, hold)| it.details.made_at.max(it.message.accepted_at) > hold.since);
+        let is_refused = sequence == state.checkpoint.next() && state.refused.is_some();
+        sequence <= self.target.sent_through && !came_during_hold && !is_refused
+            || self.may_have_arrived_before()
+    }
+
+    fn may_have_arrived_before(&self) -> bool {
+        !self.was_delivered()
+            && self
+                .copies
+                .iter()
+                .flat_map(|it| &it.events)
+                .any(|it| it.may_have_arrived_before(&self.target.name))
+    }
+
     /// True if the stages sent nothing of it to the destination.
     pub(super) fn was_passed(&self) -> bool {
         self.state == State::Passed
