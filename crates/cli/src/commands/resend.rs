@@ -210,7 +210,10 @@ async fn planned(admin: &Admin, output: Output, args: &Args, mut plan: Plan) -> 
     let printed = output.done(&text, &object);
     executed?;
     if args.dry_run && !args.finish {
-        if !args.repeat_later && report.steps.iter().any(|it| it.out_of_order > 0) {
+        if !args.repeat_later
+            && plan.can_be_continued()
+            && report.steps.iter().any(|it| it.out_of_order > 0)
+        {
             output::note("to send the later messages again too, add --repeat-later");
         }
         ExpectedPlan::offer(output, &plan.id);
@@ -253,7 +256,10 @@ async fn execute(admin: &Admin, args: &Args, plan: &mut Plan) -> Result<()> {
         }
     };
     let left = plan.interfaces_left() as u64;
-    if left > 0 && plan.can_be_continued() {
+    let is_stale = result
+        .as_ref()
+        .is_err_and(|it| it.refusal().reason == Reason::Stale);
+    if left > 0 && !is_stale && plan.can_be_continued() {
         output::note(&format!(
             "not finished: {}. Keep their deliveries held; to continue, {to_continue}",
             counted(left, "interface")

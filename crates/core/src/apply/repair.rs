@@ -209,6 +209,11 @@ impl InterfaceContext<'_> {
             destinations = destinations.union(self.destinations_awaiting(*at));
         }
         let next = self.interface.last_sequence.next();
+        let kind = if copy.edit.as_ref().is_some_and(|it| it.is_original) {
+            EventKind::Reprocessed
+        } else {
+            EventKind::Resent
+        };
         // First, because the copy keeps the bodies of a dead letter that it replaces.
         if self
             .append_copy(&copy.source, copy.edit, destinations, message_id)
@@ -221,7 +226,7 @@ impl InterfaceContext<'_> {
                 continue;
             };
             if at.sequence != copy.source.sequence {
-                self.copied(at.sequence, EventKind::Reprocessed, String::new(), next);
+                self.copied(at.sequence, kind, String::new(), next);
             }
             let held_key = self.key_held_with(at);
             match at

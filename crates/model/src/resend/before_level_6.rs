@@ -143,10 +143,8 @@ pub(super) async fn execute(
             destination.messages = answer.messages;
             destination.first_sequence = answer.first_sequence;
             destination.overtaken_by_key = answer.overtaken_by_key;
+            destination.out_of_order = answer.overtaken_by_key;
         }
-    }
-    for destination in &mut plan.destinations {
-        destination.out_of_order = destination.overtaken_by_key;
     }
     plan.is_finished = true;
     Ok(())

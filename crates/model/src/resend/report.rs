@@ -1,6 +1,6 @@
 //! What the plan of a repair says to programs and to people, before and after its execution.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ordo_client::proto::{
     DestinationRepair, RepairFinding, RepairKind, RepairMessagesResponse, RepairReason,
@@ -120,8 +120,8 @@ pub const fn reason_text(reason: RepairReason) -> &'static str {
         RepairReason::Replaced => "a newer version has replaced them",
         RepairReason::NotKept => "their payload or original is no longer kept",
         RepairReason::EditsFull => "they have reached the limit of edits",
-        RepairReason::SentAgain => "they have been resent or reprocessed before",
-        RepairReason::Delivered => "a destination has them already",
+        RepairReason::SentAgain => "the same messages have been resent or reprocessed before",
+        RepairReason::Delivered => "a destination has them already, or may have",
         RepairReason::NotDelivered => "they were not delivered",
         RepairReason::OtherOutcome => "their newest copy does not match at these destinations",
         RepairReason::LaterCopy => "a later copy of them is selected too",
@@ -221,7 +221,12 @@ impl Plan {
         sentence: fn(&str, u64) -> String,
     ) -> Vec<String> {
         let mut sums = BTreeMap::<&str, u64>::new();
-        for destination in self.parts.iter().flat_map(|it| &it.response.destinations) {
+        for destination in self
+            .parts
+            .iter()
+            .filter(|it| it.error.is_empty())
+            .flat_map(|it| &it.response.destinations)
+        {
             *sums.entry(&destination.name).or_default() += count(destination);
         }
         sums.into_iter()
@@ -265,7 +270,16 @@ impl Plan {
             self.by_destination(|it| it.later_dead_letters, |name, count| format!("{name} still lacks {} of the same keys; redrive those afterward.", counted(count, "later dead letter"))),
         ].concat();
         if self.repair.kind == RepairKind::Reprocess && self.messages() > 0 {
-            warnings.push("The stages run again, so their side effects happen again.".to_owned());
+            warnings.push("The stages run again, so their side effects happen again. What they filter now is not sent.".to_owned());
+            let all = self
+                .parts
+                .iter()
+                .flat_map(|it| &it.response.destinations)
+                .map(|it| &it.name);
+            let named = &self.repair.destinations;
+            let unnamed =
+                BTreeSet::from_iter(all.filter(|it| !named.is_empty() && !named.contains(it)));
+            warnings.extend(unnamed.into_iter().take(NAMED_MAX).map(|name| format!("{name} is not named: it keeps the old versions, and a message that the stages now route only there is filtered.")));
             if self.parts.iter().any(|it| it.response.stages_set_keys) {
                 warnings.push("Stages set the keys. If those were wrong too, select all later delivered messages as well.".to_owned());
             }

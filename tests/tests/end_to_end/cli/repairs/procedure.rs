@@ -113,7 +113,7 @@ async fn a_wrong_mapping_is_repaired_under_traffic_although_command_and_leader_a
     };
 
     let operate = async {
-        let [hold, preview, confirm, resume, ..] = commands()[..] else {
+        let [hold, preview, confirm, failed, filtered, resume, ..] = commands()[..] else {
             panic!("the page has changed")
         };
         send(&["1"]).await;
@@ -151,6 +151,11 @@ async fn a_wrong_mapping_is_repaired_under_traffic_although_command_and_leader_a
         shell
             .says("sh confirm", 0, "already sent by an earlier run")
             .await;
+        for check in [failed, filtered] {
+            shell
+                .says(&format!("{range}; {check}"), 0, "no matching")
+                .await;
+        }
         shell.ok(resume).await;
         until_all(&admin, |it| is_delivered(it) && it.dead_letters == 0).await;
     };
@@ -184,10 +189,11 @@ async fn a_corrected_order_is_followed_by_its_cancellation() {
         echo other | ordo produce LAB --key P2
         ordo consume LAB --destination lis --count 3
         {read}
+        ordo resend LAB 17 --destination lis --payload order.hl7
         sed -i s/typo/order/ order.hl7
         {resend}
         echo end | ordo produce LAB --key P1
-        ordo consume LAB --destination lis --count 3 --exec 'xargs >>got'"
+        ordo consume LAB --destination lis --count 4 --exec 'xargs >>got'"
         ))
         .await;
     assert_eq!(shell.read("got"), "order\ncancel\nend\n");
@@ -254,5 +260,44 @@ async fn a_delivery_that_is_withdrawn_in_flight_stays_possibly_delivered() {
         ("cancel lab 4 --destination default", "never sent"),
     ] {
         shell.says(&format!("ordo {line}"), 0, part).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_a_repair_has_moved_is_handed_back_and_what_was_delivered_is_not() {
+    let shell = Shell::new().await;
+    shell.ok("set -e
+        ordo interface create back --held
+        ordo interface create lab --destination lis --destination archive --keep-payload 1h --held
+        seq 3 | ordo produce lab
+        for name in lis archive; do ordo delivery received lab --destination $name --through 1; done").await;
+    let _consumers = ["lis", "archive"]
+        .map(|name| shell.start(&format!("ordo consume lab --destination {name}")));
+    until_all(&shell.nodes.cluster().unwrap().admin(), |it| {
+        it.name == "back" || it.destinations.iter().all(|at| !at.holder.is_empty())
+    })
+    .await;
+    let hand_back = "interface hand-back lab --to back";
+    for (line, status, part) in [
+        (
+            "resend lab 1 --reprocess --destination lis --dry-run",
+            0,
+            "archive is not named",
+        ),
+        (
+            "resend lab 1 --reprocess --destination lis --destination archive",
+            0,
+            "from #4",
+        ),
+        ("interface drain lab", 0, ""),
+        (hand_back, 4, "has them already"),
+        (
+            "cancel lab 4 --destination lis && ordo cancel lab 4 --destination archive",
+            0,
+            "",
+        ),
+        (hand_back, 0, "moved 2 messages"),
+    ] {
+        shell.says(&format!("ordo {line}"), status, part).await;
     }
 }

@@ -8,7 +8,7 @@ mod plan;
 mod standing;
 
 use self::families::{Families, Snapshot};
-use self::plan::{OriginPlan, Plan, named_destinations};
+use self::plan::{OriginPlan, Plan};
 use super::Operator;
 use super::reprocess::{BYTES_AT_ONCE, MESSAGES_AT_ONCE, edit_of_original};
 use crate::services::admin::arguments::{check_level, sequence_of};
@@ -360,7 +360,6 @@ impl Repair<'_> {
         &self,
         mut response: v1::RepairMessagesResponse,
     ) -> v1::RepairMessagesResponse {
-        let named = named_destinations(&self.snapshot, &self.request);
         let mut planned = std::mem::take(&mut response.destinations).into_iter();
         for target in &self.snapshot.targets {
             let (first, appended) = self
@@ -369,17 +368,12 @@ impl Repair<'_> {
                 .get(&target.number)
                 .copied()
                 .unwrap_or_default();
-            let counts = v1::DestinationRepair {
+            response.destinations.push(v1::DestinationRepair {
+                name: target.name.clone(),
                 appended,
                 first_sequence: first.0,
                 ..planned.next().unwrap_or_default()
-            };
-            if named.contains(target.number) || counts != Default::default() {
-                response.destinations.push(v1::DestinationRepair {
-                    name: target.name.clone(),
-                    ..counts
-                });
-            }
+            });
         }
         if !self.progress.preview.is_empty() {
             response.preview.clone_from(&self.progress.preview);

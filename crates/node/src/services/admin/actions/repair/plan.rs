@@ -96,10 +96,7 @@ impl Plan {
     }
 }
 
-pub(super) fn named_destinations(
-    snapshot: &Snapshot,
-    request: &v1::RepairMessagesRequest,
-) -> DestinationSet {
+fn named_destinations(snapshot: &Snapshot, request: &v1::RepairMessagesRequest) -> DestinationSet {
     let names = &request.destinations;
     snapshot
         .targets

@@ -193,6 +193,7 @@ impl<'a> Standing<'a> {
             {
                 self.kept(self.newest)
             }
+            None if self.was_delivered() && self.was_passed() => Err(RepairReason::Replaced),
             None if self.was_delivered() => Err(RepairReason::SentAgain),
             None => Err(RepairReason::NotDelivered),
         }
@@ -226,11 +227,13 @@ impl<'a> Standing<'a> {
         if !is_named && selected.peek().is_none() && request.kind() != RepairKind::HandBack {
             return Err(RepairReason::OtherOutcome);
         }
-        let is_replaced = !selected.any(|it| is_newest(it))
-            && !self
-                .family
-                .selected()
-                .all(|it| it.message.body.edits() > self.newest.message.body.edits());
+        let newest_selected = selected.map(|it| it.message.body).max().or(self
+            .family
+            .selected()
+            .map(|it| it.message.body)
+            .max());
+        let is_replaced = newest_selected < Some(self.newest.message.body)
+            && request.kind() != RepairKind::HandBack;
         let replaced = is_replaced.then_some(RepairReason::Replaced);
         let (source, warning) = match request.kind() {
             RepairKind::Resend if is_named => {
@@ -247,7 +250,14 @@ impl<'a> Standing<'a> {
             }
             RepairKind::Resend => (self.repeatable()?, None),
             RepairKind::Edit if !self.was_delivered() => return Err(RepairReason::NotDelivered),
-            RepairKind::Edit if !self.waiting.is_empty() => return Err(RepairReason::SentAgain),
+            RepairKind::Edit
+                if self
+                    .waiting
+                    .iter()
+                    .any(|(_, awaiting)| *awaiting != DestinationSet::of(self.target.number)) =>
+            {
+                return Err(RepairReason::SentAgain);
+            }
             RepairKind::Edit => (self.newest, self.withdrawal().or(replaced)),
             RepairKind::Reprocess if is_named => match self.decision() {
                 Some(reason @ RepairReason::Cancelled)
@@ -260,7 +270,7 @@ impl<'a> Standing<'a> {
                 }
                 decision => (self.newest, decision.or(replaced)),
             },
-            RepairKind::HandBack if self.waiting.is_empty() && self.was_delivered() => {
+            RepairKind::HandBack if self.was_delivered() || self.may_have_arrived_before() => {
                 return Err(RepairReason::Delivered);
             }
             RepairKind::HandBack if self.was_passed() => return Err(RepairReason::OtherOutcome),
