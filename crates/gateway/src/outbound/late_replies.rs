@@ -223,7 +223,7 @@ impl LateQueue {
                 }
                 self.added.notified().await;
             }
-            // A message keeps its last reply, and nothing follows its rejection.
+            // A message keeps its last reply, and no acceptance follows its rejection.
             for is_rejection in [false, true] {
                 let some = next
                     .iter()

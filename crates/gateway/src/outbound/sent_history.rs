@@ -56,6 +56,8 @@ pub(super) enum Said {
     Remarked,
     /// It has refused the message.
     Refused,
+    /// It has refused something after the delivery, in the reply with this digest. Another such reply says something new.
+    RefusedLate(u32),
 }
 
 /// Meaning of a reply to a message in the history.
@@ -227,10 +229,15 @@ impl ConnectionHistory {
     pub(super) fn follow(&self, place: Place, ack: &ReceivedAck) -> Option<Late> {
         let mut table = self.history.lock();
         let entry = table.entries.get(&place)?;
-        let said = Said::of(ack, false);
+        let said = if ack.is_rejection() {
+            Said::RefusedLate(ack.digest)
+        } else {
+            Said::of(ack, false)
+        };
         match (entry.said, said) {
             (Said::Nothing, _) => return None,
-            (Said::Refused, _)
+            (Said::RefusedLate(first), Said::RefusedLate(second)) if first != second => {}
+            (Said::Refused | Said::RefusedLate(_), _)
             | (_, Said::Taken)
             | (Said::Accepted, Said::Accepted)
             | (Said::Remarked, Said::Accepted | Said::Remarked) => return Some(Late::Repeated),
@@ -268,6 +275,9 @@ impl Said {
     /// What a reply says. `follows`: an application reply may follow a CA.
     pub(super) fn of(ack: &ReceivedAck, follows: bool) -> Self {
         match ack.code {
+            AckCode::ApplicationAccept | AckCode::CommitAccept if ack.refuses_order => {
+                Self::RefusedLate(ack.digest)
+            }
             _ if ack.is_rejection() => Self::Refused,
             AckCode::CommitAccept => Self::taken(follows),
             _ if ack.text.is_empty() => Self::Accepted,

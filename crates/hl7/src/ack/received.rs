@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::fmt;
+use std::hash::{DefaultHasher, Hash, Hasher};
 
 use encoding_rs::{Encoding, ISO_2022_JP};
 
@@ -60,6 +61,8 @@ pub struct ReceivedAck {
     pub refuses_order: bool,
     /// Names what the reply has beyond a plain acknowledgement, such as `ERR 102 W`; empty if it has nothing.
     pub remark: String,
+    /// A hash of all segments but the header, which tells a repeated reply from another one.
+    pub digest: u32,
 }
 
 impl fmt::Debug for ReceivedAck {
@@ -107,6 +110,10 @@ impl ReceivedAck {
         let remark = remark.or_else(|| {
             (!message.segments().all(is_plain)).then(|| "with further segments".to_owned())
         });
+        let mut hasher = DefaultHasher::new();
+        for field in message.segments().skip(1).flat_map(|it| it.fields()) {
+            field.raw().hash(&mut hasher);
+        }
         // ERR-8 user message, ERR-7 diagnostics, ERR-3.2 (from 2.5 on) and ERR-1.5 (before): the first one that is not
         // blank.
         let candidates = [
@@ -127,6 +134,7 @@ impl ReceivedAck {
             is_outage: is_outage(&message, &msa),
             refuses_order,
             remark: remark.unwrap_or_default(),
+            digest: hasher.finish() as u32,
         })
     }
 

@@ -63,6 +63,19 @@ fn unrecognized(reply: Reply) -> String {
 }
 
 #[test]
+fn a_second_late_rejection_is_reported_unless_it_is_the_same() {
+    let mut connection = sent_messages(Match::Strict, &[]);
+    commit(&mut connection, 1, "A");
+    for (order, is_new) in [(1, true), (1, false), (2, true)] {
+        let reply = format!("MSH|^~\\&|||||||ORL|{is_new}|P|2.5\rMSA|AA|A\rORC|UA|{order}\r");
+        assert_eq!(
+            matches!(connection.receive(reply.as_bytes()), Reply::Follows(_)),
+            is_new
+        );
+    }
+}
+
+#[test]
 fn a_reply_to_a_message_as_it_was_before_an_edit_settles_nothing() {
     let mut sent_messages = sent_messages(Match::Strict, &["A"]);
     sent_messages.sent(outgoing(1), b"B", expect());
