@@ -8,7 +8,7 @@ mod survey;
 use std::time::Duration;
 
 use anyhow::{Error, Result, anyhow};
-use ordo_client::proto::{AddNodeRequest, MoveNodeRequest};
+use ordo_client::proto::{AddNodeRequest, MoveNodeRequest, NodeRole};
 use ordo_client::{Admin, CallError, Uuid};
 use ordo_model::cluster::status;
 use serde_json::json;
@@ -184,6 +184,17 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
                 replace,
             };
             admin.add_node(request).await?;
+            let members = admin
+                .cluster_status()
+                .await
+                .map(|it| it.nodes)
+                .unwrap_or_default();
+            if members.iter().any(|it| {
+                it.node_id == node_id && matches!(it.role(), NodeRole::Leader | NodeRole::Follower)
+            }) {
+                let sentence = format!("node {node_id} is a voter already; nothing was changed");
+                return output.done(&sentence, &json!({ "node_id": node_id, "role": "voter" }));
+            }
             let sentence = format!(
                 "node {node_id} added as a learner; run `ordo cluster promote {node_id}` to make it a voter"
             );

@@ -177,6 +177,13 @@ async fn a_wiped_node_is_shown_as_replaced(nodes: &Nodes, place: usize) {
     }
     let (status, said) = nodes.run(&format!("cluster promote {id}")).await;
     assert!(status != 0 && said.contains(&heals), "{said}");
+    let said = nodes
+        .succeeds(&format!(
+            "cluster add {} --replace",
+            nodes.nodes[(place + 1) % 3].arguments()
+        ))
+        .await;
+    assert!(said.contains("a voter already"), "{said}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
