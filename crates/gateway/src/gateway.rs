@@ -380,7 +380,9 @@ impl Gateway {
 
     /// Stops: takes no new connections, frames or deliveries, lets the message in flight on every connection finish
     /// (cutting it off after [`GatewayConfig::shutdown`]), and returns the grants.
-    pub async fn shutdown(self) {
+    /// The result is the number of late rejections that could not be stored in that time.
+    pub async fn shutdown(self) -> u64 {
+        let dropped_before = self.metrics.dropped_rejections();
         self.health.stop();
         self.stop.cancel();
         self.tasks.close();
@@ -401,6 +403,7 @@ impl Gateway {
                 tracing::debug!("a producer was left with messages unanswered");
             }
         }
+        self.metrics.dropped_rejections() - dropped_before
     }
 }
 

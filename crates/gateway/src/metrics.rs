@@ -304,6 +304,14 @@ impl Metrics {
         }
     }
 
+    /// Number of late rejections that were dropped so far.
+    pub(crate) fn dropped_rejections(&self) -> u64 {
+        self.0
+            .dropped_replies
+            .get_or_create(&[("kind", "rejection")])
+            .get()
+    }
+
     /// Counts refused frames that were stored in the cluster, and those that were not.
     pub(crate) fn refused_frames(&self, stored: u64, dropped: u64) {
         for (result, count) in [("stored", stored), ("dropped", dropped)] {

@@ -196,6 +196,7 @@ impl LateQueue {
                 );
             }
             if abort.is_cancelled() {
+                self.shared.metrics.dropped_replies(0, rejections as u64);
                 return tracing::error!(
                     address = self.address,
                     rejections,
