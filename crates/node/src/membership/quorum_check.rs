@@ -37,8 +37,9 @@ impl Membership {
         let decide = async {
             loop {
                 self.leading()?;
-                let status = self.status_for(change, &unreached);
+                let mut status = self.status_for(change, &unreached);
                 let age_ms = began.elapsed().as_millis() as u64;
+                discount_unsynced(&mut status, Proof { index, age_ms });
                 let through = |index| {
                     assess(
                         &status,
@@ -99,6 +100,20 @@ impl Membership {
     }
 }
 
+/// Takes the proof from a leader that has completed no write since the check began. Its log counts purged entries as
+/// stored, and the followers alone may have committed those.
+fn discount_unsynced(leader: &mut GetClusterStatusResponse, proof: Proof) {
+    if leader.log_sync_age_ms > Some(proof.age_ms) {
+        for own in leader
+            .nodes
+            .iter_mut()
+            .filter(|it| it.node_id == leader.node_id)
+        {
+            own.matched_index = own.matched_index.min(proof.index.saturating_sub(1));
+        }
+    }
+}
+
 fn refusal(change: Change, obstacle: Obstacle, after: &Assessment) -> Failure {
     let what = match change {
         Change::Stop(node_id) => format!("node {node_id} keeps its data"),
@@ -125,4 +140,44 @@ fn refusal(change: Change, obstacle: Obstacle, after: &Assessment) -> Failure {
     };
     let flaws: String = after.flaws.iter().flat_map(|it| ["; ", &it.text]).collect();
     refused(format!("{what}: {why}{flaws}; see `ordo cluster status`"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ordo_wire::v1::{Node, NodeRole};
+
+    #[test]
+    fn a_leader_whose_disk_hangs_does_not_count_for_what_it_has_purged() {
+        let node = |node_id| Node {
+            node_id,
+            role: NodeRole::Follower.into(),
+            matched_index: 9,
+            silent_ms: Some(0),
+            ..Node::default()
+        };
+        let proof = Proof {
+            index: 8,
+            age_ms: 200,
+        };
+        for (sync_age_ms, obstacle) in [(100, None), (1_700, Some(Obstacle::TooFewHealthy))] {
+            let mut leader = GetClusterStatusResponse {
+                node_id: 1,
+                nodes: (1..=3).map(node).collect(),
+                log_sync_age_ms: Some(sync_age_ms),
+                ..Default::default()
+            };
+            discount_unsynced(&mut leader, proof);
+            assert_eq!(
+                assess(
+                    &leader,
+                    &Answers::new(),
+                    Some(Change::Remove(3)),
+                    Some(proof)
+                )
+                .obstacle,
+                obstacle
+            );
+        }
+    }
 }
