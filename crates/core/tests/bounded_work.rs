@@ -313,6 +313,7 @@ fn dead_letters(measured: &mut Measured) {
                         edit: Some(original.clone()),
                         destinations: DestinationSet::of(DestinationNumber(0)),
                         replaces: vec![(DeadLetterKey::of(it), 0)],
+                        rejected: Vec::new(),
                         is_repeat: false,
                     }),
                 )

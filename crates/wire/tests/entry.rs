@@ -454,6 +454,7 @@ fn decisions() -> impl Strategy<Value = Command> {
         |(interface, part, at, source, edit)| {
             let copy = RepairCopy {
                 source,
+                rejected: vec![Sequence(5)],
                 is_repeat: edit.is_none(),
                 edit,
                 destinations: [DestinationNumber(3)].into_iter().collect(),

@@ -98,6 +98,14 @@ impl InterfaceContext<'_> {
             .filter(|it| it.kind == WatchKind::Delivered && it.origin != it.sequence)
         {
             replaced.insert(copy.origin);
+            let of_origin = (copy.origin, Sequence::ZERO)..(copy.origin, copy.sequence);
+            replaced.extend(
+                self.interface
+                    .repairs
+                    .rejected_copies
+                    .range(of_origin)
+                    .map(|(_, sequence)| *sequence),
+            );
             replaced.extend(
                 self.interface
                     .slot(copy.sequence)

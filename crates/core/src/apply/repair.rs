@@ -17,6 +17,8 @@ use crate::level::FeatureLevel;
 use crate::limits::{EDITS_MAX, REPAIR_ARRIVALS_MAX, REPAIRS_REMEMBERED};
 use crate::mutation::{EventKind, EventRow, Key, Row};
 use crate::reply::{Refusal, Reply};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
 impl CommandContext<'_> {
     pub(super) fn repair_messages(
@@ -61,6 +63,13 @@ impl CommandContext<'_> {
                                 progress.destinations.entry(number).or_insert((next, 0)).1 += 1;
                             }
                         }
+                        let rejected = copy.rejected.iter().filter(|it| **it != origin);
+                        context
+                            .interface
+                            .rare
+                            .repairs
+                            .rejected_copies
+                            .extend(rejected.map(|it| (origin, *it)));
                         context.append_replacement(copy, message_id);
                     }
                 }
@@ -356,6 +365,17 @@ impl InterfaceContext<'_> {
         if matches!(part, RepairPart::End { .. }) {
             self.end_operator_holds(None, Some(REPAIR_HOLD_REASON));
         }
+        let late = self
+            .interface
+            .destinations
+            .iter()
+            .flat_map(|it| &it.extension.replies.late);
+        let open = BTreeSet::from_iter(late.map(|(sequence, _)| *sequence));
+        self.interface
+            .rare
+            .repairs
+            .rejected_copies
+            .retain(|(_, sequence)| open.contains(sequence));
         self.change_repairs(|repairs| match (part, &mut repairs.unfinished) {
             (RepairPart::Begin(request), unfinished) => {
                 *unfinished = Some(Box::new(UnfinishedRepair {
@@ -397,7 +417,7 @@ impl InterfaceContext<'_> {
         {
             let name = self.interface.destination_name(number).to_owned();
             let now = self.clock.wall_time;
-            let config = std::sync::Arc::clone(&self.interface.config);
+            let config = Arc::clone(&self.interface.config);
             self.change_repairs(|repairs| {
                 repairs
                     .all_dismissed_at

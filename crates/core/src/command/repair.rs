@@ -103,6 +103,8 @@ pub struct RepairCopy {
     pub destinations: DestinationSet,
     /// The waiting copies that it replaces, each with the number of edits that the planner saw.
     pub replaces: Vec<(DeadLetterKey, u16)>,
+    /// The sequences of its origin whose late rejections its delivery ends.
+    pub rejected: Vec<Sequence>,
     /// True if it was not selected, and is sent again only to stay behind an earlier message.
     pub is_repeat: bool,
 }

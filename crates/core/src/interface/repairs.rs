@@ -4,7 +4,7 @@ use super::{GivenUp, Interface, Status};
 use crate::command::RepairBasis;
 use crate::ids::{BodyId, DeadLetterKey, DestinationNumber, DestinationSet, Sequence, WallTime};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The reason of the operator holds that an unfinished repair has on all destinations.
 pub const REPAIR_HOLD_REASON: &str = "unfinished repair";
@@ -20,6 +20,8 @@ pub struct Repairs {
     pub stages_set_keys: bool,
     /// By destination, when more late rejections were last dismissed than it lists. Their histories do not show that.
     pub all_dismissed_at: BTreeMap<String, WallTime>,
+    /// The origins and sequences of copies whose late rejections wait for a replacement.
+    pub rejected_copies: BTreeSet<(Sequence, Sequence)>,
 }
 
 /// What a repair has done so far.
@@ -54,6 +56,7 @@ impl Repairs {
         unfinished: None,
         stages_set_keys: false,
         all_dismissed_at: BTreeMap::new(),
+        rejected_copies: BTreeSet::new(),
     };
 
     /// The repair with an id, if it has ended.

@@ -598,6 +598,7 @@ impl Scenario {
                     }),
                     destinations: [DestinationNumber(0)].into_iter().collect(),
                     replaces: vec![(at, 0)],
+                    rejected: Vec::new(),
                     is_repeat: false,
                 }),
             )

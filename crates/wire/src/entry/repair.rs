@@ -60,6 +60,7 @@ fn change_to_proto((origin, change): &(Sequence, RepairChange)) -> proto::Repair
                 .map(|(_, edits)| (*edits).into())
                 .collect(),
             is_repeat: copy.is_repeat,
+            rejected: copy.rejected.iter().map(|it| it.0).collect(),
         },
     }
 }
@@ -114,5 +115,6 @@ fn change_from_proto(change: proto::RepairChange) -> Result<RepairChange, Decode
             .map(replaced)
             .collect::<Result<_, _>>()?,
         is_repeat: change.is_repeat,
+        rejected: change.rejected.into_iter().map(Sequence).collect(),
     }))
 }

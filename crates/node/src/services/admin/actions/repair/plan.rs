@@ -4,8 +4,8 @@
 use super::families::{Families, Family, Member, Snapshot};
 use super::standing::Standing;
 use ordo_core::{
-    DeadLetterKey, DestinationSet, MessageKey, RepairChange, RepairCopy, ResendMessage, Sequence,
-    WaitingCopy, WaitingPlace,
+    DeadLetterKey, DestinationSet, MessageKey, RepairChange, RepairCopy, Sequence, WaitingCopy,
+    WaitingPlace,
 };
 use ordo_wire::v1::{self, RepairKind, RepairReason, RepairSelection};
 use sha2::{Digest, Sha256};
@@ -291,14 +291,11 @@ impl Planner<'_> {
     }
 }
 
-/// A copy for one destination. It is made from a sequence with an open late rejection, so that its delivery ends that.
+/// A copy for one destination.
 fn copy_for(standing: &Standing<'_>, source: &Member) -> RepairCopy {
-    let sequence = standing.rejected.unwrap_or(source).message.sequence;
     RepairCopy {
-        source: ResendMessage {
-            sequence,
-            ..source.message.clone()
-        },
+        source: source.message.clone(),
+        rejected: standing.rejected.clone(),
         edit: None,
         destinations: DestinationSet::of(standing.target.number),
         replaces: Vec::new(),
@@ -312,15 +309,7 @@ fn merged(copies: Vec<RepairCopy>, standings: &[Standing<'_>]) -> Result<RepairC
         .iter()
         .flat_map(|it| it.destinations.numbers())
         .collect();
-    let is_rejected = |sequence| {
-        standings
-            .iter()
-            .filter_map(|it| it.rejected)
-            .any(|it| it.message.sequence == sequence)
-    };
-    let copy = copies
-        .into_iter()
-        .max_by_key(|it| (is_rejected(it.source.sequence), it.source.sequence));
+    let copy = copies.into_iter().max_by_key(|it| it.source.sequence);
     let mut copy = copy.ok_or(RepairReason::NoDestination)?;
     copy.destinations = DestinationSet::NONE;
     let mut needed = approved;
@@ -334,6 +323,7 @@ fn merged(copies: Vec<RepairCopy>, standings: &[Standing<'_>]) -> Result<RepairC
             return Err(reason);
         }
         copy.destinations.insert(standing.target.number);
+        copy.rejected.extend(&standing.rejected);
         for (waiting, awaiting) in &standing.waiting {
             needed = needed.union(*awaiting);
             copy.replaces.push((waiting.at, waiting.body.edits()));

@@ -2,7 +2,9 @@
 
 use super::families::{Family, Member, Snapshot, Target};
 use ordo_core::limits::EDITS_MAX;
-use ordo_core::{Attempts, DestinationSet, EventKind, EventRow, Status, WaitingCopy, WaitingPlace};
+use ordo_core::{
+    Attempts, DestinationSet, EventKind, EventRow, Sequence, Status, WaitingCopy, WaitingPlace,
+};
 use ordo_wire::v1::{self, RepairKind, RepairReason, RepairSelection};
 
 /// Where one copy stands at a destination.
@@ -29,9 +31,9 @@ pub(super) struct Standing<'a> {
     state: State,
     /// The copies that were meant for the destination.
     copies: Vec<&'a Member>,
-    /// Those that it has received, and the last of them whose late rejection is open.
+    /// Those that it has received, and those of them whose late rejections are open.
     delivered: Vec<&'a Member>,
-    pub(super) rejected: Option<&'a Member>,
+    pub(super) rejected: Vec<Sequence>,
     /// Those that it can still receive, each with all the destinations that await it.
     pub(super) waiting: Vec<(WaitingCopy, DestinationSet)>,
     /// True if the newest version has an operator's contents.
@@ -57,7 +59,7 @@ impl<'a> Standing<'a> {
             state: State::Passed,
             copies: Vec::new(),
             delivered: Vec::new(),
-            rejected: None,
+            rejected: Vec::new(),
             waiting: Vec::new(),
             // The history that says who made this version may have expired.
             is_edited: first.message.body.edits() > 0 && !is_reprocessed(first),
@@ -117,7 +119,7 @@ impl<'a> Standing<'a> {
             _ => {}
         }
         if state == State::Rejected {
-            self.rejected = Some(member);
+            self.rejected.push(member.message.sequence);
         }
         if body.edits() >= self.newest.message.body.edits() {
             self.newest = member;
