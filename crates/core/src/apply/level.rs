@@ -18,6 +18,9 @@ impl CommandContext<'_> {
                     .mutations
                     .push(Mutation::Put(Key::OutcomesIndexedAfter, row));
             }
+            if self.state.level < FeatureLevel::V6 && command.level >= FeatureLevel::V6 {
+                self.note_unknown_keys();
+            }
             self.state.level = command.level;
             self.level = command.level;
             let row = Row::Level(command.level);

@@ -21,6 +21,20 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 impl CommandContext<'_> {
+    /// Below feature level 6, nothing has recorded whether stages set keys.
+    pub(super) fn note_unknown_keys(&mut self) {
+        let waiting = self
+            .state
+            .interfaces()
+            .filter(|it| !it.config.stages.is_empty() && it.finished_through() < it.last_sequence);
+        for id in BTreeSet::from_iter(waiting.map(|it| it.id)) {
+            if let Ok(mut context) = self.any_interface(id) {
+                let last = context.interface.last_sequence;
+                context.change_repairs(|repairs| repairs.keys_unknown_through = last);
+            }
+        }
+    }
+
     pub(super) fn repair_messages(
         &mut self,
         command: &mut RepairMessages,

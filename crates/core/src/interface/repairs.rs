@@ -18,6 +18,8 @@ pub struct Repairs {
     pub unfinished: Option<Box<UnfinishedRepair>>,
     /// True once a stage has changed a message's key. The key of a message that runs its stages is then unknown.
     pub stages_set_keys: bool,
+    /// The last message that was unfinished when the level was raised. Stages may have set the keys through it.
+    pub keys_unknown_through: Sequence,
     /// By destination, when more late rejections were last dismissed than it lists. Their histories do not show that.
     pub all_dismissed_at: BTreeMap<String, WallTime>,
     /// The origins and sequences of copies whose late rejections wait for a replacement.
@@ -55,6 +57,7 @@ impl Repairs {
         finished: Vec::new(),
         unfinished: None,
         stages_set_keys: false,
+        keys_unknown_through: Sequence::ZERO,
         all_dismissed_at: BTreeMap::new(),
         rejected_copies: BTreeSet::new(),
     };
@@ -99,6 +102,12 @@ impl Interface {
             watermark: self.watermark,
             derived_ids: self.redrives,
         }
+    }
+
+    /// True if an unfinished message may have, or get, a key from a stage.
+    #[must_use]
+    pub fn may_have_keys_of_stages(&self) -> bool {
+        self.repairs.stages_set_keys || self.finished_through() < self.repairs.keys_unknown_through
     }
 
     /// Number of edits of an origin and its copies.

@@ -1,6 +1,6 @@
 //! Many dead letters at once, messages sent once more, and what is kept for that.
 
-use ordo_test_support::state_machine::scenario::run;
+use ordo_test_support::state_machine::scenario::{play, play_on, run};
 
 #[test]
 fn dead_letters_are_redriven_all_or_none() {
@@ -189,4 +189,20 @@ fn a_repair_in_parts_stops_the_interface_and_appends_nothing_twice() {
         dead_letters                         ->
     "
     ));
+}
+
+#[test]
+fn messages_from_below_level_6_may_have_keys_of_stages_until_they_finish() {
+    let mut scenario = play(
+        "
+        raise to=5                       -> done
+        interface lab stages=map granted -> version 1
+        ingest a                         -> 1
+        complete 1 map key=k             -> done
+        raise                            -> done
+    ",
+    );
+    assert!(scenario.interface().may_have_keys_of_stages());
+    play_on(&mut scenario, "ack default 1 -> checkpoint 1");
+    assert!(!scenario.interface().may_have_keys_of_stages());
 }

@@ -281,7 +281,7 @@ impl Plan {
                 BTreeSet::from_iter(all.filter(|it| !named.is_empty() && !named.contains(it)));
             warnings.extend(unnamed.into_iter().take(NAMED_MAX).map(|name| format!("{name} is not named: it keeps the old versions, and a message that the stages now route only there is filtered.")));
             if self.parts.iter().any(|it| it.response.stages_set_keys) {
-                warnings.push("Stages set the keys. If those were wrong too, select all later delivered messages as well.".to_owned());
+                warnings.push("Stages may have set the keys. If those were wrong too, select all later delivered messages as well.".to_owned());
             }
         }
         warnings.extend((!self.has_level_6).then(|| before_level_6::WARNING.to_owned()));

@@ -858,10 +858,11 @@ fn the_layout_of_the_rows_about_restores_is_permanent() {
                     request: vec![9],
                 })),
                 stages_set_keys: true,
+                keys_unknown_through: Sequence(7),
                 rejected_copies: [(Sequence(3), Sequence(4))].into(),
                 all_dismissed_at: [("c".to_owned(), WallTime(2))].into(),
             })),
-            "01 01 0161 0162 03 04 01050607 01 0000000000 08 0109 01 01016302 010304".to_owned(),
+            "01 01 0161 0162 03 04 01050607 01 0000000000 08 0109 01 07 01016302 010304".to_owned(),
         ),
         (
             Key::Event(ID, Sequence(1), 2, 3),

@@ -379,7 +379,7 @@ impl Repair<'_> {
             response.preview.clone_from(&self.progress.preview);
         }
         response.appended = self.progress.messages;
-        response.stages_set_keys = self.snapshot.repairs.stages_set_keys;
+        response.stages_set_keys = self.snapshot.stages_set_keys;
         response
     }
 }

@@ -26,6 +26,7 @@ pub(super) struct Snapshot {
     pub(super) config: Arc<InterfaceConfig>,
     pub(super) basis: RepairBasis,
     pub(super) repairs: Repairs,
+    pub(super) stages_set_keys: bool,
     pub(super) finished_through: Sequence,
     pub(super) backlog: u64,
     pub(super) targets: Vec<Target>,
@@ -106,6 +107,7 @@ impl Snapshot {
             config: Arc::clone(&interface.config),
             basis: interface.repair_basis(),
             repairs: interface.repairs.clone(),
+            stages_set_keys: interface.may_have_keys_of_stages(),
             finished_through: interface.finished_through(),
             backlog: interface.backlog(),
             targets: targets.collect(),
@@ -192,8 +194,7 @@ impl Families {
             let is_keyless = family.keys().next().is_none();
             if is_keyless && request.repeat_later {
                 all_after = all_after.min(*origin);
-            } else if snapshot.repairs.stages_set_keys
-                || is_keyless && request.kind() != RepairKind::Resend
+            } else if snapshot.stages_set_keys || is_keyless && request.kind() != RepairKind::Resend
             {
                 all_after = all_after.min(snapshot.finished_through.max(*origin));
             }

@@ -172,7 +172,7 @@ impl Planner<'_> {
 
             // A stage may yet give it the key of a repaired message, or a reprocessed message its key.
             let may_share_key = |copy: &WaitingCopy| {
-                self.snapshot.repairs.stages_set_keys
+                self.snapshot.stages_set_keys
                     && !affected.keys.is_empty()
                     && (copy.place == WaitingPlace::Unreleased
                         || copy.place == WaitingPlace::Released
