@@ -69,14 +69,13 @@ impl Ledger {
         self.accounts.entry((order, destination)).or_default()
     }
 
-    /// The newest version of an order that a receiver has.
+    /// The version of an order that a receiver got last.
     pub fn newest(&self, order: usize, destination: &str) -> Option<Order> {
         let all = self
             .receipts
             .iter()
             .filter(|it| (it.order.number, it.destination) == (order, destination));
-        all.map(|it| it.order)
-            .max_by_key(|it| it.edited_at.max(it.mapped_at))
+        all.map(|it| it.order).next_back()
     }
 
     /// The orders that a receiver has, and that come after one of these about the same patient.
@@ -139,6 +138,7 @@ impl Ledger {
             "no preview counted that {receipt:?} comes after {passed:?}"
         );
         account.due = None;
+        account.is_edited = order.edited_at > 0;
         account.rejected = None;
         self.receipts.push(receipt);
     }
@@ -151,7 +151,7 @@ impl Account {
         self.is_edited = match due {
             Due::Original(_) => false,
             Due::Edit(_) => true,
-            Due::Repeat(_) => self.is_edited,
+            Due::Repeat(order) => self.is_edited && order.edited_at > 0,
         };
     }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ordo_client::MessageSelector;
-use ordo_client::proto::{DeadLetter, NoteDeliveryRequest};
+use ordo_client::proto::{DeadLetter, Message, MessageStatus, NoteDeliveryRequest};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -131,14 +131,17 @@ impl Operator<'_> {
         }
     }
 
-    /// The order of a sequence, and the named destination or else all that it is meant for.
-    async fn subject(&self, sequence: u64, destination: &str) -> (usize, Vec<&'static str>) {
-        let message = self
-            .ward
+    async fn message(&self, sequence: u64) -> Message {
+        self.ward
             .admin
             .get_message(&self.ward.name, MessageSelector::Sequence(sequence))
             .await
-            .unwrap();
+            .unwrap()
+    }
+
+    /// The order of a sequence, and the named destination or else all that it is meant for.
+    async fn subject(&self, sequence: u64, destination: &str) -> (usize, Vec<&'static str>) {
+        let message = self.message(sequence).await;
         let is_meant = |name: &&str| {
             message.results.iter().any(|it| it.destination == *name)
                 && ["", name].contains(&destination)
@@ -152,13 +155,7 @@ impl Operator<'_> {
     async fn cancel(&mut self, sequence: u64) {
         let destination = self.pick(&["", "lis", "archive"]);
         // Cancelling it again succeeds too.
-        let message = self
-            .ward
-            .admin
-            .get_message(&self.ward.name, MessageSelector::Sequence(sequence))
-            .await
-            .unwrap();
-        if message.status() != ordo_client::proto::MessageStatus::Cancelled {
+        if self.message(sequence).await.status() != MessageStatus::Cancelled {
             self.withdraw("cancel", sequence, destination).await;
         }
     }

@@ -26,7 +26,7 @@ enum State {
 pub(super) struct Standing<'a> {
     pub(super) target: &'a Target,
     family: &'a Family,
-    /// The last copy of the newest version, and its state.
+    /// The last copy, and its state. It has the newest version, or one that an operator has gone back to.
     newest: &'a Member,
     state: State,
     /// The copies that were meant for the destination.
@@ -71,6 +71,7 @@ impl<'a> Standing<'a> {
                 || config.stage_number(&event.place).is_some()
         };
         let mut restarted = Vec::new();
+        let mut edited_versions = Vec::new();
         for member in &family.members {
             let sequence = member.message.sequence;
             restarted.extend(
@@ -96,14 +97,25 @@ impl<'a> Standing<'a> {
             standing.copies.push(member);
             standing.waiting.extend(waiting);
             // Only a restart from the original has a reason.
-            standing.is_edited = match events.iter().rfind(|it| it.kind == EventKind::Edited) {
+            let is_resend = standing
+                .delivered
+                .iter()
+                .any(|it| it.message.body == member.message.body);
+            let is_edited = match events.iter().rfind(|it| it.kind == EventKind::Edited) {
                 Some(edit) => edit.reason.is_empty(),
+                None if is_resend => edited_versions.contains(&member.message.body),
                 None => standing.is_edited && !restarted.contains(&sequence),
             };
-            if let Some(state) = waiting
+            edited_versions.extend((is_edited && !is_resend).then_some(member.message.body));
+            let state = waiting
                 .map(|(it, _)| State::Waiting(it.place))
-                .or_else(|| settled_state(member, target, &events))
-            {
+                .or_else(|| settled_state(member, target, &events));
+            // A canceled resend withdraws nothing.
+            if is_resend && state == Some(State::Cancelled) {
+                continue;
+            }
+            standing.is_edited = is_edited;
+            if let Some(state) = state {
                 standing.add(member, state);
             }
         }
@@ -111,20 +123,14 @@ impl<'a> Standing<'a> {
     }
 
     fn add(&mut self, member: &'a Member, state: State) {
-        let body = member.message.body;
-        match state {
-            // A canceled resend withdraws nothing.
-            State::Cancelled if self.delivered.iter().any(|it| it.message.body == body) => return,
-            State::Delivered | State::Rejected | State::Dismissed => self.delivered.push(member),
-            _ => {}
+        if matches!(state, State::Delivered | State::Rejected | State::Dismissed) {
+            self.delivered.push(member);
         }
         if state == State::Rejected {
             self.rejected.push(member.message.sequence);
         }
-        if body.edits() >= self.newest.message.body.edits() {
-            self.newest = member;
-            self.state = state;
-        }
+        self.newest = member;
+        self.state = state;
     }
 
     /// True if the destination has received some version.
@@ -229,12 +235,8 @@ impl<'a> Standing<'a> {
         if !is_named && selected.peek().is_none() && request.kind() != RepairKind::HandBack {
             return Err(RepairReason::OtherOutcome);
         }
-        let newest_selected = selected.map(|it| it.message.body).max().or(self
-            .family
-            .selected()
-            .map(|it| it.message.body)
-            .max());
-        let is_replaced = newest_selected < Some(self.newest.message.body)
+        let is_replaced = selected.peek().is_some()
+            && !selected.any(|it| is_newest(it))
             && request.kind() != RepairKind::HandBack;
         let replaced = is_replaced.then_some(RepairReason::Replaced);
         let (source, warning) = match request.kind() {
