@@ -301,3 +301,28 @@ async fn what_a_repair_has_moved_is_handed_back_and_what_was_delivered_is_not() 
         shell.says(&format!("ordo {line}"), status, part).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_misrouted_message_that_was_moved_can_go_to_every_named_destination() {
+    let shell = Shell::new().await;
+    shell.ok("ordo interface create lab --stage route --destination lis --destination ris && seq 2 | ordo produce lab").await;
+    let cluster = shell.nodes.cluster().unwrap();
+    let _worker = cluster
+        .worker()
+        .stage_sync("route", |_| Outcome::complete().for_destinations(["ris"]))
+        .start()
+        .unwrap();
+    until_all(&cluster.admin(), |it| it.watermark == 2).await;
+    shell
+        .ok("ordo resend lab 1 --reprocess --destination ris")
+        .await;
+    until_all(&cluster.admin(), |it| it.watermark == 4).await;
+    shell
+        .says("ordo cancel lab 2 --destination ris", 4, "names its copy")
+        .await;
+    let plan = shell.json("ordo resend lab --outcome waiting --reprocess --destination lis --destination ris --dry-run").await;
+    assert_eq!(
+        plan["steps"][0]["origins"],
+        serde_json::json!([[1, 2], [1, 2]])
+    );
+}

@@ -232,7 +232,15 @@ impl Operator {
             .reader
             .read_interface(&request.interface, true, is_parked)
             .await?;
-        self.change(Command::Cancel(cancel)).await?;
+        self.change(Command::Cancel(cancel))
+            .await
+            .map_err(|mut failure| {
+                if failure.reason == Reason::SkipMarker {
+                    failure.text +=
+                        "; if it was moved or replaced, `ordo message show` names its copy";
+                }
+                failure
+            })?;
         let may_have_been_sent = match destination.filter(|_| !is_parked) {
             // Nothing is sent before its release, and a skip marker was sent in place of what is parked.
             None => false,

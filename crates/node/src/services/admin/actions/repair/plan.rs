@@ -267,6 +267,18 @@ impl Planner<'_> {
                 }
             }
         }
+        if let Some(copy) = copies
+            .first_mut()
+            .filter(|_| is_guarded && decision.is_none())
+        {
+            // The filter has matched it elsewhere, and the stages may now route it to these.
+            for standing in standings
+                .iter()
+                .filter(|it| it.was_passed() && self.named.contains(it.target.number))
+            {
+                copy.destinations.insert(standing.target.number);
+            }
+        }
         if self.request.kind() != RepairKind::Resend && !copies.is_empty() {
             match merged(std::mem::take(&mut copies), standings) {
                 Ok(copy) => copies.push(copy),
