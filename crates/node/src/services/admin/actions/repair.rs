@@ -83,6 +83,8 @@ impl Operator {
             request = v1::RepairMessagesRequest {
                 id: unfinished.progress.id.clone(),
                 dry_run: request.dry_run,
+                // Nothing was sent since it began, and giving up would release what it is to replace.
+                only_as_previewed: false,
                 ..stored
             };
             if request.kind() == RepairKind::Edit
