@@ -267,7 +267,10 @@ pub async fn run(global: &Global, args: Args) -> Result<()> {
     supervisor::stopping();
     tracing::info!("shutting down after the messages in flight");
     tokio::select! {
-        lost = gateway.shutdown() => anyhow::ensure!(lost == 0, "late rejections that were not stored: {lost}; the log names their messages"),
+        lost = gateway.shutdown() => anyhow::ensure!(
+            lost == 0,
+            "late rejections that were not stored: {lost}; the log names their messages"
+        ),
         () = signals.arrived() => {}
     }
     Ok(())

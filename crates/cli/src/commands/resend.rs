@@ -60,7 +60,8 @@ pub struct Args {
     #[arg(long, value_name = "NAME", value_parser = args::not_blank)]
     destination: Vec<String>,
     /// Send the originals through the stages again, whose side effects then happen again. The stages may choose among
-    /// the given destinations. From feature level 6 on, this also replaces waiting, parked and failed messages. Needs feature level 5, and --keep-original on an interface whose stages replace payloads.
+    /// the given destinations. From feature level 6 on, this also replaces waiting, parked and failed messages. Needs
+    /// feature level 5, and --keep-original on an interface whose stages replace payloads.
     #[arg(long, requires = "destination")]
     reprocess: bool,
     /// Also send the later delivered messages of each affected key again, so that the receiver ends in the right state.
@@ -273,6 +274,8 @@ async fn execute(admin: &Admin, args: &Args, plan: &mut Plan) -> Result<()> {
 /// Failed steps come first.
 fn step_lines(args: &Args, report: &Report) -> Vec<String> {
     let verb = match (args.dry_run, report.reprocess) {
+        (true, _) if args.finish => "would complete",
+        (false, _) if args.finish => "completing",
         (true, true) => "would reprocess",
         (true, false) => "would resend",
         (false, true) => "reprocessing",

@@ -263,14 +263,60 @@ impl Plan {
     /// What an operator has to know about repeats, order, and what is left out.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = [
-            self.by_destination(|it| it.already_delivered, |name, count| format!("{name} already has {count} of these messages. It gets them a second time, possibly after later messages about the same patient or order.")),
-            self.by_destination(|it| it.possibly_delivered, |name, count| format!("{name} may have been sent {} before, and would then get them twice.", counted(count, "unacknowledged message"))),
-            self.by_destination(|it| it.repeated, |name, count| format!("{name} also gets {} again, so that it ends in the right state.", counted(count, "later delivered message"))),
-            self.by_destination(|it| it.out_of_order, |name, count| format!("Out of order: {name} has {} of the same keys that it does not get again. A canceled order can come back that way.", counted(count, "later message"))),
-            self.by_destination(|it| it.later_dead_letters, |name, count| format!("{name} still lacks {} of the same keys; redrive those afterward.", counted(count, "later dead letter"))),
-        ].concat();
+            self.by_destination(
+                |it| it.already_delivered,
+                |name, count| {
+                    format!(
+                        "{name} already has {count} of these messages. It gets them a second \
+                     time, possibly after later messages about the same patient or order."
+                    )
+                },
+            ),
+            self.by_destination(
+                |it| it.possibly_delivered,
+                |name, count| {
+                    format!(
+                        "{name} may have been sent {} before, and would then get them twice.",
+                        counted(count, "unacknowledged message")
+                    )
+                },
+            ),
+            self.by_destination(
+                |it| it.repeated,
+                |name, count| {
+                    format!(
+                        "{name} also gets {} again, so that it ends in the right state.",
+                        counted(count, "later delivered message")
+                    )
+                },
+            ),
+            self.by_destination(
+                |it| it.out_of_order,
+                |name, count| {
+                    format!(
+                        "Out of order: {name} has {} of the same keys that it does not get \
+                     again. A canceled order can come back that way.",
+                        counted(count, "later message")
+                    )
+                },
+            ),
+            self.by_destination(
+                |it| it.later_dead_letters,
+                |name, count| {
+                    format!(
+                        "{name} still lacks {} of the same keys; redrive those afterward.",
+                        counted(count, "later dead letter")
+                    )
+                },
+            ),
+        ]
+        .concat();
         if self.repair.kind == RepairKind::Reprocess && self.messages() > 0 {
-            warnings.push("The stages run again, so their side effects happen again. What they filter now is not sent.".to_owned());
+            warnings.push(
+                "The stages run again, so their side effects happen again. What they \
+                     filter now is not sent."
+                    .to_owned(),
+            );
             let all = self
                 .parts
                 .iter()
@@ -279,9 +325,18 @@ impl Plan {
             let named = &self.repair.destinations;
             let unnamed =
                 BTreeSet::from_iter(all.filter(|it| !named.is_empty() && !named.contains(it)));
-            warnings.extend(unnamed.into_iter().take(NAMED_MAX).map(|name| format!("{name} is not named: it keeps the old versions, and a message that the stages now route only there is filtered.")));
+            warnings.extend(unnamed.into_iter().take(NAMED_MAX).map(|name| {
+                format!(
+                    "{name} is not named: what was released for it is not repaired, and a \
+                     message that the stages now route only there may be filtered."
+                )
+            }));
             if self.parts.iter().any(|it| it.response.stages_set_keys) {
-                warnings.push("Stages may have set the keys. If those were wrong too, select all later delivered messages as well.".to_owned());
+                warnings.push(
+                    "Stages may have set the keys. If those were wrong too, select all \
+                     later delivered messages as well."
+                        .to_owned(),
+                );
             }
         }
         warnings.extend((!self.has_level_6).then(|| before_level_6::WARNING.to_owned()));

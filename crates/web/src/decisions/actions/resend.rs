@@ -215,7 +215,11 @@ fn outcome(plan: &Plan) -> Outcome {
     sentences.extend(plan.findings());
     let is_unknown = failed.iter().any(|it| it.unknown);
     if is_unknown {
-        sentences.push(format!("Keep the deliveries held. To continue, run `ordo resend` with the same selection and `--plan-id {}`.", plan.id));
+        sentences.push(format!(
+            "Keep the deliveries held. To continue, run `ordo resend` with the same \
+                     selection and `--plan-id {}`.",
+            plan.id
+        ));
     }
     let failures = failed.into_iter().map(|it| {
         Row::failure(
