@@ -96,6 +96,15 @@ fn summary(message: &proto::Message, continued_as: u64) -> (String, String) {
     if outcomes.iter().all(is_own) {
         return (status_word(own), String::new());
     }
+    let is_edit = |it: &proto::MessageEvent| it.kind() == MessageEventKind::Edited;
+    let is_new_version = message.is_reprocessed || message.events.iter().any(is_edit);
+    let is_earlier =
+        |it: &proto::MessageOutcome| is_delivered(it) && it.sequence < message.sequence;
+    if is_new_version && own != Delivered && continued_as == 0 && outcomes.iter().all(is_earlier) {
+        let status = status_word(own);
+        let text = format!("{status}; an earlier version was {}", sentence(message));
+        return (status, text);
+    }
     let has = |status: &MessageStatus| outcomes.iter().any(|it| it.status() == *status);
     let open = [Failed, Parked, Pending, Ready, Skipped, Cancelled, Filtered];
     let status = match (open.into_iter().find(has), has(&Delivered)) {
@@ -232,6 +241,15 @@ mod tests {
             &[("a", Skipped, 5), ("b", Delivered, 5)],
             "partly_delivered: delivered to b; skipped for a",
         );
+    }
+
+    #[test]
+    fn a_reprocessed_copy_is_not_delivered_by_the_version_that_it_replaces() {
+        let mut copy = message(Skipped, &[("a", Delivered, 1)]);
+        copy.events.clear();
+        copy.is_reprocessed = true;
+        let expected = "skipped: skipped; an earlier version was delivered as #1";
+        assert_eq!(described(&copy), expected);
     }
 
     #[test]
