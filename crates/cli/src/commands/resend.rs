@@ -192,6 +192,15 @@ async fn planned(admin: &Admin, output: Output, args: &Args, mut plan: Plan) -> 
             _ => "some originals are not kept, so nothing was sent; to go on without them, confirm a dry run",
         }.to_owned()));
     }
+    let mut warnings = plan.parts.iter().flat_map(|it| &it.response.outdated);
+    let keeps_payload = args.payload.is_none() && !args.set_header.is_empty();
+    if keeps_payload && warnings.any(|it| it.reason() == RepairReason::Replaced) {
+        bail!(UsageError(
+            "a newer version has replaced this sequence, and --set-header would send the old payload; \
+             give the newest sequence, or --payload"
+                .to_owned()
+        ));
+    }
     let executed = if args.dry_run {
         Ok(())
     } else {

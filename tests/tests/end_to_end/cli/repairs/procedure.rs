@@ -197,6 +197,11 @@ async fn a_corrected_order_is_followed_by_its_cancellation() {
         ))
         .await;
     assert_eq!(shell.read("got"), "order\ncancel\nend\n");
+    let header_only = "ordo resend LAB 17 --destination lis --set-header ward=3";
+    shell.says(header_only, 2, "the old payload").await;
+    shell.says(resend, 0, "#24").await;
+    let waiting = shell.json("ordo message show LAB 24").await;
+    assert_eq!(waiting["outcome"]["status"], "ready");
 }
 
 #[tokio::test(flavor = "multi_thread")]
