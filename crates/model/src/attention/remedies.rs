@@ -317,9 +317,9 @@ impl Commands<'_> {
             let oldest = format!(" {}{destination}{instance}", self.first.sequence);
             remedies.extend([
                 self.for_first(
-                    "Once the cause is fixed, resend them",
+                    "Once the cause is fixed, preview their resend (--repeat-later keeps the order of a key)",
                     "resend",
-                    &format!("{list}{instance}"),
+                    &format!("{list}{instance} --dry-run"),
                 ),
                 self.for_first(
                     "Or record that the oldest needs no resend",

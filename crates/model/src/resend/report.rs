@@ -333,8 +333,8 @@ impl Plan {
             }));
             if self.parts.iter().any(|it| it.response.stages_set_keys) {
                 warnings.push(
-                    "Stages may have set the keys. If those were wrong too, select all \
-                     later delivered messages as well."
+                    "Stages may have set the keys. Copies keep them: if those were wrong too, a stage \
+                     must set the right ones, and all later delivered messages must be selected."
                         .to_owned(),
                 );
             }

@@ -117,6 +117,7 @@ async fn a_rejection_is_found_if_it_holds_its_destination_or_comes_late() {
     assert_eq!(rejected["messages"][1]["state"], "rejected");
     for (line, status, part) in [
         ("status | cat", 0, "ordo delivery dismiss lab 1"),
+        ("status | grep 'ordo resend'", 0, "--dry-run"),
         ("interface show lab", 0, "2 rejected after delivery"),
         ("message show lab 1", 0, "after its delivery: AR: not filed"),
         ("message read lab 1 --reply", 0, "ERR|the real reason"),
