@@ -314,6 +314,9 @@ impl Destination {
     fn end_of_hold(&self, interface: &str, instance: &str) -> Option<String> {
         let place = option("destination", &self.name) + &crate::instance::option(instance);
         let commands = self.operator_holds.iter().map(|hold| {
+            if hold.reason == ordo_core::REPAIR_HOLD_REASON {
+                return about("resend", interface, "", " --finish");
+            }
             let options = place.clone() + &hold_with(&hold.reason);
             about("delivery resume", interface, "", &options)
         });

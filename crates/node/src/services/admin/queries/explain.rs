@@ -494,8 +494,13 @@ fn operator_hold(
         .iter()
         .map(|it| it.reason.as_str());
     let (watermark, checkpoint) = (interface.watermark.0, destination.checkpoint.0);
+    let command = if interface.repairs.unfinished.is_some() {
+        "resend --finish"
+    } else {
+        "delivery resume"
+    };
     Some(format!(
-        "destination {} has been on an operator's hold for {}{}, until `ordo delivery resume`; {}",
+        "destination {} has been on an operator's hold for {}{}, until `ordo {command}`; {}",
         interface.destination_name(number),
         span(view.age_ms(hold.since)),
         in_brackets(&Vec::from_iter(reasons.filter(|it| !it.is_empty())).join("; ")),
