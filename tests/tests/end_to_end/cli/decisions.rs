@@ -239,6 +239,9 @@ async fn a_search_shows_what_became_of_a_message_through_its_copies() {
     shell
         .says("ordo message show I 5", 0, "delivered as #4; this copy is")
         .await;
+    shell.ok("ordo dlq discard I 5 --destination lab").await;
+    let again = "ordo resend I --newer-than 1d --destination lab --dry-run";
+    shell.says(again, 0, "would resend 1 message").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

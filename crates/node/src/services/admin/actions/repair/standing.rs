@@ -110,8 +110,8 @@ impl<'a> Standing<'a> {
             let state = waiting
                 .map(|(it, _)| State::Waiting(it.place))
                 .or_else(|| settled_state(member, target, &events));
-            // A canceled resend withdraws nothing.
-            if is_resend && state == Some(State::Cancelled) {
+            // A canceled or discarded resend withdraws nothing.
+            if is_resend && matches!(state, Some(State::Cancelled | State::Discarded)) {
                 continue;
             }
             standing.is_edited = is_edited;
