@@ -310,7 +310,7 @@ async fn what_a_repair_has_moved_is_handed_back_and_what_was_delivered_is_not() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_misrouted_message_that_was_moved_can_go_to_every_named_destination() {
     let shell = Shell::new().await;
-    shell.ok("ordo interface create lab --stage route --destination lis --destination ris && seq 2 | ordo produce lab").await;
+    shell.ok("ordo interface create lab --stage route --destination lis --destination ris --keep-payload 1h && seq 2 | ordo produce lab").await;
     let cluster = shell.nodes.cluster().unwrap();
     let _worker = cluster
         .worker()
@@ -330,4 +330,32 @@ async fn a_misrouted_message_that_was_moved_can_go_to_every_named_destination() 
         plan["steps"][0]["origins"],
         serde_json::json!([[1, 2], [1, 2]])
     );
+    for (line, status, part) in [
+        ("cancel lab 4 --destination ris", 0, "never sent"),
+        (
+            "resend lab 4 --reprocess --destination lis --dry-run",
+            0,
+            "although they were canceled",
+        ),
+        ("delivery hold lab", 0, ""),
+        ("delivery received lab --destination ris --through 4", 0, ""),
+        ("delivery received lab --destination lis --through 4", 0, ""),
+        (
+            "resend lab 3 --set-header a=1 --destination lis --destination ris --dry-run",
+            0,
+            "Left out for some destinations",
+        ),
+        (
+            "interface drain lab && ordo interface switch-back lab",
+            0,
+            "",
+        ),
+        (
+            "resend lab 3 --reprocess --destination ris --dry-run",
+            2,
+            "is switched back",
+        ),
+    ] {
+        shell.says(&format!("ordo {line}"), status, part).await;
+    }
 }

@@ -202,6 +202,14 @@ impl Repair<'_> {
         if self.request.kind() == RepairKind::HandBack || plan.origins.is_empty() {
             return Ok(());
         }
+        // Clients retry the refusal of apply, which is meant for producers.
+        if self.snapshot.is_switched_back {
+            let text = format!(
+                "interface {:?} is switched back, and takes no copies",
+                self.snapshot.name
+            );
+            return Err(Failure::field("interface", text));
+        }
         let count = plan.origins.iter().map(|it| it.changes.len() as u64).sum();
         let backlog = self.snapshot.config.backlog;
         if self.snapshot.backlog + count > backlog {

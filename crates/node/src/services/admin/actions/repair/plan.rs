@@ -246,24 +246,21 @@ impl Planner<'_> {
         // New routing must not take it to another destination than the one for which it was withdrawn or edited.
         let is_guarded = self.request.kind() == RepairKind::Reprocess
             && self.request.selection() != RepairSelection::Named;
-        let decision = standings
-            .iter()
-            .filter_map(Standing::decision)
-            .min()
-            .filter(|_| is_guarded);
+        let decision = standings.iter().filter_map(Standing::decision).min();
         let (mut copies, mut reasons, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
         for standing in standings
             .iter()
             .filter(|it| self.named.contains(it.target.number))
         {
+            let elsewhere = decision.filter(|_| standing.was_passed());
             match (
                 standing.judge(self.request),
-                decision.filter(|_| standing.was_passed()),
+                elsewhere.filter(|_| is_guarded),
             ) {
                 (Err(reason), _) | (_, Some(reason)) => reasons.push(reason),
                 (Ok(approval), None) => {
                     copies.push(copy_for(standing, approval.source));
-                    warnings.extend(approval.warning);
+                    warnings.extend(elsewhere.or(approval.warning));
                 }
             }
         }
@@ -293,7 +290,9 @@ impl Planner<'_> {
             note(&mut response.left_out, reason, sequence);
             return copies;
         }
-        if reason < RepairReason::NotDelivered {
+        let misses_edit =
+            self.request.kind() == RepairKind::Edit && reason == RepairReason::NotDelivered;
+        if reason < RepairReason::NotDelivered || misses_edit {
             note(&mut response.partly_left_out, reason, sequence);
         }
         if let Some(warning) = warnings.into_iter().min() {
