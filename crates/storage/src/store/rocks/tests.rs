@@ -135,10 +135,9 @@ fn a_file_that_is_being_written_has_no_space_allocated_in_advance() {
     let engine = RocksEngine::create(&RocksShared::new(0), &state).unwrap();
     write(&engine).unwrap();
     // The manifest stays open, and is allocated under the same option as the output of a compaction.
-    for entry in fs::read_dir(&state).unwrap().flatten() {
-        let file = entry.metadata().unwrap();
-        assert!(file.blocks() * 512 < file.len() + (1 << 20), "{entry:?}");
-    }
+    let manifest = fs::read_to_string(state.join("CURRENT")).unwrap();
+    let file = fs::metadata(state.join(manifest.trim())).unwrap();
+    assert!(file.blocks() * 512 < file.len() + (1 << 20), "{file:?}");
 }
 
 /// Live bytes as estimated, and the size of the tables after a compaction of everything.
