@@ -28,24 +28,30 @@ export async function until(what, condition) {
   }
 }
 
+/** Listens on the first free port of `first`, `first + step` and so on. */
+async function listenFrom(first, step) {
+  for (let port = first; ; port += step) {
+    const server = createServer((socket) => socket.destroy()).listen(port, "127.0.0.1");
+    try {
+      await once(server, "listening");
+      return server;
+    } catch (error) {
+      if (error.code !== "EADDRINUSE") throw error;
+    }
+  }
+}
+
 // Below the range from which the system assigns ports to outgoing connections, and apart from the tests that run
-// beside these: see docs/internals/testing.md.
-let nextPort = 10_000 + (process.pid % 70) * 100;
+// beside these: see docs/internals/testing.md. Each test file reserves 500 ports by listening on the first.
+let nextPort = (await listenFrom(10_000, 500)).unref().address().port + 1;
 
 /** A loopback address that nothing listens on. */
 export async function freeAddress() {
-  for (;;) {
-    const port = nextPort++;
-    const server = createServer().listen(port, "127.0.0.1");
-    try {
-      await once(server, "listening");
-    } catch (error) {
-      if (error.code === "EADDRINUSE") continue;
-      throw error;
-    }
-    await once(server.close(), "close");
-    return `127.0.0.1:${port}`;
-  }
+  const server = await listenFrom(nextPort++, 1);
+  const { port } = server.address();
+  nextPort = Math.max(nextPort, port + 1);
+  await once(server.close(), "close");
+  return `127.0.0.1:${port}`;
 }
 
 /** A temporary directory, and the processes that run in it. They see none of the user's Ordo settings. */
