@@ -3,6 +3,7 @@
 //! The log reaches its files only through these two traits, so that a simulation can replace the disk by one that tears
 //! writes and loses unsynced data. They are synchronous on purpose: one thread does all the writing.
 
+#[cfg(target_os = "linux")]
 use rustix::fs::{Advice, OFlags, fcntl_getfl, fcntl_setfl};
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -56,7 +57,7 @@ pub trait DiskFile: Send + Sync + 'static {
     }
 }
 
-/// Writes zeros from memory that begins with a page, as [`OFlags::DIRECT`] wants it.
+/// Writes zeros from memory that begins with a page, as `O_DIRECT` wants it.
 fn write_zeros(file: &(impl DiskFile + ?Sized), from: u64, to: u64) -> io::Result<()> {
     const CHUNK: usize = 512 << 10;
     const PAGE: usize = 4 << 10;
@@ -188,12 +189,14 @@ impl DiskFile for RealFile {
         self.0.sync_data()
     }
 
+    #[cfg(target_os = "linux")]
     fn drop_cache(&self) {
         if let Err(error) = rustix::fs::fadvise(&self.0, 0, None, Advice::DontNeed) {
             tracing::debug!(%error, "the system keeps a file of the log in memory");
         }
     }
 
+    #[cfg(target_os = "linux")]
     fn preallocate(&self, from: u64, to: u64) -> io::Result<()> {
         // Nobody will read these zeros, and to keep them in memory costs more than all else that the log does.
         let flags = fcntl_getfl(&self.0)?;

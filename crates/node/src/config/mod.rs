@@ -4,6 +4,7 @@
 
 mod access;
 mod backup;
+#[cfg(target_os = "linux")]
 mod host_memory;
 mod key_set;
 mod layers;
@@ -247,7 +248,10 @@ impl Config {
         let env = std::env::vars_os().filter_map(|(name, value)| {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
+        #[cfg(target_os = "linux")]
         let limits = Limits::for_memory(host_memory::bytes());
+        #[cfg(not(target_os = "linux"))]
+        let limits = Limits::for_memory(None);
         let mut config = Self::load_over(&limits, file, env, overrides)?;
         config.source = Some(Source {
             file: file.map(Path::to_owned),

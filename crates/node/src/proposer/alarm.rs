@@ -1,6 +1,7 @@
 //! A timer for parts of a millisecond.
 
 use ordo_storage::Driver;
+#[cfg(target_os = "linux")]
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, Timespec, timerfd_create,
     timerfd_settime,
@@ -46,11 +47,13 @@ impl Alarm {
     }
 }
 
+#[cfg(target_os = "linux")]
 fn timer() -> io::Result<pipe::Receiver> {
     let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
     pipe::Receiver::from_owned_fd_unchecked(timerfd_create(TimerfdClockId::Monotonic, flags)?)
 }
 
+#[cfg(target_os = "linux")]
 fn set(timer: &pipe::Receiver, left: Duration) -> io::Result<()> {
     // 0 would stop it.
     let left = left.max(Duration::from_nanos(1));
@@ -62,6 +65,16 @@ fn set(timer: &pipe::Receiver, left: Duration) -> io::Result<()> {
     Ok(())
 }
 
+#[cfg(not(target_os = "linux"))]
+fn timer() -> io::Result<pipe::Receiver> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn set(_timer: &pipe::Receiver, _left: Duration) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -69,7 +82,7 @@ mod tests {
     #[tokio::test]
     async fn it_wakes_when_it_was_set_to_last() {
         let mut alarm = Alarm::new(Driver::Threads);
-        assert!(alarm.timer.is_some());
+        assert_eq!(alarm.timer.is_some(), cfg!(target_os = "linux"));
         let begin = Instant::now();
         let far = begin + Duration::from_secs(3_600);
         // It is set by the first poll, and this one is the last.
