@@ -2,6 +2,8 @@
 
 mod cli;
 mod commands;
+#[cfg(all(target_arch = "x86_64", target_feature = "pclmulqdq"))]
+mod cpu;
 mod input;
 mod logs;
 mod staged_file;
@@ -26,6 +28,8 @@ use cli::{Cli, Command};
 use exit::Exit;
 
 fn main() -> ExitCode {
+    #[cfg(all(target_arch = "x86_64", target_feature = "pclmulqdq"))]
+    cpu::check();
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => {
