@@ -3,14 +3,15 @@
 use std::io::{self, IsTerminal, Write};
 
 use anyhow::Result;
+use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::RecordFields;
-use tracing_subscriber::fmt;
 use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
+use tracing_subscriber::fmt::{self, MakeWriter};
 
 use crate::args::{Global, LogFormat};
 use crate::exit::UsageError;
-use crate::{escape, stderr};
+use crate::{escape, stderr, supervisor};
 
 /// Starts logging. `default` is the filter if the caller named none.
 pub fn init(global: &Global, default: &str) -> Result<()> {
@@ -21,18 +22,15 @@ pub fn init(global: &Global, default: &str) -> Result<()> {
         .unwrap_or(default);
     let filter = EnvFilter::try_new(filter)
         .map_err(|error| UsageError(format!("--log: invalid filter {filter:?}: {error}")))?;
-    let logs = fmt().with_env_filter(filter);
+    let logs = fmt::fmt()
+        .with_env_filter(filter)
+        .with_writer(Lines(global.log_format, Level::INFO));
     match global.log_format {
         LogFormat::Text => logs
-            .with_writer(|| Lines(LogFormat::Text))
             .with_ansi(io::stderr().is_terminal())
             .fmt_fields(EscapedFields)
             .init(),
-        LogFormat::Json => logs
-            .with_writer(|| Lines(LogFormat::Json))
-            .json()
-            .flatten_event(true)
-            .init(),
+        LogFormat::Json => logs.json().flatten_event(true).init(),
     }
     Ok(())
 }
@@ -53,16 +51,28 @@ impl<'a> FormatFields<'a> for EscapedFields {
 }
 
 /// Standard error, for whole lines.
-struct Lines(LogFormat);
+struct Lines(LogFormat, Level);
+
+impl MakeWriter<'_> for Lines {
+    type Writer = Self;
+
+    fn make_writer(&self) -> Self {
+        Self(self.0, self.1)
+    }
+
+    fn make_writer_for(&self, event: &Metadata<'_>) -> Self {
+        Self(self.0, *event.level())
+    }
+}
 
 impl Write for Lines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        match self.0 {
-            LogFormat::Text => stderr::write(line),
-            LogFormat::Json => {
-                stderr::write(escape::json(&String::from_utf8_lossy(line)).as_bytes())
-            }
-        }
+        let text = String::from_utf8_lossy(line);
+        let text = match self.0 {
+            LogFormat::Text => supervisor::with_priority(self.1, &text),
+            LogFormat::Json => supervisor::with_priority(self.1, &escape::json(&text)),
+        };
+        stderr::write(text.as_bytes());
         Ok(line.len())
     }
 

@@ -55,7 +55,7 @@ fn main() -> ExitCode {
                 }
                 OutputFormat::Json => format!("{}\n", escape::json(&views::error(&error, status))),
             };
-            stderr::write(text.as_bytes());
+            stderr::write(supervisor::with_priority(tracing::Level::ERROR, &text).as_bytes());
             ExitCode::from(status)
         }
     };
@@ -84,12 +84,19 @@ fn run(cli: Cli) -> Result<ExitCode> {
         Command::Dev(_) => "warn,openraft=error,h2=error",
         _ => "error",
     };
-    if serves || matches!(cli.command, Command::Gateway(_) | Command::Web(_)) {
+    let is_service = matches!(
+        cli.command,
+        Command::Serve(_) | Command::Gateway(_) | Command::Web(_)
+    );
+    if serves || is_service {
         stderr::unblock().context("starting the thread for log lines")?;
     }
     logs::init(&cli.global, default)?;
     let few_threads = serves || matches!(cli.command, Command::Bench(_));
     let runtime = runtime(few_threads).context("starting the runtime")?;
+    if is_service {
+        supervisor::reload_on_hangup(&runtime).context("catching SIGHUP")?;
+    }
     let result = runtime.block_on(cli.run());
     if serves {
         ordo_node::serve::leave(runtime);

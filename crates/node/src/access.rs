@@ -13,3 +13,4 @@ mod usage;
 
 pub(crate) use caller::{Caller, Credential, not_current};
 pub(crate) use gate::Gate;
+pub use oidc::reload_provider_keys;

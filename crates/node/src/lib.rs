@@ -39,6 +39,7 @@ pub mod services;
 mod test_state;
 pub mod transport;
 
+pub use access::reload_provider_keys;
 pub use components::Components;
 pub use config::{Config, ConfigErrors, Overrides};
 pub use error::ServeError;

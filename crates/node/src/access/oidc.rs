@@ -10,6 +10,7 @@ pub(crate) use claims::Claims;
 use jsonwebtoken::Header;
 use jsonwebtoken::dangerous::insecure_decode_claims;
 use keys::Keys;
+pub use keys::reload_provider_keys;
 use ordo_core::WallTime;
 use ordo_core::access::TokenHash;
 use ordo_wire::status::Failure;

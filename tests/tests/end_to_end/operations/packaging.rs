@@ -1,9 +1,11 @@
 //! What packages rely on: notifications for systemd, man pages and the version. `tests/packages` installs real ones.
 
+use ordo_test_support::waiting::until;
 use ordo_tests::{PATIENCE, free_addresses, get, ordo};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::net::TcpListener;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Output;
 use tempfile::TempDir;
@@ -17,7 +19,7 @@ const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 struct Service {
     process: Child,
     notifications: UnixDatagram,
-    _directory: TempDir,
+    directory: TempDir,
 }
 
 impl Service {
@@ -25,17 +27,24 @@ impl Service {
         let directory = tempfile::tempdir().unwrap();
         let socket = directory.path().join("notify");
         let notifications = UnixDatagram::bind(&socket).unwrap();
+        let journal = fs::File::create(directory.path().join("journal")).unwrap();
+        let stream = journal.metadata().unwrap();
         let process = Command::new(ordo())
             .args(line.split(' '))
             .current_dir(directory.path())
             .env("NOTIFY_SOCKET", socket)
             .env("ORDO_CONTEXTS", directory.path().join("contexts.toml"))
+            .env(
+                "JOURNAL_STREAM",
+                format!("{}:{}", stream.dev(), stream.ino()),
+            )
+            .stderr(journal)
             .kill_on_drop(true)
             .spawn();
         Self {
             process: process.unwrap(),
             notifications,
-            _directory: directory,
+            directory,
         }
     }
 
@@ -51,8 +60,17 @@ impl Service {
         status.unwrap().unwrap().code()
     }
 
+    fn has_logged(&self, priority: &str, text: &str) -> bool {
+        let journal = fs::read_to_string(self.directory.path().join("journal")).unwrap();
+        journal
+            .lines()
+            .any(|line| line.starts_with(priority) && line.contains(text))
+    }
+
     async fn stop(mut self) {
         let id = Pid::from_raw(self.process.id().unwrap() as i32).unwrap();
+        kill_process(id, Signal::HUP).unwrap();
+        until("it has reloaded", || self.has_logged("<6>", "SIGHUP")).await;
         kill_process(id, Signal::TERM).unwrap();
         self.expect("STOPPING=1").await;
         assert_eq!(self.exit_status().await, Some(0));
@@ -70,9 +88,9 @@ async fn printed(arguments: &[&str]) -> String {
 }
 
 #[tokio::test]
-async fn a_node_and_a_gateway_report_ready_without_a_leader_and_report_stopping() {
-    let [public, peer, http, mllp] = free_addresses(4)[..] else {
-        panic!("four addresses");
+async fn services_report_ready_without_a_leader_survive_a_hangup_and_report_stopping() {
+    let [public, peer, http, mllp, web] = free_addresses(5)[..] else {
+        panic!("five addresses");
     };
     let node = Service::start(&format!(
         "serve --node-id 1 --data-dir data --public {public} --peer {peer} --http {http}"
@@ -84,6 +102,10 @@ async fn a_node_and_a_gateway_report_ready_without_a_leader_and_report_stopping(
     let gateway = Service::start(&format!("gateway --cluster {public} --listen in={mllp}"));
     gateway.expect("READY=1").await;
     drop(TcpStream::connect(mllp).await.unwrap());
+    until("it warns", || gateway.has_logged("<4>", "WARN")).await;
+    let console = Service::start(&format!("web --cluster {public} --listen {web}"));
+    console.expect("READY=1").await;
+    console.stop().await;
     gateway.stop().await;
     node.stop().await;
 }
@@ -97,6 +119,7 @@ async fn a_node_that_cannot_start_does_not_report_ready() {
         "serve --node-id 1 --data-dir data --public {public} --peer {peer} --http {taken}"
     ));
     assert_eq!(node.exit_status().await, Some(1));
+    assert!(node.has_logged("<3>", &taken.to_string()));
     // Tokio's socket would answer from the readiness that it has seen so far.
     let notifications = node.notifications.into_std().unwrap();
     assert!(notifications.recv(&mut [0; 64]).is_err());

@@ -18,6 +18,13 @@ const FETCH_EVERY: Duration = Duration::from_secs(5 * 60);
 /// Time that a call with an unknown key waits for the next fetch. After that its client retries.
 const FETCHED_WITHIN: Duration = Duration::from_secs(1);
 
+static RELOAD: Notify = Notify::const_new();
+
+/// Has the nodes of this process fetch the identity provider's keys again.
+pub fn reload_provider_keys() {
+    RELOAD.notify_waiters();
+}
+
 /// The keys that were last fetched. They stay in use while the provider is unreachable.
 pub(super) struct Keys {
     source: Source,
@@ -78,6 +85,7 @@ impl Keys {
     pub(super) async fn follow(&self) {
         let mut throttle = LogThrottle::default();
         loop {
+            let reload = RELOAD.notified();
             let (keys, mut pause) = (self.fetch().await, FETCH_EVERY);
             if let Err(error) = &keys {
                 pause = RETRY_AFTER;
@@ -90,7 +98,11 @@ impl Keys {
             }
             self.fetched.send_modify(|fetched| fetched.update(keys));
             sleep(PAUSE_MIN).await;
-            let _ = timeout(pause - PAUSE_MIN, self.wanted.notified()).await;
+            tokio::select! {
+                biased;
+                _ = timeout(pause - PAUSE_MIN, self.wanted.notified()) => {}
+                () = reload => {}
+            }
         }
     }
 
