@@ -87,6 +87,14 @@ groups:
           summary: "{{ $labels.instance }} keeps dropped contents for longer than storage.erase_within_ms."
           runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#erasure-is-overdue
 
+      - alert: OrdoIdentityProviderUnavailable
+        expr: ordo_identity_provider_unavailable == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot get the identity provider's keys."
+          runbook_url: file:///usr/share/doc/ordo/docs/operating/troubleshooting.md#the-identity-provider-is-unavailable
+
       - alert: OrdoNodeBehind
         expr: ordo_raft_applied_index < on (job) group_left max by (job) (ordo_raft_applied_index offset 5m)
         for: 5m

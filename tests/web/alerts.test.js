@@ -31,6 +31,7 @@ const CASES = {
   OrdoElectionsAtRisk: [flag("ordo_raft_elections_at_risk")],
   OrdoFileDamaged: [flag("ordo_storage_damaged")],
   OrdoErasureOverdue: [flag("ordo_erasure_overdue")],
+  OrdoIdentityProviderUnavailable: [flag("ordo_identity_provider_unavailable")],
   OrdoNodeBehind: [['ordo_raft_applied_index{instance="b"}', "0+1000x30", "1000x30"]],
   OrdoDiskLow: [["ordo_disk_free_bytes", "5000x30", "1500x30"]],
   OrdoNodeFull: [once('ordo_refusals_total{reason="NODE_FULL"}', 2)],

@@ -1,6 +1,6 @@
 //! Faults that a running node does not notice until it restarts or another node leads: settings and clocks that differ
 //! between the nodes, a configuration with which it would not start, and an erasure that is overdue. It also keeps the
-//! reports of clients that cannot reach the leader.
+//! reports of clients that cannot reach the leader, and of an identity provider that is unavailable.
 //!
 //! `serve/checks.rs` reads the files, and `serve/resource_exchange.rs` brings the other nodes' answers.
 
@@ -31,6 +31,7 @@ struct State {
     startup: Option<String>,
     configured_peers: Option<Vec<u64>>,
     log_ahead_ms: Option<u64>,
+    provider_error: Option<String>,
     /// When the contents that wait for an erasure must be gone, and what the erasure waits for.
     erasure: Option<(Instant, String)>,
     others: BTreeMap<u64, Answer>,
@@ -91,6 +92,20 @@ impl Checks {
         })
     }
 
+    /// Takes the reason why the identity provider's keys could not be fetched, if there is one.
+    pub(crate) fn set_provider_error(&self, error: Option<String>) {
+        self.lock().provider_error = error;
+    }
+
+    /// A sentence if the last fetch of the identity provider's keys has failed.
+    pub(crate) fn provider_problem(&self) -> Option<String> {
+        let error = self.lock().provider_error.clone()?;
+        Some(format!(
+            "node {} cannot get the identity provider's keys: {error}",
+            self.node_id
+        ))
+    }
+
     /// Takes an answer, with this node's wall clock before the question and after the answer.
     pub(crate) fn receive(&self, node_id: u64, answer: &GetRoomResponse, asked_ms: [u64; 2]) {
         let answer = Answer {
@@ -138,6 +153,8 @@ impl Checks {
         let mut problems = Vec::from_iter(differences.map(|it| Kind::SettingsDiffer.problem(it)));
         let overdue = self.overdue_erasure();
         problems.extend(overdue.map(|it| Kind::ErasureOverdue.problem(it)));
+        let provider = self.provider_problem();
+        problems.extend(provider.map(|it| Kind::IdentityProvider.problem(it)));
         let state = self.lock();
         let startup = state.startup.iter();
         problems.extend(startup.map(|it| Kind::ConfigurationFile.problem(it)));

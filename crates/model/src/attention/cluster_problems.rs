@@ -102,6 +102,11 @@ const fn describe(kind: Kind) -> (Severity, &'static str, &'static str) {
             "some clients cannot reach the leader",
             "clients-cannot-reach-the-leader",
         ),
+        Kind::IdentityProvider => (
+            Warning,
+            "nodes cannot get the identity provider's keys",
+            "the-identity-provider-is-unavailable",
+        ),
         Kind::Unspecified => (Warning, "the nodes report a problem", "troubleshooting"),
     }
 }

@@ -5,6 +5,7 @@
 mod claims;
 mod keys;
 
+use crate::checks::Checks;
 use crate::config::{KeySet, OidcConfig, Problem, Verdict};
 pub(crate) use claims::Claims;
 use jsonwebtoken::Header;
@@ -48,8 +49,8 @@ impl Verifier {
     }
 
     /// Keeps the provider's keys up to date. It never returns.
-    pub(crate) async fn follow_keys(&self) {
-        self.keys.follow().await;
+    pub(crate) async fn follow_keys(&self, checks: &Checks) {
+        self.keys.follow(checks).await;
     }
 
     /// Checks everything about a token but its expiry, which the caller checks for as long as it uses the claims.

@@ -15,6 +15,7 @@ pub(crate) struct CheckMetrics {
     configuration_unusable: Gauge,
     clock_difference_seconds: Gauge<f64, AtomicU64>,
     erasure_overdue: Gauge,
+    identity_provider_unavailable: Gauge,
     clients_cut_off: Gauge,
     /// Like the next, it is updated by the task that erases.
     pub(crate) erased_index: Gauge,
@@ -33,6 +34,8 @@ impl CheckMetrics {
             .set(checks.clock_difference_ms() as f64 / 1_000.0);
         self.erasure_overdue
             .set(i64::from(checks.overdue_erasure().is_some()));
+        self.identity_provider_unavailable
+            .set(i64::from(checks.provider_problem().is_some()));
     }
 
     pub(super) fn register(&self, r: &mut Registry) {
@@ -61,6 +64,11 @@ impl CheckMetrics {
             "erasure_overdue",
             "1 if this node's files have kept dropped contents for longer than storage.erase_within_ms, otherwise 0",
             self.erasure_overdue.clone(),
+        );
+        r.register(
+            "identity_provider_unavailable",
+            "1 if this node's last attempt to get the OpenID Connect provider's keys has failed, otherwise 0",
+            self.identity_provider_unavailable.clone(),
         );
         r.register(
             "erased_index",

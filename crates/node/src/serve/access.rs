@@ -41,7 +41,7 @@ pub(super) async fn run(context: Arc<Context>, stop: CancellationToken) {
     };
     let fetching = async {
         if let Some(verifier) = &context.gate.verifier {
-            verifier.follow_keys().await;
+            verifier.follow_keys(&context.peers.checks).await;
         }
     };
     stop.run_until_cancelled(join3(enforcing, fetching, submit(context)))

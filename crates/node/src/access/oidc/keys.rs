@@ -1,5 +1,6 @@
 //! The provider's public keys, and the loop that fetches them.
 
+use crate::checks::Checks;
 use crate::config::{KeySet, OidcConfig, Problem};
 use crate::log_throttle::LogThrottle;
 use ordo_server::oidc::ProviderClient;
@@ -14,7 +15,7 @@ use tokio::time::{sleep, timeout};
 /// Time between two fetches: at least, after a failure, and at most. The first is all that strangers can cause.
 const PAUSE_MIN: Duration = Duration::from_secs(3);
 const RETRY_AFTER: Duration = Duration::from_secs(10);
-const FETCH_EVERY: Duration = Duration::from_secs(5 * 60);
+const FETCH_EVERY: Duration = Duration::from_secs(60);
 /// Time that a call with an unknown key waits for the next fetch. After that its client retries.
 const FETCHED_WITHIN: Duration = Duration::from_secs(1);
 
@@ -82,7 +83,7 @@ impl Keys {
     }
 
     /// Fetches the keys regularly, and when a call wants that. It never returns.
-    pub(super) async fn follow(&self) {
+    pub(super) async fn follow(&self, checks: &Checks) {
         let mut throttle = LogThrottle::default();
         loop {
             let reload = RELOAD.notified();
@@ -97,6 +98,7 @@ impl Keys {
                 }
             }
             self.fetched.send_modify(|fetched| fetched.update(keys));
+            checks.set_provider_error(self.fetched.borrow().problem());
             sleep(PAUSE_MIN).await;
             tokio::select! {
                 biased;
@@ -122,6 +124,15 @@ impl Keys {
 }
 
 impl Fetched {
+    /// Why the last fetch failed, and what follows from that.
+    fn problem(&self) -> Option<String> {
+        let effect = match self.keys.jwks().next() {
+            Some(_) => "it still accepts tokens that were signed with the keys that it has",
+            None => "it has no key, so it accepts none of the provider's tokens",
+        };
+        Some(format!("{}; {effect}", self.error.as_ref()?))
+    }
+
     fn update(&mut self, keys: Result<KeySet, String>) {
         let had_failed = self.error.take().is_some();
         match keys {

@@ -247,7 +247,7 @@ async fn a_member_of_200_groups_has_their_roles_and_one_of_more_is_refused_with_
 }
 
 #[tokio::test]
-async fn keys_are_discovered_and_follow_a_rotation() {
+async fn keys_are_discovered_and_follow_a_rotation_and_an_outage_is_reported() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let issuer = format!("http://{}", listener.local_addr().unwrap());
     let (old, new) = (Key::new("old"), Key::new("new"));
@@ -274,6 +274,24 @@ async fn keys_are_discovered_and_follow_a_rotation() {
     *published.lock().unwrap() = new.key_set();
     timeout(PATIENCE, becomes_known(&by_new)).await.unwrap();
     assert!(!is_known(&by_old).await, "a withdrawn key is still trusted");
+
+    for (keys, is_down) in [(String::new(), true), (new.key_set(), false)] {
+        *published.lock().unwrap() = keys;
+        crate::reload_provider_keys();
+        let gauge = format!("\nordo_identity_provider_unavailable {}", u8::from(is_down));
+        let http = node.node.handle().http;
+        let shown = async {
+            while !cluster::get(http, "/metrics").await.contains(&gauge) {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        timeout(PATIENCE, shown).await.unwrap();
+        let request = v1::GetClusterStatusRequest::default();
+        let status = node.root.admin().get_cluster_status(request).await.unwrap();
+        let problems = status.into_inner().problems.concat();
+        assert_eq!(problems.contains("identity provider"), is_down);
+        assert!(is_known(&by_new).await);
+    }
     node.stop().await;
 }
 
