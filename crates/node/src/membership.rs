@@ -34,6 +34,10 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 use uuid::Uuid;
 
+/// An empty node cannot tell whether the cluster is new.
+pub(crate) const NOT_A_MEMBER: &str = "this node is not a member of a cluster yet: if the cluster exists or was restored, \
+    add the node with `ordo cluster add`; only for a new cluster, run `ordo cluster init` once, on any node";
+
 /// Time that a change may wait for its quorum, and a transfer for the new leader.
 const CHANGE_WITHIN: Duration = Duration::from_secs(10);
 /// Time that the other nodes have to show that they are there.
@@ -376,9 +380,7 @@ impl Membership {
     fn leading(&self) -> Result<RaftMetrics<TypeConfig>, Failure> {
         let metrics = self.metrics();
         if metrics.membership_config.nodes().next().is_none() {
-            let text =
-                "this cluster has not been initialized: run `ordo cluster init` once, on any node";
-            return Err(Failure::new(Reason::NotInitialized, text));
+            return Err(Failure::new(Reason::NotInitialized, NOT_A_MEMBER));
         }
         match metrics.current_leader {
             Some(leader) if leader == self.own_id() && metrics.state == ServerState::Leader => {

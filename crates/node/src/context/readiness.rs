@@ -1,6 +1,7 @@
 //! Whether a node takes part in a working cluster: one answer for `/readyz`, `grpc.health.v1` and the cluster's status.
 
 use super::Context;
+use crate::membership::NOT_A_MEMBER;
 use openraft::RaftMetrics;
 use openraft::async_runtime::WatchReceiver;
 use ordo_storage::TypeConfig;
@@ -26,9 +27,7 @@ impl Context {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if metrics.membership_config.nodes().next().is_none() {
-            return Err(
-                "this node is not a member of a cluster yet: run `ordo cluster init`".to_owned(),
-            );
+            return Err(NOT_A_MEMBER.to_owned());
         }
         if metrics.current_leader.is_none() {
             return Err("no leader is known".to_owned());
@@ -55,6 +54,23 @@ impl Context {
                 Err("this node is catching up: it has no commit index from the leader".to_owned())
             }
         }
+    }
+
+    /// Checks that this node counts toward a quorum.
+    pub(crate) fn check_voter(&self) -> Result<(), String> {
+        let id = self.config.node_id;
+        let membership = self
+            .raft
+            .metrics()
+            .borrow_watched()
+            .membership_config
+            .clone();
+        if membership.voter_ids().any(|voter| voter == id) {
+            return Ok(());
+        }
+        Err(format!(
+            "this node is not a voter: run `ordo cluster promote {id}`"
+        ))
     }
 
     /// Waits until this node has caught up for the first time since its start, and records that.

@@ -5,7 +5,7 @@ use crate::context::Context;
 use crate::metrics::{Metrics, StorageMetrics, Survey, gauge_of};
 use crate::transport::net::Connection;
 use axum::Router;
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
@@ -201,8 +201,16 @@ async fn show_metrics(State(pages): State<Arc<Pages>>) -> impl IntoResponse {
     ([(CONTENT_TYPE, OPENMETRICS)], pages.metrics().await)
 }
 
-async fn show_ready(State(pages): State<Arc<Pages>>) -> impl IntoResponse {
-    match pages.readiness.ready() {
+/// `?voter` is a query and not a path, so that a probe with it also works for versions that do not know it.
+async fn show_ready(
+    State(pages): State<Arc<Pages>>,
+    RawQuery(query): RawQuery,
+) -> impl IntoResponse {
+    let mut ready = pages.readiness.ready();
+    if query.is_some_and(|it| it.split(['&', '=']).any(|name| name == "voter")) {
+        ready = ready.and_then(|()| pages.context.check_voter());
+    }
+    match ready {
         Ok(()) => {
             let problems = pages.context.resources.problems().into_iter();
             let mut problems: Vec<String> = problems.map(|it| it.text).collect();

@@ -404,6 +404,16 @@ async fn a_node_that_lost_its_directory_has_no_say_until_it_is_added_again() {
         cluster.applied(wiped) >= written
     })
     .await;
+    for (node_id, node) in &cluster.nodes {
+        let voter = if *node_id == wiped {
+            "is not a voter"
+        } else {
+            "200 OK"
+        };
+        for (path, expected) in [("/readyz", "200 OK"), ("/readyz?voter", voter)] {
+            eventually(path, async || get(node.http, path).await.find(expected)).await;
+        }
+    }
 
     // Without a quorum it does not become a voter, however often it is promoted: a membership that was only written may
     // come to nothing.

@@ -1,6 +1,7 @@
 //! Waits for this node to lead, and names the failures of calls that it cannot serve as the leader.
 
 use crate::context::Context;
+use crate::membership::NOT_A_MEMBER;
 use crate::proposer::{LeadershipStatus, ProposeError, RunId};
 use openraft::async_runtime::WatchReceiver;
 use ordo_wire::status::Failure;
@@ -29,9 +30,7 @@ pub(super) fn not_leader(context: &Context) -> Failure {
     let metrics = context.raft.metrics();
     let metrics = metrics.borrow_watched();
     if metrics.membership_config.nodes().next().is_none() {
-        let text =
-            "this node is not a member of a cluster yet: run `ordo cluster init` once, on any node";
-        return Failure::new(Reason::NotInitialized, text);
+        return Failure::new(Reason::NotInitialized, NOT_A_MEMBER);
     }
     let other = metrics
         .current_leader
