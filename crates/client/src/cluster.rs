@@ -251,10 +251,11 @@ impl Cluster {
     fn authorize(
         &self,
         address: &str,
-        (channel, dialed): (Fenced, Dialed),
+        (channel, mut dialed): (Fenced, Dialed),
     ) -> Result<(Transport, Dialed), ConnectError> {
         if self.token.is_some() {
             self.shared.dialer.check_token(address)?;
+            dialed.sends_own_token = false;
         }
         let unreachable = self.unreachable_leader().map(|(leader, _)| leader);
         let transport = dialed.transport(channel, self.token.as_ref(), unreachable);

@@ -1,9 +1,11 @@
 //! Whom a client trusts, and how it authenticates.
 
-use crate::error::ConnectError;
+use crate::error::{ConnectError, Refusal};
 use ordo_tls::{Connector, Protocol, Reload, Settings};
 use ordo_wire::token::{METADATA, SCHEME, Secret, SecretError};
+use ordo_wire::v1::Reason;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::service::Interceptor;
@@ -14,6 +16,8 @@ use tonic::{Request, Status};
 /// Files are read again for every new connection and after a refusal of the credentials, so they can be replaced while
 /// the program runs. If a new file cannot be used, that is logged and the previous contents stay in use. A stream or
 /// call whose credentials are refused is retried if the files have changed since it began, and fails otherwise.
+/// Once a token file has worked, the client waits for its renewal if the token has expired or is unknown, as it would
+/// wait for a leader. A revoked token is not waited for.
 ///
 /// ```no_run
 /// # use ordo_client::{Cluster, Credentials};
@@ -94,10 +98,12 @@ impl Credentials {
             tls,
             token_file,
             has_token: secret.is_some(),
+            has_worked: AtomicBool::new(false),
             current: Mutex::new(Current {
                 version: 0,
                 bearer: Bearer(secret.as_ref().map(authorization)),
                 token_error: None,
+                refused_version: None,
             }),
         })
     }
@@ -142,6 +148,7 @@ fn is_host(name: &str) -> bool {
 pub(crate) struct LoadedCredentials {
     pub(crate) tls: Option<Arc<Tls>>,
     pub(crate) has_token: bool,
+    has_worked: AtomicBool,
     token_file: Option<PathBuf>,
     current: Mutex<Current>,
 }
@@ -157,6 +164,8 @@ struct Current {
     bearer: Bearer,
     /// The error that was last logged.
     token_error: Option<SecretError>,
+    /// The version whose refusal was last logged.
+    refused_version: Option<u64>,
 }
 
 impl LoadedCredentials {
@@ -176,6 +185,28 @@ impl LoadedCredentials {
             current.take_token(Secret::read(path));
         }
         (current.version, current.bearer.clone())
+    }
+
+    /// Records that a node has accepted a call.
+    pub(crate) fn accepted(&self) {
+        self.has_worked.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns true, and logs it once for each token, if the client should wait for a new token in its file.
+    pub(crate) fn awaits_renewal(&self, refusal: &Refusal) -> bool {
+        let is_renewable = matches!(
+            refusal.reason,
+            Reason::CredentialsExpired | Reason::Unauthenticated
+        );
+        if !is_renewable || self.token_file.is_none() || !self.has_worked.load(Ordering::Relaxed) {
+            return false;
+        }
+        let mut current = self.current();
+        if current.refused_version != Some(current.version) {
+            current.refused_version = Some(current.version);
+            tracing::error!("waiting for a new token in the token file: {refusal}");
+        }
+        true
     }
 
     fn current(&self) -> MutexGuard<'_, Current> {

@@ -2,7 +2,7 @@
 
 use crate::connector::{CONNECT_WITHIN, Connect, TCP_KEEPALIVE, endpoint};
 use crate::credentials::{Bearer, Credentials, LoadedCredentials, Tls};
-use crate::error::{ConnectError, Handshake, Refusal};
+use crate::error::{ConnectError, Handshake, Refusal, Renewal};
 use crate::fence::{Fence, Fenced};
 use futures_util::future::BoxFuture;
 use http::Uri;
@@ -67,6 +67,8 @@ pub(crate) struct Dialed {
     version: u64,
     /// The token of that version.
     bearer: Bearer,
+    /// False if the calls carry another caller's token instead.
+    pub(crate) sends_own_token: bool,
     /// Number of calls on the channel whose callers were refused.
     refused: Arc<AtomicU32>,
     credentials: Arc<LoadedCredentials>,
@@ -156,12 +158,17 @@ impl Dialer {
             address: address.into(),
             version,
             bearer,
+            sends_own_token: true,
             refused: Arc::default(),
             credentials: Arc::clone(&self.credentials),
             fence: self.fence.clone(),
             resolver: Arc::clone(&self.resolver),
         };
-        let channel = self.fence.around(channel, Arc::clone(&dialed.address));
+        let channel = self.fence.around(
+            channel,
+            Arc::clone(&dialed.address),
+            Arc::clone(&self.credentials),
+        );
         Ok((channel, dialed))
     }
 }
@@ -210,7 +217,11 @@ impl Dialed {
         }
         // Repeated failures to authenticate are answered with a rate limit.
         if refusal.is_about_credentials() || refusal.reason == Reason::RateLimited {
-            refusal.has_new_credentials = self.credentials.reload().0 != self.version;
+            if self.credentials.reload().0 != self.version {
+                refusal.renewal = Some(Renewal::Done);
+            } else if self.sends_own_token && self.credentials.awaits_renewal(&refusal) {
+                refusal.renewal = Some(Renewal::Awaited);
+            }
         }
         let is_about_caller = matches!(
             refusal.reason,

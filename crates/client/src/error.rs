@@ -44,8 +44,17 @@ pub struct Refusal {
     pub(crate) unsent: bool,
     /// Set if no secure connection to the node came about.
     pub(crate) handshake: Option<Handshake>,
-    /// The credential files have changed since the refused channel read them.
-    pub(crate) has_new_credentials: bool,
+    /// Set if other credentials may be accepted.
+    pub(crate) renewal: Option<Renewal>,
+}
+
+/// Why refused credentials are tried again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Renewal {
+    /// The files have changed since the refused channel read them.
+    Done,
+    /// The token file has worked before.
+    Awaited,
 }
 
 /// How a handshake failed.
@@ -72,7 +81,7 @@ impl Refusal {
             code: code_of(reason),
             unsent: false,
             handshake: None,
-            has_new_credentials: false,
+            renewal: None,
         }
     }
 
@@ -89,7 +98,7 @@ impl Refusal {
             code,
             unsent: false,
             handshake: None,
-            has_new_credentials: false,
+            renewal: None,
         }
     }
 
@@ -121,7 +130,7 @@ impl Refusal {
     #[must_use]
     pub fn is_transient(&self) -> bool {
         match self.reason {
-            _ if self.has_new_credentials => true,
+            _ if self.renewal.is_some() => true,
             Reason::WindowFull
             | Reason::BacklogFull
             | Reason::Paused
@@ -152,7 +161,7 @@ impl Refusal {
 
     /// Returns true if no node will ever take a stream of this client.
     pub(crate) fn is_final(&self) -> bool {
-        !self.has_new_credentials
+        self.renewal.is_none()
             && matches!(
                 self.code,
                 Code::InvalidArgument

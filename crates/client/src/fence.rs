@@ -1,6 +1,7 @@
 //! Keeps a client off the nodes from before a restore. Every request names the highest incarnation that the client has
 //! seen, and a node with a lower one refuses it. Nodes of version 0.1 do not, so responses are checked, too.
 
+use crate::credentials::LoadedCredentials;
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use ordo_wire::incarnation::{self, FIRST, METADATA};
@@ -44,12 +45,18 @@ impl Fence {
         }
     }
 
-    /// Puts the channel to `address` behind this fence.
-    pub(crate) fn around(&self, channel: Channel, address: Arc<str>) -> Fenced {
+    /// Puts the channel to `address` behind this fence. It tells `credentials` when a call is accepted.
+    pub(crate) fn around(
+        &self,
+        channel: Channel,
+        address: Arc<str>,
+        credentials: Arc<LoadedCredentials>,
+    ) -> Fenced {
         Fenced {
             channel,
             address,
             fence: self.clone(),
+            credentials,
         }
     }
 }
@@ -60,6 +67,7 @@ pub(crate) struct Fenced {
     channel: Channel,
     address: Arc<str>,
     fence: Fence,
+    credentials: Arc<LoadedCredentials>,
 }
 
 impl Service<Request<Body>> for Fenced {
@@ -78,9 +86,15 @@ impl Service<Request<Body>> for Fenced {
         if required > FIRST {
             request.headers_mut().insert(METADATA, required.into());
         }
+        let credentials = Arc::clone(&self.credentials);
         let response = self.channel.call(request);
         Box::pin(async move {
             let response = response.await?;
+            if response.status().is_success()
+                && !response.headers().contains_key(Status::GRPC_STATUS)
+            {
+                credentials.accepted();
+            }
             let incarnation = incarnation::of_headers(response.headers()).unwrap_or(FIRST);
             fence.raise(&address, incarnation);
             Ok(match fence.check(&address, incarnation) {

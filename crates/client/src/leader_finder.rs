@@ -187,7 +187,7 @@ fn is_vague(refusal: &Refusal) -> bool {
 }
 
 fn is_lasting(refusal: &Refusal) -> bool {
-    refusal.handshake == Some(Handshake::Refused) && !refusal.has_new_credentials
+    refusal.handshake == Some(Handshake::Refused) && refusal.renewal.is_none()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 
 use super::Admin;
 use crate::dialer::Transport;
-use crate::error::{CallError, Refusal};
+use crate::error::{CallError, Refusal, Renewal};
 use crate::leader_finder::LeaderFinder;
 use crate::unary::Call;
 use bytes::Bytes;
@@ -212,7 +212,7 @@ impl Admin {
                     Refusal::local(Code::DeadlineExceeded, dialed.explain(text))
                 }
             };
-            if !(refusal.has_new_credentials && may_repeat) {
+            if !(refusal.renewal == Some(Renewal::Done) && may_repeat) {
                 return Err(refusal);
             }
             may_repeat = false;

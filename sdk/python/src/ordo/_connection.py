@@ -118,7 +118,7 @@ class Connection:
         self.secrets = files.reload()
         self.fence = fence
         self.calls = 0
-        self._files = files
+        self.files = files
         try:
             authority = authority_of(address, files)
         except ValueError as error:
@@ -170,6 +170,7 @@ class Connection:
         except aio.AioRpcError as error:
             raise self.failure(error) from None
         self.fence.check(self.address, _incarnation(await call.initial_metadata()))
+        self.files.has_worked = True
         return result
 
     def failure(self, error: aio.AioRpcError) -> Failure:
@@ -185,7 +186,8 @@ class Connection:
                 return old
         # Repeated failures to authenticate are answered with a rate limit.
         if failure.about_credentials or failure.reason is Reason.RATE_LIMITED:
-            failure.new_credentials = self._files.reload() != self.secrets
+            failure.new_credentials = self.files.reload() != self.secrets
+            failure.awaits_token = not failure.new_credentials and self.files.awaits_renewal(failure)
         return failure
 
     async def close(self) -> None:
@@ -239,6 +241,7 @@ class Stream(Generic[R]):
             raise Failure(f"{self.address} ended the stream")
         # Another part of this client may have reached a restored cluster since the stream began.
         self._connection.fence.check(self.address, self._incarnation)
+        self._connection.files.has_worked = True
         return frame
 
     async def write(self, frame: Message) -> bool:

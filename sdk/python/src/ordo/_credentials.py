@@ -9,6 +9,9 @@ import ssl
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from ._enums import Reason
+from ._errors import Failure
+
 log = logging.getLogger("ordo")
 
 _FILE_BYTES_MAX = 4 << 20
@@ -20,6 +23,7 @@ class Credentials:
 
     Files are read again for every new connection and after a refusal, so they can be replaced while the program runs.
     If a new file cannot be used, that is logged and the previous contents stay in use.
+    Once a token file has worked, the client waits for its renewal if the token has expired or is unknown.
     """
 
     ca: str | os.PathLike[str] | None = None
@@ -78,6 +82,8 @@ class CredentialFiles:
     def __init__(self, credentials: Credentials) -> None:
         self.settings = credentials
         self._logged: dict[str, str] = {}
+        self._refused: Secrets | None = None
+        self.has_worked = False
         self.current = Secrets(*self._read_tls(None), self._read_token())
 
     def reload(self) -> Secrets:
@@ -93,6 +99,16 @@ class CredentialFiles:
             self._log_once("token", error)
         self.current = Secrets(*tls, token)
         return self.current
+
+    def awaits_renewal(self, failure: Failure) -> bool:
+        """Returns true, and logs it once for each token, if the client should wait for a new token in its file."""
+        renewable = failure.reason in (Reason.CREDENTIALS_EXPIRED, Reason.UNAUTHENTICATED)
+        if not renewable or self.settings.token_file is None or not self.has_worked:
+            return False
+        if self._refused != self.current:
+            self._refused = self.current
+            log.error("waiting for a new token in the token file: %s", failure)
+        return True
 
     def _log_once(self, part: str, error: ValueError) -> None:
         if self._logged.get(part) != str(error):

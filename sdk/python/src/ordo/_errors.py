@@ -111,6 +111,8 @@ class Failure(Exception):
     handshake_refused: bool = False
     new_credentials: bool = field(default=False, init=False)
     """The credential files have changed since the connection read them."""
+    awaits_token: bool = field(default=False, init=False)
+    """The token file has worked before, and may be renewed."""
 
     @classmethod
     def of_item(cls, reason: int, text: str, retry_after_ms: int = 0) -> Failure:
@@ -153,7 +155,7 @@ class Failure(Exception):
     @property
     def transient(self) -> bool:
         """The same request may succeed later."""
-        if self.new_credentials or self.reason in _TRANSIENT:
+        if self.new_credentials or self.awaits_token or self.reason in _TRANSIENT:
             return True
         if self.reason is Reason.UNSPECIFIED:
             return self.code in _TRANSIENT_CODES
@@ -162,7 +164,7 @@ class Failure(Exception):
     @property
     def final(self) -> bool:
         """No node will accept this client's stream."""
-        return not self.new_credentials and self.code in _FINAL_CODES
+        return not self.new_credentials and not self.awaits_token and self.code in _FINAL_CODES
 
     @property
     def unexecuted(self) -> bool:

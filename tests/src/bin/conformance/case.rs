@@ -12,6 +12,7 @@ use ordo_client::{Admin, MessageSelector};
 use ordo_oracle::actors::{declare, finish};
 use ordo_oracle::{Completeness, EventBody, EventLog, InterfaceStatus, Name};
 use ordo_tests::PATIENCE;
+use ordo_tests::secure::DAY;
 use std::cell::RefCell;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
@@ -179,7 +180,8 @@ impl Case {
     async fn perform(&self, steps: Steps) -> Result<Completeness> {
         let file = self.token_file();
         let site = &self.site;
-        site.create_token(&self.name, &self.prefix, &file).await?;
+        site.create_token(&self.name, &self.prefix, &file, DAY)
+            .await?;
         self.client
             .connect(&site.addresses, self.token_files())
             .await?;

@@ -65,6 +65,7 @@ pub const ALL: &[Definition] = cases![
     Shared: access::credentials,
     Shared: access::revoked_token,
     Shared: access::rotated_token,
+    Shared: access::late_token,
     Heavy: producer::large_payload,
     Heavy: chains::large_chain,
     Failover: failover::leader_kills,

@@ -53,7 +53,11 @@ async fn run(command: Command) -> Result<()> {
             suite::run(&only, driver::command_line(None)?).await
         }
         Command::Run { only, driver } => suite::run(&only, driver).await,
-        Command::Driver { broken } => driver::run(broken).await,
+        Command::Driver { broken } => {
+            let logs = tracing_subscriber::fmt().with_writer(std::io::stderr);
+            logs.with_env_filter("error").init();
+            driver::run(broken).await
+        }
         Command::SelfTest => suite::self_test().await,
         Command::Bench(settings) => bench::run(settings).await,
     }

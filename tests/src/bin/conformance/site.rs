@@ -4,9 +4,9 @@ use crate::protocol::CredentialFiles;
 use anyhow::Result;
 use ordo_client::Cluster;
 use ordo_client::proto::{Role, RoleGrant};
-use ordo_tests::secure::DAY;
 use ordo_tests::{Nodes, PATIENCE};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tokio::sync::Mutex;
 
 /// Number of members. The node with this index is a spare, which a restore can start.
@@ -41,9 +41,15 @@ impl Site {
     }
 
     /// Creates a token that may produce, work and consume under `prefix`, and replaces `file` with it.
-    pub async fn create_token(&self, name: &str, prefix: &str, file: &Path) -> Result<()> {
+    pub async fn create_token(
+        &self,
+        name: &str,
+        prefix: &str,
+        file: &Path,
+        lifetime: Duration,
+    ) -> Result<()> {
         let admin = self.cluster.admin().timeout(PATIENCE);
-        let created = admin.create_token(name, DAY).await?;
+        let created = admin.create_token(name, lifetime).await?;
         for role in [Role::Producer, Role::Worker, Role::Consumer] {
             let grant = RoleGrant {
                 identity: format!("token:{name}"),

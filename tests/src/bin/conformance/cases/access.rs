@@ -2,12 +2,13 @@
 
 use super::watch::{first_events, require_events};
 use crate::actors::all_accepted;
-use crate::case::{Case, require, with_stages};
+use crate::case::{Case, poll, require, with_stages};
 use crate::protocol::{Command, CredentialFiles, Message, Outcome};
 use anyhow::{Context, Result};
 use ordo_client::Reason;
 use ordo_tests::secure::DAY;
 use ordo_tls::issue::{Authority, valid_for};
+use std::time::Duration;
 
 /// A client certificate identifies an admin, a token is confined to its roles, and an unknown CA is not trusted.
 pub async fn credentials(case: &Case) -> Result<()> {
@@ -102,6 +103,39 @@ pub async fn revoked_token(case: &Case) -> Result<()> {
 
 /// Clients read a replaced token file when the old token is revoked, and continue.
 pub async fn rotated_token(case: &Case) -> Result<()> {
+    continue_after(case, async || {
+        renew_token(case, "new", DAY).await?;
+        Ok(case.admin.revoke_token(&case.name).await.map(drop)?)
+    })
+    .await
+}
+
+/// Clients whose token has expired log that, wait for the next one in their file, and continue.
+pub async fn late_token(case: &Case) -> Result<()> {
+    continue_after(case, async || {
+        renew_token(case, "short", Duration::from_secs(1)).await?;
+        case.admin.revoke_token(&case.name).await?;
+        let logged = async || case.client.driver.log().find("waiting for a new token");
+        poll(
+            "failures_are_reported",
+            "a log line about the expired token",
+            logged,
+        )
+        .await?;
+        renew_token(case, "new", DAY).await
+    })
+    .await
+}
+
+async fn renew_token(case: &Case, suffix: &str, lifetime: Duration) -> Result<()> {
+    let name = format!("{}-{suffix}", case.name);
+    case.site
+        .create_token(&name, &case.prefix, &case.token_file(), lifetime)
+        .await
+}
+
+/// Every kind of client works before and after `change`.
+async fn continue_after(case: &Case, change: impl AsyncFnOnce() -> Result<()>) -> Result<()> {
     let interface = case.declare("0", with_stages(&["work"])).await?;
     let producer = case.client.producer().await?;
     case.client.worker(&["work"], 4).await?.complete_all();
@@ -110,9 +144,7 @@ pub async fn rotated_token(case: &Case) -> Result<()> {
     all_accepted(producer.send_many(&interface, 3)).await?;
     case.acknowledged(&interface, 3).await?;
 
-    let (name, file) = (format!("{}-new", case.name), case.token_file());
-    case.site.create_token(&name, &case.prefix, &file).await?;
-    case.admin.revoke_token(&case.name).await?;
+    change().await?;
     all_accepted(producer.send_many(&interface, 3)).await?;
     require_events(&mut watch, &first_events(case, 6).await?).await
 }

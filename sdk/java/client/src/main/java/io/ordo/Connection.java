@@ -99,6 +99,7 @@ final class Connection {
     }
     refusal.hasNewCredentials =
         refusal.isAboutCredentials() && cluster.credentials.current() != credentials;
+    refusal.awaitsToken = !refusal.hasNewCredentials && cluster.credentials.awaitsRenewal(refusal);
     return refusal;
   }
 }

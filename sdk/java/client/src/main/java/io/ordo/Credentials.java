@@ -34,6 +34,8 @@ final class Credentials {
   private final String token;
   private final Log unreadable = new Log();
   private Snapshot last;
+  private final Log waiting = new Log();
+  private volatile boolean hasWorked;
 
   Credentials(TlsSettings tls, Path tokenFile, String token) {
     this.tls = tls;
@@ -57,6 +59,22 @@ final class Credentials {
       unreadable.warn("keeping the previous credentials: " + e.getMessage());
     }
     return last;
+  }
+
+  /** Records that a node has accepted a call. */
+  void accepted() {
+    hasWorked = true;
+  }
+
+  /** Returns true, and logs it, if the client should wait for a new token in its file. */
+  boolean awaitsRenewal(Refusal refusal) {
+    boolean renewable =
+        refusal.reason == Reason.CREDENTIALS_EXPIRED || refusal.reason == Reason.UNAUTHENTICATED;
+    if (!renewable || tokenFile == null || !hasWorked) {
+      return false;
+    }
+    waiting.warn("waiting for a new token in the token file: " + refusal.getMessage());
+    return true;
   }
 
   private Snapshot load() {

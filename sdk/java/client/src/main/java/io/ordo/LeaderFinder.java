@@ -82,6 +82,7 @@ final class LeaderFinder {
 
   /** Records that a node served a call that any node serves. */
   void reached(String address) {
+    cluster.credentials.accepted();
     if (succeededAt == null) {
       succeededAt = System.nanoTime();
       gaveUp();

@@ -44,6 +44,9 @@ final class Refusal extends Exception {
   /** The credentials were refused, but their files have changed since. */
   boolean hasNewCredentials;
 
+  /** The token file has worked before, and may be renewed. */
+  boolean awaitsToken;
+
   private Refusal(Reason reason, Status.Code code, String text) {
     super(null, null, false, false);
     this.reason = reason;
@@ -141,6 +144,7 @@ final class Refusal extends Exception {
 
   boolean isTransient() {
     return hasNewCredentials
+        || awaitsToken
         || switch (reason) {
           case WINDOW_FULL,
               BACKLOG_FULL,
@@ -177,6 +181,7 @@ final class Refusal extends Exception {
   /** Returns true if no node will accept the stream that this refusal ended. */
   boolean isFinal() {
     return !hasNewCredentials
+        && !awaitsToken
         && code != null
         && switch (code) {
           case INVALID_ARGUMENT, OUT_OF_RANGE, PERMISSION_DENIED, UNAUTHENTICATED, UNIMPLEMENTED ->
