@@ -71,6 +71,13 @@ pub(crate) enum BackupError {
          all nodes"
     )]
     OtherRepository(String),
+    #[error("the repository's listings disagree on whether the archive has log entry {0}")]
+    InconsistentListing(u64),
+    #[error(
+        "{0} is in the service's private temporary directory (PrivateTmp), which systemd deletes when the node stops; \
+         set backup.to to a directory outside /tmp and /var/tmp"
+    )]
+    PrivateTmp(String),
     #[error("the cluster has begun another history in the repository meanwhile")]
     OtherHistory,
     #[error("the thread for uploads has ended")]

@@ -74,7 +74,10 @@ impl Bucket {
             && let Some(object) = objects.next().await
         {
             let object = object.map_err(|error| self.failed("list", directory, &error))?;
-            if object.location.parent().as_ref() == Some(&path) {
+            // Some servers, such as rclone, also list keys from before `start-after`.
+            if object.location.parent().as_ref() == Some(&path)
+                && object.location.filename() > Some(after)
+            {
                 listed.extend(object.location.filename().map(|name| Listed {
                     name: name.to_owned(),
                     bytes: object.size,

@@ -216,3 +216,15 @@ async fn a_time_in_the_future_is_not_reported_as_restorable() {
         (Some(6), Some(time_of(5)))
     );
 }
+
+#[tokio::test]
+async fn a_server_may_list_keys_from_before_the_offset() {
+    let store = FaultyStore::default();
+    store.ignore_offsets();
+    let (writer, _) = plain(&store.repository());
+    small_backup(&writer, 10).await;
+    archive(&writer, &[(0, 15)]).await;
+    assert!(writer.directory().archive_reaches(15).await.unwrap());
+    assert!(!writer.directory().archive_reaches(16).await.unwrap());
+    assert!(!writer.directory().has_backup_since("9").await.unwrap());
+}

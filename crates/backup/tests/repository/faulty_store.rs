@@ -32,6 +32,7 @@ struct State {
     listed: usize,
     /// The objects that a lifecycle rule has moved to an archive class.
     archived: Vec<String>,
+    ignores_offset: bool,
 }
 
 #[derive(Debug)]
@@ -72,6 +73,11 @@ impl FaultyStore {
         let mut names = self.names().await;
         names.retain(|name| name.contains(part));
         self.state.lock().unwrap().archived = names;
+    }
+
+    /// Has listings begin with the first object, whatever the request says.
+    pub fn ignore_offsets(&self) {
+        self.state.lock().unwrap().ignores_offset = true;
     }
 
     pub fn requests(&self) -> Vec<String> {
@@ -163,7 +169,10 @@ impl ObjectStore for FaultyStore {
         prefix: Option<&Path>,
         offset: &Path,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
-        let (store, prefix, offset) = (self.clone(), prefix.cloned(), offset.clone());
+        let (store, prefix, mut offset) = (self.clone(), prefix.cloned(), offset.clone());
+        if self.state.lock().unwrap().ignores_offset {
+            offset = Path::default();
+        }
         let list = async move {
             store.request("list".to_owned()).await?;
             let listed = store.memory.list_with_offset(prefix.as_ref(), &offset);

@@ -49,6 +49,8 @@ pub(super) struct Archiver<'a> {
     responsible_at: Option<Instant>,
     /// The last pause; `None` if the last attempt succeeded.
     backoff: Option<Duration>,
+    /// The index at which the last upload found that the archive goes on, until its end is found elsewhere.
+    preceded_at: Option<u64>,
     throttle: LogThrottle,
 }
 
@@ -94,6 +96,7 @@ impl<'a> Archiver<'a> {
             cursor: None,
             responsible_at: None,
             backoff: None,
+            preceded_at: None,
             throttle: LogThrottle::default(),
         }
     }
@@ -202,7 +205,9 @@ impl<'a> Archiver<'a> {
         };
         let (next, committed) = (end.next, self.log.committed().unwrap_or(0));
         self.status.archived(next, end.gap);
-        self.succeeded();
+        if self.preceded_at != Some(next) {
+            self.succeeded();
+        }
         Ok(Some(*self.cursor.insert(Cursor {
             term,
             history: self.status.history(),
@@ -259,6 +264,9 @@ impl<'a> Archiver<'a> {
             Uploaded::Purged => return Ok(false),
             Uploaded::Preceded => {
                 self.cursor = None;
+                if self.preceded_at.replace(next) == Some(next) {
+                    return Err(BackupError::InconsistentListing(next));
+                }
                 return Ok(true);
             }
         };
@@ -339,6 +347,7 @@ impl<'a> Archiver<'a> {
     }
 
     fn succeeded(&mut self) {
+        self.preceded_at = None;
         if self.backoff.take().is_some() {
             self.status.set_archive_error(None);
             tracing::info!("the repository of the log archive is available again");

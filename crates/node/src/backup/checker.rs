@@ -75,6 +75,7 @@ impl<'a> Checker<'a> {
             false => every.clamp(CHECK_EVERY_MIN, CHECK_EVERY_MAX),
         };
         let mut rare_at = Instant::now();
+        let mut backoff = CHECK_EVERY_MIN;
         while self.context.identity.cluster_id().is_none() {
             self.context.tick(TICK).await;
         }
@@ -97,10 +98,11 @@ impl<'a> Checker<'a> {
                     rare_at = Instant::now() + every * RARELY;
                 }
             }
-            let pause = if has_succeeded {
-                every
-            } else {
+            let pause = if has_succeeded { every } else { backoff };
+            backoff = if has_succeeded {
                 CHECK_EVERY_MIN
+            } else {
+                every.min(2 * backoff)
             };
             let (until, knows_backup) = (Instant::now() + pause, status.checked_backup().is_some());
             // Another backup changes the result, so it is checked at once.

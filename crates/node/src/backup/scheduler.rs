@@ -54,7 +54,10 @@ impl<'a> Scheduler<'a> {
             self.looked_at = Instant::now();
             match self.back_up_if_due().await {
                 Ok(()) => self.backoff = None,
-                Err(BackupError::OtherHistory) => self.status.set_running(false),
+                Err(BackupError::OtherHistory) => {
+                    self.status.set_running(false);
+                    sleep(BACKOFF_MIN).await;
+                }
                 Err(error) => self.back_off(&error).await,
             }
         }

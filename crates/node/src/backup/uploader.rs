@@ -2,6 +2,7 @@
 
 use super::BackupError;
 use crate::backup_status::BackupStatus;
+use crate::config::is_private_tmp;
 use crate::context::Context;
 use crate::identity::Identity;
 use ordo_backup::{Repository, Writer};
@@ -25,6 +26,8 @@ pub(super) struct Uploader {
     identity: Arc<Identity>,
     /// Replaces the configured repository.
     given: Option<Repository>,
+    /// The repository would vanish with this process.
+    is_private_tmp: bool,
     /// Dropped after a failure, so that the next operation reads the credentials again.
     writer: Option<Writer>,
     /// The runtime, and the guard that ends its thread. Nobody waits for that.
@@ -47,6 +50,10 @@ impl Uploader {
             status,
             identity: Arc::clone(&context.identity),
             given,
+            is_private_tmp: context
+                .config
+                .temporary_backups()
+                .is_some_and(is_private_tmp),
             writer: None,
             runtime,
         })
@@ -67,6 +74,9 @@ impl Uploader {
         T: Send + 'static,
         F: Future<Output = Result<T, BackupError>> + Send,
     {
+        if self.is_private_tmp {
+            return Err(BackupError::PrivateTmp(self.status.config.to.to_string()));
+        }
         let no_cluster = || BackupError::NoLeader("this node has not joined a cluster".to_owned());
         let cluster_id = self.identity.cluster_id().ok_or_else(no_cluster)?;
         let history = self.status.history();

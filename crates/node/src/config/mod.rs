@@ -10,6 +10,7 @@ mod key_set;
 mod layers;
 mod oidc;
 mod read;
+mod temporary;
 mod tls;
 
 pub use access::{AccessConfig, AccessMode};
@@ -17,6 +18,7 @@ pub use backup::BackupConfig;
 pub(crate) use key_set::{KeySet, Verdict};
 pub use oidc::OidcConfig;
 pub use ordo_server::config::{ConfigErrors, Problem};
+pub(crate) use temporary::is_private_tmp;
 pub(crate) use tls::TlsFiles;
 pub use tls::{Port, TlsConfig};
 
@@ -390,6 +392,15 @@ impl Config {
             }
         }
         warnings.extend(self.tls.warnings(self.node_id, &self.peers));
+        let private_data = Some(&*self.data_dir).filter(|it| is_private_tmp(it));
+        for (key, path) in [
+            ("data_dir", private_data),
+            ("backup.to", self.temporary_backups()),
+        ] {
+            warnings.extend(path.map(|path| format!(
+                "{key} is {path:?}, a temporary directory that the system empties; choose one outside /tmp and /var/tmp"
+            )));
+        }
         if !self.public.ip().is_loopback() && self.access.mode != AccessMode::Required {
             warnings.push(format!(
                 "access.mode is {:?}: whoever can connect to the public port {} can read and change all messages; set \

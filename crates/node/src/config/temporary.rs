@@ -1,0 +1,63 @@
+//! Recognizes directories that the system empties.
+
+use super::Config;
+use ordo_backup::Location;
+use std::path::{Path, PathBuf};
+
+impl Config {
+    /// The directory of the backups, if it is temporary although the data directory is not, as that of a demo would be.
+    pub(crate) fn temporary_backups(&self) -> Option<&Path> {
+        let is_temporary = |path| {
+            let path = existing_part(path);
+            path.starts_with("/tmp") || path.starts_with("/var/tmp")
+        };
+        match &self.backup.as_ref()?.to {
+            Location::Directory(path) if is_temporary(path) && !is_temporary(&self.data_dir) => {
+                Some(path)
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Returns true if `path` is in a directory that systemd has made for `PrivateTmp`.
+pub(crate) fn is_private_tmp(path: &Path) -> bool {
+    let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
+    mounted_root(&existing_part(path), &mounts)
+        .is_some_and(|root| root.contains("/systemd-private-"))
+}
+
+fn existing_part(path: &Path) -> PathBuf {
+    path.ancestors()
+        .find_map(|it| it.canonicalize().ok())
+        .unwrap_or_default()
+}
+
+/// The directory of a file system that is mounted nearest above `path`.
+fn mounted_root<'a>(path: &Path, mounts: &'a str) -> Option<&'a str> {
+    let mounts = mounts.lines().filter_map(|line| {
+        let mut fields = line.split(' ');
+        Some((fields.nth(3)?, fields.next()?))
+    });
+    let above = mounts.filter(|(_, point)| path.starts_with(point));
+    above
+        .max_by_key(|(_, point)| point.len())
+        .map(|(root, _)| root)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nearest_and_latest_mount_counts() {
+        let mounts = "1 0 8:1 / / rw\n2 1 0:2 / /tmp rw\n3 2 0:2 /private /tmp rw\n4 3 0:3 /share /tmp/nfs rw";
+        for (path, root) in [
+            ("/tmp/b", "/private"),
+            ("/tmp/nfs/b", "/share"),
+            ("/tmpb", "/"),
+        ] {
+            assert_eq!(mounted_root(Path::new(path), mounts), Some(root));
+        }
+    }
+}
