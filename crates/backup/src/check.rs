@@ -7,6 +7,7 @@
 //!
 //! A bucket charges for each request, so a check makes a fixed number of them, and the objects take turns.
 
+mod lifecycle;
 mod oldest;
 
 pub use oldest::Oldest;
@@ -15,6 +16,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 
+use self::lifecycle::{sample_files, sample_segments};
 use crate::directory::{BACKUPS, ClusterDirectory, FILES, LOG};
 use crate::error::{Error, Result};
 use crate::inventory::{Inventory, Until};
@@ -256,12 +258,13 @@ impl Checker {
         let mut unconfirmed: Vec<_> = chain.segments.iter().rev().filter(is_unconfirmed).collect();
         unconfirmed.sort_by_key(|it| !self.lengths.contains_key(&key(it)));
         unconfirmed.truncate(CHECKED_HEADERS_MAX);
-        // A lifecycle rule moves the oldest one first.
-        unconfirmed.extend(chain.first_segment().filter(|_| is_survey));
-        unconfirmed.dedup();
+        if is_survey {
+            unconfirmed.extend(sample_segments(&chain.manifest, &chain.segments));
+        }
         let mut broken = None;
         // The earliest damage is named.
         unconfirmed.sort_by_key(|it| std::cmp::Reverse(key(it)));
+        unconfirmed.dedup();
         for segments in unconfirmed.chunks(READS_MAX) {
             let reads: Vec<_> = (segments.iter())
                 .map(|it| directory.segment_header(it))
@@ -302,28 +305,11 @@ impl Chain {
         if !listed.iter().map(|it| &it.name).eq(&self.names) {
             return Ok(false);
         }
-        match directory.manifest(&manifest.id).await {
-            Ok(found) if found == *manifest => {}
-            Ok(_) => return Ok(false),
-            Err(error) => return error.into_damage().map(|_| false),
-        }
-        if damaged_file(directory, manifest, oldest_file(manifest))
-            .await?
-            .is_some()
-        {
-            return Ok(false);
-        }
-        match self.first_segment() {
-            Some(segment) => directory.is_readable(segment).await,
-            None => Ok(true),
-        }
-    }
-
-    /// The first segment that a restore reads.
-    fn first_segment(&self) -> Option<&Segment> {
-        self.segments
-            .iter()
-            .find(|it| it.last > self.manifest.snapshot.index)
+        Ok(directory.can_read_backup(manifest).await?
+            && directory
+                .unreadable_segment(manifest, &self.segments)
+                .await?
+                .is_none())
     }
 }
 
@@ -348,13 +334,15 @@ impl ClusterDirectory {
             .await
     }
 
-    async fn is_readable(&self, segment: &Segment) -> Result<bool> {
-        let read = self
-            .store
-            .readable_length(&self.object(LOG, &segment.name()))
-            .await;
-        read.map(|_| true)
-            .or_else(|error| error.into_damage().map(|_| false))
+    /// Returns true if the manifest is unchanged, and the files that a lifecycle rule would move first can be read.
+    async fn can_read_backup(&self, manifest: &Manifest) -> Result<bool> {
+        match self.manifest(&manifest.id).await {
+            Ok(found) => Ok(found == *manifest
+                && damaged_file(self, manifest, sample_files(manifest))
+                    .await?
+                    .is_none()),
+            Err(error) => error.into_damage().map(|_| false),
+        }
     }
 
     /// Returns true if the directory has this backup or one with a later id. Nodes that share a repository agree on
@@ -390,19 +378,6 @@ async fn damaged_file<'a>(
         }
     }
     Ok(None)
-}
-
-/// The file that a lifecycle rule moves first: of the earliest upload the largest, since rules leave small objects.
-fn oldest_file(manifest: &Manifest) -> Option<&StoredFile> {
-    const SMALL_BYTES: u64 = 128 << 10;
-    let rank = |it: &&StoredFile| {
-        (
-            it.stored_bytes < SMALL_BYTES,
-            it.uploaded_by.clone(),
-            u64::MAX - it.stored_bytes,
-        )
-    };
-    manifest.files.iter().min_by_key(rank)
 }
 
 const fn key(segment: &Segment) -> (u64, u64) {

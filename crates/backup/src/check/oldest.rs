@@ -2,7 +2,8 @@
 //!
 //! That takes a listing of everything that is retained, so it goes back one backup at a time, as its budget allows.
 
-use super::{Chain, damaged_file, oldest_file};
+use super::Chain;
+use super::lifecycle::{sample_files, sample_segments};
 use crate::directory::ClusterDirectory;
 use crate::error::Result;
 use crate::limits::PAGE_OBJECTS;
@@ -102,25 +103,23 @@ impl Search {
         let segments = directory
             .segments_between(next, later.snapshot.index)
             .await?;
-        self.budget -= 3 * (3 + (segments.len() + backup.files.len()) / PAGE_OBJECTS) as i64;
+        let samples = sample_files(backup).len() + sample_segments(backup, &segments).len();
+        self.budget -=
+            3 * (2 + samples + (segments.len() + backup.files.len()) / PAGE_OBJECTS) as i64;
         pass.archived_from = reach_back(pass.archived_from, &segments);
-        if pass.archived_from > next {
+        if pass.archived_from > next
+            || directory
+                .unreadable_segment(backup, &segments)
+                .await?
+                .is_some()
+        {
             return Ok(false);
         }
         pass.examined -= 1;
         let mut place = 0;
         while directory.has_files(backup, &mut place).await? {
             if place == 0 {
-                // A lifecycle rule moves the oldest objects first.
-                if let Some(first) = segments.first()
-                    && !directory.is_readable(first).await?
-                {
-                    return Ok(false);
-                }
-                if damaged_file(directory, backup, oldest_file(backup))
-                    .await?
-                    .is_none()
-                {
+                if directory.can_read_backup(backup).await? {
                     pass.complete = pass.examined;
                 }
                 break;

@@ -181,6 +181,47 @@ async fn objects_in_an_archive_class_are_neither_restorable_nor_reused() {
 }
 
 #[tokio::test]
+async fn a_small_readable_segment_does_not_stand_for_the_large_ones() {
+    // Lifecycle rules with the default limit and with a higher one, after each of two backups.
+    for (moved, oldest, reached) in [
+        (12, Some(14), 18),
+        (13, Some(14), 18),
+        (16, None, 15),
+        (17, None, 16),
+    ] {
+        let store = FaultyStore::default();
+        let (writer, _) = plain(&store.repository());
+        small_backup(&writer, 10).await;
+        small_backup(&writer, 14).await;
+        for (index, bytes) in (11..).zip([10, 200_000, 300_000, 10].repeat(2)) {
+            let mut entry = entries(index, index);
+            entry[0].data = vec![0; bytes].into();
+            writer.append(entry, 1).await.unwrap();
+        }
+        let mut checker = Checker::default();
+        let mut checked = check(&mut checker, &writer, &expected(14, 18)).await;
+        store
+            .move_to_archive_class(&format!("/log/{moved:020}"))
+            .await;
+        for _ in 0..50 {
+            checked = check(&mut checker, &writer, &expected(14, 18)).await;
+        }
+        assert_eq!(checked.restorable_index, Some(reached), "{moved}");
+        assert_eq!(checked.oldest.map(|it| it.time_ms), oldest.map(time_of));
+
+        let mut inventory = writer.directory().inventory().await.unwrap();
+        let error = writer.directory().remove_unreadable(&mut inventory).await;
+        assert!(matches!(error, Ok(Some(Error::Archived { .. }))));
+        assert!(
+            inventory
+                .restorable()
+                .iter()
+                .all(|it| !(it.first..=it.last).contains(&moved))
+        );
+    }
+}
+
+#[tokio::test]
 async fn the_oldest_restorable_time_moves_past_a_lost_segment() {
     let (directory, repository) = in_directory();
     let (writer, _) = plain(&repository);

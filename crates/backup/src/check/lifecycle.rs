@@ -1,0 +1,118 @@
+//! Finds objects that a bucket's lifecycle rule has moved to an archive storage class, without reading them all.
+//!
+//! A rule moves the oldest objects first, but only those above a size. That is 128 KB unless the rule names another.
+
+use std::cmp::Reverse;
+
+use crate::directory::{ClusterDirectory, FILES, LOG, Unreadable};
+use crate::error::{Error, Result};
+use crate::inventory::Inventory;
+use crate::manifest::{Manifest, StoredFile};
+use crate::segment::Segment;
+
+const SMALL_BYTES: u64 = 128 << 10;
+
+/// Of objects in the order of their age: the oldest, the oldest that is not small, and the largest.
+fn samples<'a, T: PartialEq>(objects: &[&'a T], bytes: fn(&T) -> u64) -> Vec<&'a T> {
+    let large = objects.iter().find(|it| bytes(it) > SMALL_BYTES);
+    let largest = objects.iter().min_by_key(|it| Reverse(bytes(it)));
+    let mut samples = Vec::from_iter(
+        [objects.first(), large, largest]
+            .into_iter()
+            .flatten()
+            .copied(),
+    );
+    samples.dedup();
+    samples
+}
+
+/// The files of a backup that rules move first.
+pub(super) fn sample_files(manifest: &Manifest) -> Vec<&StoredFile> {
+    let mut files = Vec::from_iter(&manifest.files);
+    files.sort_by_key(|it| (&it.uploaded_by, Reverse(it.stored_bytes)));
+    samples(&files, |it| it.stored_bytes)
+}
+
+/// The same for the segments that follow a backup.
+pub(super) fn sample_segments<'a>(
+    manifest: &Manifest,
+    segments: &'a [Segment],
+) -> Vec<&'a Segment> {
+    let later = segments
+        .iter()
+        .filter(|it| it.last > manifest.snapshot.index);
+    samples(&Vec::from_iter(later), |it| it.stored_bytes)
+}
+
+impl ClusterDirectory {
+    /// The error of the first sample of the segments after a backup that cannot be read.
+    pub(super) async fn unreadable_segment(
+        &self,
+        manifest: &Manifest,
+        segments: &[Segment],
+    ) -> Result<Option<Error>> {
+        let names = sample_segments(manifest, segments)
+            .into_iter()
+            .map(Segment::name)
+            .collect();
+        self.first_unreadable(LOG, names).await
+    }
+
+    async fn first_unreadable(
+        &self,
+        subdirectory: &str,
+        names: Vec<String>,
+    ) -> Result<Option<Error>> {
+        for name in names {
+            match self
+                .store
+                .readable_length(&self.object(subdirectory, &name))
+                .await
+            {
+                Ok(_) => {}
+                Err(error @ (Error::Archived { .. } | Error::Missing { .. })) => {
+                    return Ok(Some(error));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Reads samples of each backup, and of the segments up to the next one. A backup that fails becomes unreadable.
+    /// Segments that fail are removed together, and the newest error of a segment is returned.
+    pub async fn remove_unreadable(&self, inventory: &mut Inventory) -> Result<Option<Error>> {
+        let mut segment_error = None;
+        let mut end = inventory.segments.len();
+        for backup in std::mem::take(&mut inventory.backups.readable)
+            .into_iter()
+            .rev()
+        {
+            let start = inventory
+                .segments
+                .partition_point(|it| it.last <= backup.snapshot.index);
+            if let Some(error) = self
+                .unreadable_segment(&backup, &inventory.segments[start..end])
+                .await?
+            {
+                segment_error.get_or_insert(error);
+                inventory.segments.drain(start..end);
+            }
+            end = start;
+            let names = sample_files(&backup)
+                .iter()
+                .map(|it| backup.object_name(it))
+                .collect();
+            match self.first_unreadable(FILES, names).await? {
+                Some(error) => inventory.backups.unreadable.push(Unreadable {
+                    id: backup.id,
+                    error,
+                }),
+                None => inventory.backups.readable.push(backup),
+            }
+        }
+        inventory.backups.readable.reverse();
+        inventory.backups.unreadable.sort_by(|a, b| a.id.cmp(&b.id));
+        Ok(segment_error)
+    }
+}
