@@ -1,5 +1,6 @@
 # Replaces the pods that differ from the StatefulSet's template, each only while `ordo cluster can-stop` allows it.
 # templates/restart.yaml runs it with bash and sets its variables. It keeps no state, so it can be run again at any time.
+# With ONLY_IDLE=true it replaces only the pods that run no node, and waits for none of them.
 
 set -uo pipefail
 
@@ -38,6 +39,13 @@ ask() { # NODE
     status=$?
 }
 
+# Such a pod is not ready until an operator adds or promotes its node.
+has_no_vote() { # NODE
+    ask "$1"
+    ((status == 3)) || [[ $(ordo --output json cluster status 2>"$errors" |
+        jq --raw-output --argjson id "$1" 'select(.confirmed) | .nodes[] | select(.node_id == $id) | .role') == learner ]]
+}
+
 may_stop() { # NODE
     ask "$1"
     case $status in
@@ -60,12 +68,12 @@ step() {
     for ((node = REPLICAS; node >= 1; node--)); do
         read -r uid state < <(examine $node "$revision") || state=missing
         [[ $state == outdated && $MAINTENANCE == true ]] && state=idle
+        [[ $ONLY_IDLE == true && $state != idle && $state != missing ]] && continue
         case $state in
         updated) continue ;;
         outdated) outdated+=("$node $uid") && continue ;;
         idle) replace $node "$uid" && state=stopping ;;
-        # A node that has not been added to the cluster never becomes ready.
-        unready) ask $node && ((status == 3)) && continue ;;
+        unready) has_no_vote $node && continue ;;
         ready) state="ready, but not yet for $MIN_READY_SECONDS s" ;;
         esac
         unsettled="$NAME-$node is $state"
@@ -97,4 +105,4 @@ until step; do
     fi
     sleep 2
 done
-echo "every pod has the new template"
+[[ $ONLY_IDLE == true ]] || echo "every pod has the new template"

@@ -1,5 +1,5 @@
 # docs/operating/kubernetes.md shows how to install the chart, and docs/reference/configuration.md describes the keys of
-# `access.oidc`, `limits`, `raft`, `backup`, `gateway.config` and `console.config`.
+# `config`, `access.oidc`, `limits`, `raft`, `backup`, `gateway.config` and `console.config`.
 
 # Pod RELEASE-N is node N. After `ordo cluster init`, a change of this number does not change the membership.
 replicas: 3
@@ -59,6 +59,12 @@ raft: {}
 #     region: eu-central-1
 backup: {}
 
+# Any other setting of node.toml, except the node's id, directory, addresses, peers, certificate and key. It overrides the
+# values above. For example:
+#   access: {hide_reasons: true}
+#   storage: {erase_within_ms: 24h}
+config: {}
+
 backupSecrets:
   # Required with `backup`: a secret whose key `credentials` is a file with the lines AWS_ACCESS_KEY_ID=... and
   # AWS_SECRET_ACCESS_KEY=.... It is mounted, so the nodes take new credentials without a restart.
@@ -73,6 +79,8 @@ cli:
   enabled: true
   # With TLS: a secret with ca.crt, and a client's certificate and key as tls.crt and tls.key.
   secretName: ordo-admin
+  # Merged into requests of 10m and 32Mi, and a limit of 1Gi.
+  resources: {}
 
 # The HL7 gateway, as the deployment and the service RELEASE-gateway. Its metrics are on each pod's port 9120.
 gateway:
@@ -134,6 +142,17 @@ console:
 # The pods run without nodes, so that `ordo restore` and `ordo cluster recover` can use their volumes.
 maintenance: false
 
+# Before an upgrade or a rollback changes anything, a job checks the configurations and secrets with the new image.
+check:
+  # Set false if the same upgrade creates secrets or volumes that the configurations need.
+  enabled: true
+
+# For the jobs that check and restart.
+jobs:
+  # Merged into requests of 10m and 32Mi, and a limit of 256Mi, for each container.
+  resources: {}
+  podAnnotations: {}
+
 # After an upgrade or a rollback, a job restarts the pods one at a time, each only if `ordo cluster can-stop` succeeds.
 restart:
   # With false, a pod keeps its image and settings until you delete it.
@@ -151,8 +170,25 @@ antiAffinity:
   required: true
   topologyKey: kubernetes.io/hostname
 
+# For all objects. Neither these nor podLabels replace the chart's own labels.
+commonLabels: {}
+
 # For all pods.
+podLabels: {}
 nodeSelector: {}
 tolerations: []
+priorityClassName: ""
+# These replace fields of the pods' and the containers' security contexts, and "" removes one. The chart sets runAsUser,
+# runAsGroup and fsGroup to 10001. Choose them at the first install, because the data belongs to that user.
+podSecurityContext: {}
+securityContext: {}
+
 # For the nodes' pods.
 podAnnotations: {}
+# A podAntiAffinity here replaces that of `antiAffinity`.
+affinity: {}
+topologySpreadConstraints: []
+serviceAccountName: ""
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []

@@ -25,12 +25,14 @@ class Chart(Case):
         return run("helm", *command, self.chart, *options, status=status)
 
     def render(self, **values):
-        """The chart's objects by kind, or by `gateway/KIND` and `console/KIND`."""
+        """The chart's objects by kind, or by `COMPONENT/KIND` where that is ambiguous."""
         self.helm(["lint", "--strict"], values)
         objects = {}
         for it in filter(None, yaml.safe_load_all(self.helm(["template", "lab"], values).stdout)):
             component = it["metadata"]["labels"]["app.kubernetes.io/component"]
-            objects[f"{component}/{it['kind']}" if component in ("gateway", "console") else it["kind"]] = it
+            objects[it["kind"] if component in ("node", "cli", "restart") else f"{component}/{it['kind']}"] = it
+            if component == "start":
+                del it["metadata"]["name"]  # It has a hash of all values.
         return objects
 
     def mount(self, pod, config_map, secrets):
@@ -141,18 +143,18 @@ class Nodes(Chart):
         self.assertEqual({key: node["access"]["oidc"][key] for key in oidc}, oidc)
         self.assertEqual([node["tls"][port]["denied_serials"] for port in ("public", "peer")], [["1234", "a1b"]] * 2)
 
-    def upgrade(self, pods: list[Pod], status: int = 0, **values: object) -> tuple[list[int], str]:
+    def upgrade(self, pods: list[Pod], status: int = 0, job: str = "Job", **values: object) -> tuple[list[int], str]:
         """Runs the job that follows an upgrade. Returns the pods that it deleted, and its output."""
         objects = self.render(replicas=len(pods), **values)
         self.assertEqual(objects["StatefulSet"]["spec"]["updateStrategy"]["type"], "OnDelete")
-        (container,) = objects["Job"]["spec"]["template"]["spec"]["containers"]
+        (container,) = objects[job]["spec"]["template"]["spec"]["containers"]
         environment = {it["name"]: it["value"] for it in container["env"]}
         if status != 0:
             environment["TIMEOUT_SECONDS"] = "0"
         with Kubernetes(pods, objects["Role"]["rules"], self.work) as kubernetes:
             command = [word.replace("$$", "$") for word in container["command"]]
             output = run(*command, status=status, env=environment | kubernetes.variables).stdout
-        if status == 0:
+        if status == 0 and job == "Job":
             self.assertEqual(kubernetes.deleted_beside_another, [])
         return kubernetes.deleted, output
 
@@ -162,6 +164,7 @@ class Nodes(Chart):
         self.assertEqual(self.upgrade([Pod(healthy=False), Pod(), Pod()])[0], [1, 3, 2])
         self.assertEqual(self.upgrade([Pod()])[0], [1])
         self.assertEqual(self.upgrade([Pod(), Pod(), Pod(), Pod(revision="new", member=False)])[0], [3, 2, 1])
+        self.assertEqual(self.upgrade([Pod(), Pod(), Pod(), Pod(learner=True)])[0], [4, 3, 2, 1])
 
     def test_an_upgrade_fails_rather_than_stop_a_second_node(self) -> None:
         for others in 2, 4:
@@ -181,6 +184,50 @@ class Nodes(Chart):
             pods = [Pod(maintenance=not maintenance) for _ in range(3)]
             self.assertEqual(self.upgrade(pods, status=1, maintenance=maintenance)[0], [3, 2, 1])
 
+    def test_pods_without_a_node_are_replaced_before_helm_waits(self):
+        self.assertNotIn("annotations", self.render()["start/Job"]["metadata"])
+        self.assertEqual(self.upgrade([Pod(maintenance=True), Pod(), Pod(runs=False)], job="start/Job")[0], [3, 1])
+
+    def test_any_setting_is_passed_through(self):
+        config = {"access": {"hide_reasons": True}, "storage": {"erase_within_ms": "24h"}, "limits": {"connections": 7}}
+        node = self.check_nodes(self.render(config=config, limits={"connections": 5, "dead_letters": 9000}))[0]
+        self.assertEqual((node["access"]["mode"], node["access"]["hide_reasons"]), ("required", True))
+        self.assertEqual((node["limits"]["connections"], node["limits"]["dead_letters"]), (7, 9000))
+        self.assertEqual(node["storage"]["erase_within_ms"], 86_400_000)
+
+    def test_a_hook_checks_every_configuration_before_an_upgrade(self):
+        for typo, status in ({}, 0), ({"conections": 1}, 2):
+            objects = self.render(**PLAINTEXT, config=typo, **gateway({"listen": [LISTEN]} | typo), **console(typo))
+            job = objects["check/Job"]
+            self.assertIn("pre-upgrade", job["metadata"]["annotations"]["helm.sh/hook"])
+            pod = job["spec"]["template"]["spec"]
+            self.assertEqual(len(pod["containers"]), 5)
+            for container in pod["containers"]:
+                root = self.mount(pod | {"containers": [container]}, objects["check/ConfigMap"], {})
+                arguments = [it.replace("/etc/", f"{root}/etc/") for it in container["args"]]
+                run(ORDO, *arguments, status=status, env={it["name"]: it["value"] for it in container.get("env", [])})
+
+    def test_overrides_reach_every_pod_and_leave_the_selectors(self):
+        resources = {"resources": {"limits": {"cpu": "1"}}}
+        objects = self.render(
+            **gateway(**resources),
+            **console(**resources),
+            **resources,
+            cli=resources,
+            jobs=resources,
+            commonLabels={"team": "lab"},
+            podLabels={"tier": "1", "app.kubernetes.io/name": "other"},
+            priorityClassName="high",
+            podSecurityContext={"runAsUser": 2000, "fsGroup": ""},
+        )
+        self.assertEqual({it["metadata"]["labels"]["team"] for it in objects.values()}, {"lab"})
+        for pod in (it["spec"]["template"] for it in objects.values() if "template" in it.get("spec", {})):
+            labels, security = pod["metadata"]["labels"], pod["spec"]["securityContext"]
+            self.assertEqual((labels["tier"], labels["app.kubernetes.io/name"]), ("1", "ordo"))
+            self.assertEqual((security["runAsUser"], "fsGroup" in security), (2000, False))
+            self.assertEqual(pod["spec"]["priorityClassName"], "high")
+            self.assertEqual({it["resources"]["limits"]["cpu"] for it in pod["spec"]["containers"]}, {"1"})
+
     def test_in_maintenance_no_node_runs_and_no_probe_fails(self):
         (container,) = self.render(maintenance=True)["StatefulSet"]["spec"]["template"]["spec"]["containers"]
         self.assertEqual(container["command"], ["sleep", "infinity"])
@@ -190,6 +237,7 @@ class Nodes(Chart):
         for name, values in (
             ("image.repository", {"image": {}}),
             ("replicas", {"replicas": 0}),
+            ("config.data_dir", {"config": {"data_dir": "/tmp"}}),
             ("replicaCount", {"replicaCount": 3}),
             ("access.mode", {"tls": {"enabled": False}}),
             ("backup.to", {"backup": {"keep": 3}}),
@@ -254,7 +302,9 @@ class Servers(Chart):
 
     def test_they_are_off_by_default_and_change_nothing_else(self):
         objects = self.render(**gateway(), **console())
-        self.assertEqual({key: it for key, it in objects.items() if "/" not in key}, self.render())
+        changed = {key for key, it in self.render().items() if objects[key] != it}
+        self.assertEqual(changed, {"check/ConfigMap", "check/Job"})
+        self.assertFalse({"gateway/Deployment", "console/Deployment"} & self.render().keys())
 
     def test_by_default_they_require_tls_and_an_identity(self):
         objects = self.render(**gateway(), **console())
@@ -329,7 +379,7 @@ class Servers(Chart):
         for pod in pods:
             for (term,) in pod["spec"].get("affinity", {}).get("podAntiAffinity", {}).values():
                 selectors.append((pod, term.get("podAffinityTerm", term)["labelSelector"]))
-        self.assertEqual((len(pods), len(selectors)), (5, 11))
+        self.assertEqual((len(pods), len(selectors)), (7, 11))
         labels = [pod["metadata"]["labels"] for pod in pods]
         for owner, selector in selectors:
             matches = [it for it in labels if selector.get("matchLabels", selector).items() <= it.items()]

@@ -10,7 +10,7 @@ from typing import Any
 
 # The first line of the response is the exit status.
 ORDO = """#!/bin/bash
-{ read -r status && cat; } < <(curl --silent "$API/can-stop/$5")
+{ read -r status && cat; } < <(curl --silent "$API/$4/$5")
 exit "$status"
 """
 
@@ -21,6 +21,7 @@ class Pod:
     runs: bool = True
     maintenance: bool = False
     member: bool = True
+    learner: bool = False
     # A node can be unhealthy while Kubernetes still shows it as ready.
     healthy: bool = True
     # A deleted pod is replaced in the job's next round, and its node has caught up in the round after that.
@@ -31,7 +32,7 @@ class Pod:
         return self.runs and self.healthy and not (self.maintenance or self.stopping or self.starting)
 
     def resource(self) -> dict[str, Any]:
-        is_ready = self.runs and self.member and not self.starting
+        is_ready = self.runs and self.member and not self.learner and not self.starting
         # As a service mesh injects it.
         sidecar = {"name": "mesh", "command": ["proxy"], "state": {"waiting": {}}}
         return {
@@ -79,13 +80,13 @@ class Kubernetes(HTTPServer):
         for node, pod in self.pods.items():
             pod.starting = False
             if pod.stopping:
-                self.pods[node] = Pod(revision="new", member=pod.member, starting=True)
+                self.pods[node] = Pod(revision="new", member=pod.member, learner=pod.learner, starting=True)
 
     def can_stop(self, node: int) -> str:
-        voters = {id: pod for id, pod in self.pods.items() if pod.member}
+        voters = {id: pod for id, pod in self.pods.items() if pod.member and not pod.learner}
         problems = [f"node {id} is down" for id, pod in voters.items() if id != node and not pod.works()]
         quorum = len(voters) // 2 + 1
-        if node not in voters:
+        if not self.pods[node].member:
             status = 3
         elif len(voters) - 1 < quorum:
             status = 4
@@ -101,6 +102,9 @@ class Handler(BaseHTTPRequestHandler):
         *_, resource, name = self.path.split("/")
         if resource == "can-stop":
             self.respond(self.server.can_stop(int(name)))
+        elif resource == "status":
+            nodes = [{"node_id": id, "role": "learner"} for id, pod in self.server.pods.items() if pod.learner]
+            self.respond(f"0\n{json.dumps({'confirmed': True, 'nodes': nodes})}")
         elif not self.is_allowed():
             self.send_error(403)
         elif resource == "pods":
@@ -116,7 +120,7 @@ class Handler(BaseHTTPRequestHandler):
         if not self.is_allowed() or uid != self.server.pods[node].revision:
             self.send_error(403)
             return
-        if not all(pod.works() for id, pod in self.server.pods.items() if id != node and pod.member):
+        if not all(pod.works() for id, pod in self.server.pods.items() if id != node and pod.member and not pod.learner):
             self.server.deleted_beside_another.append(node)
         self.server.pods[node].stopping = True
         self.server.deleted.append(node)

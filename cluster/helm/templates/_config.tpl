@@ -1,14 +1,3 @@
-{{/* A TOML table. Takes (list NAME VALUES). Helm's toToml would write the whole numbers of a values file as floats. */}}
-{{- define "ordo.table" -}}
-{{- if last . }}
-
-[{{ first . }}]
-{{- range $key, $value := last . }}
-{{ $key }} = {{ toJson $value }}
-{{- end }}
-{{- end }}
-{{- end -}}
-
 {{/* The entries of a dict in TOML, as a JSON list of `KEY = VALUE`. Null is what `--set KEY=null` may leave behind. */}}
 {{- define "ordo.entries" -}}
 {{- $entries := list }}
@@ -21,7 +10,7 @@
 {{- toJson $entries }}
 {{- end -}}
 
-{{/* Any value in TOML, with inline tables. */}}
+{{/* Any value in TOML, with inline tables. Helm's toToml would write the whole numbers of a values file as floats. */}}
 {{- define "ordo.value" -}}
 {{- if kindIs "map" . -}}
 { {{ include "ordo.entries" . | fromJsonArray | join ", " }} }
@@ -32,7 +21,7 @@
 {{- end }}
 {{- end -}}
 
-{{/* The table [access.oidc]. Takes .Values.access. */}}
+{{/* The table [access.oidc], as JSON. Takes .Values.access. */}}
 {{- define "ordo.oidc" -}}
 {{- $oidc := deepCopy (.oidc | default dict) }}
 {{- if or $oidc .oidcCaSecret .oidcJwksSecret }}
@@ -47,36 +36,41 @@
 {{- else if .oidcJwksSecret }}
 {{- $_ := set $oidc "jwks_file" "/etc/ordo-oidc/jwks.json" }}
 {{- end }}
-{{- include "ordo.table" (list "access.oidc" $oidc) }}
 {{- end }}
+{{- toJson $oidc }}
 {{- end -}}
 
 {{/* node.toml without [[peers]]. The node's id, certificate and key come from its environment. */}}
 {{- define "ordo.settings" -}}
-# Below the root of the volume, which may have a lost+found.
-data_dir = "/var/lib/ordo/data"
-public = "0.0.0.0:7400"
-peer = "0.0.0.0:7401"
-http = "0.0.0.0:7402"
+{{- $given := deepCopy (.Values.config | default dict) }}
+{{- include "ordo.reserved" (list "config" $given "node_id" "data_dir" "public" "peer" "http" "peers") }}
+{{- include "ordo.reserved" (list "config.tls" ($given.tls | default dict) "certificate" "key") }}
+{{- /* The data is below the root of the volume, which may have a lost+found. */}}
+{{- $settings := dict "data_dir" "/var/lib/ordo/data" "public" "0.0.0.0:7400" "peer" "0.0.0.0:7401" "http" "0.0.0.0:7402" }}
 {{- if .Values.tls.enabled }}
-{{- include "ordo.table" (list "tls" (dict "ca" "/etc/ordo-tls/ca.crt")) }}
+{{- $_ := set $settings "tls" (dict "ca" "/etc/ordo-tls/ca.crt") }}
 {{- with .Values.tls.deniedSerials }}
-{{- include "ordo.table" (list "tls.public" (dict "denied_serials" .)) }}
-{{- include "ordo.table" (list "tls.peer" (dict "denied_serials" .)) }}
+{{- $_ := set $settings.tls "public" (dict "denied_serials" .) }}
+{{- $_ := set $settings.tls "peer" (dict "denied_serials" .) }}
 {{- end }}
 {{- else if .Values.tls.deniedSerials }}
 {{- fail "tls.deniedSerials has no effect without TLS; set tls.enabled=true or remove them" }}
 {{- else if eq .Values.access.mode "off" }}
-allow_plaintext = true
+{{- $_ := set $settings "allow_plaintext" true }}
 {{- else }}
 {{- fail (printf "access.mode is %q, but the first admin's certificate needs TLS; set tls.enabled=true or access.mode=off" .Values.access.mode) }}
 {{- end }}
 {{- if ne .Values.access.mode "off" }}
-{{- include "ordo.table" (list "access" (dict "mode" .Values.access.mode "admin_certificate_name" .Values.access.adminCertificateName)) }}
+{{- $_ := set $settings "access" (dict "mode" .Values.access.mode "admin_certificate_name" .Values.access.adminCertificateName) }}
 {{- end }}
-{{- include "ordo.oidc" .Values.access }}
-{{- include "ordo.table" (list "limits" .Values.limits) }}
-{{- include "ordo.table" (list "raft" .Values.raft) }}
+{{- with include "ordo.oidc" .Values.access | fromJson }}
+{{- $_ := set $settings.access "oidc" . }}
+{{- end }}
+{{- range $name, $table := pick .Values "limits" "raft" "backup" }}
+{{- if $table }}
+{{- $_ := set $settings $name (deepCopy $table) }}
+{{- end }}
+{{- end }}
 {{- with .Values.backup }}
 {{- $_ := required "backup.to is empty; set it to s3://BUCKET/PREFIX" .to }}
 {{- if eq (empty $.Values.backupSecrets.credentialsFile) (empty $.Values.backupSecrets.credentials) }}
@@ -89,7 +83,16 @@ allow_plaintext = true
 {{- if $.Values.backupSecrets.ca }}
 {{- $_ := set $s3 "ca" "/etc/ordo-s3/ca.crt" }}
 {{- end }}
-{{- include "ordo.table" (list "backup" (omit . "s3")) }}
-{{- include "ordo.table" (list "backup.s3" $s3) }}
+{{- $_ := set $settings.backup "s3" $s3 }}
+{{- end }}
+{{- mergeOverwrite $settings $given | include "ordo.entries" | fromJsonArray | join "\n" }}
+{{- end -}}
+
+{{/* Fails if the values set a key that belongs to the chart. Takes (list PATH TABLE KEY...). */}}
+{{- define "ordo.reserved" -}}
+{{- range slice . 2 }}
+{{- if hasKey (index $ 1) . }}
+{{- fail (printf "the chart sets %s.%s; remove it" (first $) .) }}
+{{- end }}
 {{- end }}
 {{- end -}}

@@ -29,8 +29,29 @@ app.kubernetes.io/component: {{ last . }}
 
 {{/* Takes (list $ COMPONENT). */}}
 {{- define "ordo.labels" -}}
-{{ include "ordo.selector" . }}
-app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
+{{- $ := first . -}}
+{{- $own := set (include "ordo.selector" . | fromYaml) "app.kubernetes.io/managed-by" $.Release.Service -}}
+{{- merge $own ($.Values.commonLabels | default dict) | toYaml -}}
+{{- end -}}
+
+{{/* Takes (list $ COMPONENT). */}}
+{{- define "ordo.podLabels" -}}
+{{- merge (include "ordo.labels" . | fromYaml) ((first .).Values.podLabels | default dict) | toYaml -}}
+{{- end -}}
+
+{{/*
+Replaces fields. "" removes one, since Helm's versions differ in whether a null reaches the templates. Takes
+(list DEFAULTS OVERRIDES).
+*/}}
+{{- define "ordo.override" -}}
+{{- $fields := first . }}
+{{- range $key, $value := last . }}
+{{- $_ := set $fields $key $value }}
+{{- if has (toJson $value) (list "null" `""`) }}
+{{- $_ := unset $fields $key }}
+{{- end }}
+{{- end }}
+{{- toYaml $fields }}
 {{- end -}}
 
 {{/* What all pods have in common. */}}
@@ -38,15 +59,13 @@ app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
 automountServiceAccountToken: false
 # Their variables would begin with ORDO_, like those that configure a node.
 enableServiceLinks: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
-  # Otherwise every start would open the data directory to the group.
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile:
-    type: RuntimeDefault
+{{- /* Without OnRootMismatch, every start would open the data directory to the group. */}}
+{{- $security := dict "runAsNonRoot" true "runAsUser" 10001 "runAsGroup" 10001 "fsGroup" 10001
+    "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+securityContext: {{- include "ordo.override" (list $security .Values.podSecurityContext) | nindent 2 }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ quote . }}
+{{- end }}
 {{- with .Values.image.pullSecrets }}
 imagePullSecrets:
   {{- range . }}
@@ -66,11 +85,8 @@ tolerations: {{- toYaml . | nindent 2 }}
 {{- $repository := required "image.repository is empty; set it to where you pushed the image" .Values.image.repository -}}
 image: {{ printf "%s:%s" $repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
-securityContext:
-  allowPrivilegeEscalation: false
-  readOnlyRootFilesystem: true
-  capabilities:
-    drop: [ALL]
+{{- $security := dict "allowPrivilegeEscalation" false "readOnlyRootFilesystem" true "capabilities" (dict "drop" (list "ALL")) }}
+securityContext: {{- include "ordo.override" (list $security .Values.securityContext) | nindent 2 }}
 {{- end -}}
 
 {{/* The variables with which `ordo` reaches the nodes. With TLS, a client's secret is mounted at /etc/ordo-client. */}}
@@ -81,4 +97,33 @@ securityContext:
 - {name: ORDO_CERT, value: /etc/ordo-client/tls.crt}
 - {name: ORDO_KEY_FILE, value: /etc/ordo-client/tls.key}
 {{- end }}
+{{- end -}}
+
+{{/* The resources of a job or of the CLI. Takes (list VALUES MEMORY_LIMIT). */}}
+{{- define "ordo.toolResources" -}}
+{{- $defaults := dict "requests" (dict "cpu" "10m" "memory" "32Mi") "limits" (dict "memory" (last .)) -}}
+{{- mergeOverwrite $defaults ((first .).resources | default dict) | toYaml -}}
+{{- end -}}
+
+{{/* A job's spec, up to the fields of its pod. Takes (list $ COMPONENT). */}}
+{{- define "ordo.job" -}}
+# A pod that is evicted or killed is replaced. One that has found an error ends the job.
+backoffLimit: 6
+podFailurePolicy:
+  rules:
+    - action: Ignore
+      onPodConditions: [{type: DisruptionTarget, status: "True"}]
+    - action: FailJob
+      onExitCodes: {operator: In, values: [1, 2]}
+template:
+  metadata:
+    labels: {{- include "ordo.podLabels" . | nindent 6 }}
+    {{- with ((first .).Values.jobs).podAnnotations }}
+    annotations: {{- toYaml . | nindent 6 }}
+    {{- end }}
+  spec:
+    {{- include "ordo.pod" (first .) | nindent 4 }}
+    restartPolicy: Never
+    # It must not go on beside the job of the next upgrade.
+    terminationGracePeriodSeconds: 1
 {{- end -}}

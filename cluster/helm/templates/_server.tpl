@@ -3,15 +3,6 @@ What the gateway and the console have in common. With --reuse-values, a release 
 values, so the templates repeat the defaults of values.yaml.
 */}}
 
-{{/* Fails if the values set a key that belongs to the chart. Takes (list COMPONENT CONFIG KEY...). */}}
-{{- define "ordo.reserved" -}}
-{{- range slice . 2 }}
-{{- if hasKey (index $ 1) . }}
-{{- fail (printf "the chart sets %s.config.%s; remove it" (first $) .) }}
-{{- end }}
-{{- end }}
-{{- end -}}
-
 {{/*
 The configuration, the deployment and the service. Takes a dict with
   root, component  $, and "gateway" or "console"
@@ -51,7 +42,7 @@ spec:
     matchLabels: {{- $selector | nindent 6 }}
   template:
     metadata:
-      labels: {{- $labels | nindent 8 }}
+      labels: {{- include "ordo.podLabels" (list $root .component) | nindent 8 }}
       annotations:
         checksum/settings: {{ sha256sum $file | quote }}
         {{- with $values.podAnnotations }}

@@ -12,7 +12,7 @@ spec:
     matchLabels: {{- include "ordo.selector" (list . "cli") | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "ordo.labels" (list . "cli") | nindent 8 }}
+      labels: {{- include "ordo.podLabels" (list . "cli") | nindent 8 }}
     spec:
       {{- include "ordo.pod" . | nindent 6 }}
       # As process 1, `sleep` ignores SIGTERM.
@@ -24,9 +24,7 @@ spec:
           workingDir: /tmp
           env:
             {{- include "ordo.clientVariables" . | nindent 12 }}
-          resources:
-            requests: {cpu: 10m, memory: 32Mi}
-            limits: {memory: 1Gi}
+          resources: {{- include "ordo.toolResources" (list .Values.cli "1Gi") | nindent 12 }}
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
             {{- if .Values.tls.enabled }}

@@ -1,7 +1,7 @@
 {{- $values := .Values.console | default dict -}}
 {{- if $values.enabled -}}
 {{- $config := deepCopy ($values.config | default dict) -}}
-{{- include "ordo.reserved" (list "console" $config "cluster" "credentials" "listen" "tls") -}}
+{{- include "ordo.reserved" (list "console.config" $config "cluster" "credentials" "listen" "tls") -}}
 {{- if and $config.oidc (not (and $config.public_url .Values.access.oidc)) -}}
 {{- fail "console.config.oidc needs console.config.public_url, and the same provider in access.oidc" -}}
 {{- end -}}

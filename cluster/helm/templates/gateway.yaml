@@ -1,7 +1,7 @@
 {{- $values := .Values.gateway | default dict -}}
 {{- if $values.enabled -}}
 {{- $config := deepCopy ($values.config | default dict) -}}
-{{- include "ordo.reserved" (list "gateway" $config "cluster" "credentials" "http" "http_tls" "state") -}}
+{{- include "ordo.reserved" (list "gateway.config" $config "cluster" "credentials" "http" "http_tls" "state") -}}
 {{- if not (or $config.listen $config.send $config.stage) -}}
 {{- fail "with gateway.enabled, set at least one of gateway.config.listen, send and stage" -}}
 {{- end -}}

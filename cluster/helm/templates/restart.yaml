@@ -35,27 +35,29 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-restart}
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}-restart, namespace: {{ quote .Release.Namespace }}}
+{{- /*
+With --wait, Helm runs the hook only once the gateways are ready, which needs nodes. So an ordinary job replaces the pods
+that run no node. A job cannot be changed, so its name follows all that it depends on.
+*/}}
+{{- range $component := ternary (list "restart") (list "restart" "start") .Values.maintenance }}
+{{- with $ }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
+  labels: {{- include "ordo.labels" (list . $component) | nindent 4 }}
+  {{- if eq $component "restart" }}
   name: {{ $name }}-restart
-  labels: {{- include "ordo.labels" (list . "restart") | nindent 4 }}
   annotations:
     helm.sh/hook: post-upgrade,post-rollback
     # A failed job stays for its log.
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  {{- else }}
+  name: {{ trunc 48 $name }}-start-{{ list .Chart.Version .Release.Revision .Values | toJson | sha256sum | trunc 8 }}
+  {{- end }}
 spec:
-  backoffLimit: 0
-  template:
-    metadata:
-      labels: {{- include "ordo.labels" (list . "restart") | nindent 8 }}
-    spec:
-      {{- include "ordo.pod" . | nindent 6 }}
+  {{- include "ordo.job" (list . $component) | nindent 2 }}
       serviceAccountName: {{ $name }}-restart
-      restartPolicy: Never
-      # It must not go on beside the job of the next upgrade.
-      terminationGracePeriodSeconds: 1
       containers:
         - name: restart
           {{- include "ordo.container" . | nindent 10 }}
@@ -75,9 +77,8 @@ spec:
             - {name: MAINTENANCE, value: {{ quote .Values.maintenance }}}
             - {name: MIN_READY_SECONDS, value: {{ int .Values.minReadySeconds | quote }}}
             - {name: TIMEOUT_SECONDS, value: {{ dig "timeoutSeconds" 1800 $restart | int | quote }}}
-          resources:
-            requests: {cpu: 10m, memory: 32Mi}
-            limits: {memory: 256Mi}
+            - {name: ONLY_IDLE, value: {{ eq $component "start" | quote }}}
+          resources: {{- include "ordo.toolResources" (list .Values.jobs "256Mi") | nindent 12 }}
           volumeMounts:
             - {name: tmp, mountPath: /tmp}
             - {name: account, mountPath: /etc/ordo-account, readOnly: true}
@@ -100,4 +101,6 @@ spec:
             # Without the secret, the job's log says so, and its time limit applies.
             optional: true
         {{- end }}
+{{- end }}
+{{- end }}
 {{- end }}

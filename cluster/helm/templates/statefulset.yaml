@@ -25,7 +25,7 @@ spec:
     matchLabels: {{- include "ordo.selector" (list . "node") | nindent 6 }}
   template:
     metadata:
-      labels: {{- include "ordo.labels" (list . "node") | nindent 8 }}
+      labels: {{- include "ordo.podLabels" (list . "node") | nindent 8 }}
       annotations:
         # Restarts the nodes when a setting changes, but not when only their number does.
         checksum/settings: {{ include "ordo.settings" . | sha256sum | quote }}
@@ -36,17 +36,18 @@ spec:
       {{- include "ordo.pod" . | nindent 6 }}
       # As process 1, `sleep` ignores SIGTERM.
       terminationGracePeriodSeconds: {{ ternary 1 120 .Values.maintenance }}
-      affinity:
-        podAntiAffinity:
-          {{- $selector := dict "matchLabels" (include "ordo.selector" (list . "node") | fromYaml) }}
-          {{- $term := dict "topologyKey" .Values.antiAffinity.topologyKey "labelSelector" $selector }}
-          {{- if .Values.antiAffinity.required }}
-          requiredDuringSchedulingIgnoredDuringExecution: {{- list $term | toYaml | nindent 12 }}
-          {{- else }}
-          preferredDuringSchedulingIgnoredDuringExecution:
-            - weight: 100
-              podAffinityTerm: {{- toYaml $term | nindent 16 }}
-          {{- end }}
+      {{- $selector := dict "matchLabels" (include "ordo.selector" (list . "node") | fromYaml) }}
+      {{- $term := dict "topologyKey" .Values.antiAffinity.topologyKey "labelSelector" $selector }}
+      {{- $apart := dict "requiredDuringSchedulingIgnoredDuringExecution" (list $term) }}
+      {{- if not .Values.antiAffinity.required }}
+      {{- $apart = dict "preferredDuringSchedulingIgnoredDuringExecution" (list (dict "weight" 100 "podAffinityTerm" $term)) }}
+      {{- end }}
+      affinity: {{- include "ordo.override" (list (dict "podAntiAffinity" $apart) .Values.affinity) | nindent 8 }}
+      {{- range $field, $value := pick .Values "topologySpreadConstraints" "serviceAccountName" }}
+      {{- if $value }}
+      {{ $field }}: {{ toJson $value }}
+      {{- end }}
+      {{- end }}
       containers:
         - name: ordo
           {{- include "ordo.container" . | nindent 10 }}
@@ -65,9 +66,9 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # Ready once it has caught up. Paces upgrades and evictions. Names resolve without it.
+          # Ready once it votes and has caught up. Paces upgrades and evictions. Names resolve without it.
           readinessProbe:
-            httpGet: {path: /readyz, port: http, scheme: {{ $scheme }}}
+            httpGet: {path: "/readyz?voter", port: http, scheme: {{ $scheme }}}
             periodSeconds: 5
             timeoutSeconds: 5
           {{- end }}
@@ -79,6 +80,9 @@ spec:
             {{- if .Values.tls.enabled }}
             - {name: ORDO_TLS__CERTIFICATE, value: /etc/ordo-tls/node-$(ORDO_NODE_ID).crt}
             - {name: ORDO_TLS__KEY, value: /etc/ordo-tls/node-$(ORDO_NODE_ID).key}
+            {{- end }}
+            {{- with .Values.extraEnv }}
+            {{- toYaml . | nindent 12 }}
             {{- end }}
           {{- if and .Values.backup .Values.backupSecrets.credentials }}
           envFrom:
@@ -102,6 +106,9 @@ spec:
             - {name: {{ $volume }}, mountPath: /etc/ordo-{{ $volume }}, readOnly: true}
             {{- end }}
             {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       volumes:
         # In memory, because the identity file for a restore goes here.
         - name: tmp
@@ -122,6 +129,9 @@ spec:
             secretName: {{ quote $secret }}
             defaultMode: 0440
         {{- end }}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - metadata:
