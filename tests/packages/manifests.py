@@ -48,6 +48,8 @@ class Container(Case):
         services = json.loads(done.stdout)["services"]
         self.assertEqual({service["image"] for service in services.values()}, {f"ordo:{workspace('version')}"})
         addresses = services.pop("cli")["environment"]["ORDO_CLUSTER"].split(",")
+        self.assertEqual({port["host_ip"] for it in services.values() for port in it.get("ports", [])}, {"127.0.0.1"})
+        del services["init"], services["console"]
         self.assertEqual(len(services), 3)
         (self.work / "empty.toml").touch()
         for name, service in services.items():
