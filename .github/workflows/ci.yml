@@ -29,8 +29,10 @@ jobs:
     if: github.ref_type == 'tag'
     needs: test
     runs-on: ubuntu-latest
-    # Debian 12, the oldest system on which the artifacts run.
-    container: rust:1.95-bookworm
+    # The artifacts are tested in namespaces.
+    container:
+      image: rust:1.95-bookworm
+      options: --init --privileged
     steps:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2
@@ -38,6 +40,7 @@ jobs:
       # The image gets this system's libraries.
       - run: apt-get update && apt-get --yes upgrade
       - run: cluster/release "$GITHUB_REF_NAME"
+      - run: ORDO_TEST_ARTIFACTS=target/artifacts tests/run release
       - uses: actions/upload-artifact@v4
         with:
           name: ordo-${{ github.ref_name }}
