@@ -282,4 +282,4 @@ except ImportError as error:
     command = [sys.executable, "-c", program]
     output = subprocess.check_output(command, env=ordo_server.environment(), text=True, timeout=PATIENCE)
     assert output.startswith("checked {}\n")
-    assert output.endswith("as ordo[opentelemetry]\n")
+    assert output.endswith("install opentelemetry-api 1.27 or later\n")

@@ -40,7 +40,7 @@ class Client:
         min_incarnation: Use no node from before the restore that created this incarnation. The default is
             ORDO_MIN_INCARNATION, or else 1.
         tracer_provider: Records OpenTelemetry spans with it, and passes their context on in message headers. Needs the
-            extra `ordo[opentelemetry]`.
+            package `opentelemetry-api`.
     """
 
     def __init__(

@@ -12,7 +12,7 @@ try:
     from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 except ModuleNotFoundError as error:
     raise ImportError(
-        f"tracer_provider: needs the module {error.name!r}; install this package with its extra, as ordo[opentelemetry]"
+        f"tracer_provider: needs the module {error.name!r}; install opentelemetry-api 1.27 or later"
     ) from None
 
 from . import _pb as pb
