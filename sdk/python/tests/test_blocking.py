@@ -1,5 +1,7 @@
 import inspect
 import queue
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -125,3 +127,23 @@ def test_a_server_that_cannot_start_is_explained(tmp_path):
         DevServer(tmp_path / "missing")
     with pytest.raises(RuntimeError, match="did not start"):
         DevServer("false")
+
+
+def test_the_fixtures_delete_only_their_own_interfaces_from_a_running_server(ordo_server, ordo_client, tmp_path):
+    ordo_client.admin.create_interface("before")
+    (tmp_path / "test_user.py").write_text("""
+import ordo
+
+def test_it(ordo_server, ordo_client):
+    for name in "before", "own", "replaced":
+        ordo_client.admin.create_interface(name, exist_ok=True)
+    ordo_client.producer().send("own", "x")
+    with ordo.blocking.Client(ordo_server.address) as other:
+        other.admin.create_interface("meanwhile")
+        other.admin.delete_interface("replaced")
+        other.admin.create_interface("replaced")
+""")
+    environment = ordo_server.environment() | {"ORDO_TEST_SERVER": ordo_server.address, "ORDO_PROGRAM": "missing"}
+    command = [sys.executable, "-m", "pytest", "-p", "ordo.pytest_plugin"]
+    subprocess.run(command, cwd=tmp_path, env=environment, check=True)
+    assert [it.name for it in ordo_client.admin.list_interfaces()] == ["before", "meanwhile", "replaced"]

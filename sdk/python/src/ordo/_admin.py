@@ -109,7 +109,10 @@ class Admin:
             if exist_ok and error.reason is Reason.INTERFACE_EXISTS:
                 return await self.get_interface(name)
             raise
-        return from_wire(Interface, created.interface)
+        interface = from_wire(Interface, created.interface)
+        if self._cluster.created is not None:
+            self._cluster.created[name] = interface.interface_id
+        return interface
 
     async def _check_config(self, config: pb.InterfaceConfig) -> None:
         if config.kept_headers.names:

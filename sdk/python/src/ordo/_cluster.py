@@ -24,6 +24,8 @@ from ._resolver import Resolver
 from ._tasks import RareWarning, cancel, catch_exit
 
 if TYPE_CHECKING:
+    from uuid import UUID
+
     from ._tracing import Tracing
 
 log = logging.getLogger("ordo")
@@ -70,6 +72,8 @@ class Cluster:
         self.fence = Fence(min_incarnation)
         self.warn = RareWarning()
         self.tracing: Tracing | None = None
+        self.created: dict[str, UUID] | None = None
+        """If set, it records the ids of the interfaces that this client creates."""
         self.receivers: set[Part] = set()
         self.producers: set[Part] = set()
         self._closed = False

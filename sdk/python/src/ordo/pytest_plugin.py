@@ -5,7 +5,8 @@ from collections.abc import Iterator
 import pytest
 
 from . import blocking
-from .testing import DevServer
+from ._credentials import variable
+from .testing import DevServer, RunningServer
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -14,14 +15,16 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 @pytest.fixture(scope="session")
 def ordo_session_server(request: pytest.FixtureRequest) -> Iterator[DevServer]:
-    """One `ordo dev` for the whole session."""
-    with DevServer(request.config.getoption("--ordo-program")) as server:
+    """One `ordo dev` for the whole session, or the running server at ORDO_TEST_SERVER."""
+    program = request.config.getoption("--ordo-program")
+    address = variable("ORDO_TEST_SERVER")
+    with RunningServer(address) if address and not program else DevServer(program) as server:
         yield server
 
 
 @pytest.fixture
 def ordo_server(ordo_session_server: DevServer) -> Iterator[DevServer]:
-    """The session's server. All its interfaces are deleted after the test."""
+    """The session's server. The test's interfaces are deleted after it."""
     yield ordo_session_server
     ordo_session_server.reset()
 

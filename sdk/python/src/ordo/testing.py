@@ -14,13 +14,16 @@ import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from uuid import UUID
 
 from . import blocking
 from ._client import Client
 from ._credentials import Credentials
+from ._errors import OrdoError
+from ._model import Interface
 from ._test_messages import assignment, delivery
 
-__all__ = ["DevServer", "assignment", "delivery"]
+__all__ = ["DevServer", "RunningServer", "assignment", "delivery"]
 
 _START_MAX = 120.0
 _CALL_MAX = 60.0
@@ -41,7 +44,8 @@ class DevServer:
         found = shutil.which(os.fspath(program))
         if found is None:
             raise FileNotFoundError(
-                f"the Ordo program {os.fspath(program)!r} was not found; add it to the PATH, or set ORDO_PROGRAM"
+                f"the Ordo program {os.fspath(program)!r} was not found; add it to the PATH, or set ORDO_PROGRAM."
+                " The pytest fixtures can also use a running server, named in ORDO_TEST_SERVER"
             )
         self.program = found
         self._directory = tempfile.TemporaryDirectory(prefix="ordo-")
@@ -81,11 +85,14 @@ class DevServer:
         return {**_neutral_environment(), "ORDO_CLUSTER": self.address}
 
     def reset(self) -> None:
-        """Deletes all interfaces with their messages."""
+        """Deletes the interfaces of the tests, with their messages."""
         # Concurrent deletions share their disk writes.
         with self.blocking_client() as client, ThreadPoolExecutor(_DELETIONS_MAX) as pool:
-            names = [interface.name for interface in client.admin.list_interfaces()]
+            names = [interface.name for interface in client.admin.list_interfaces() if self._owns(interface)]
             list(pool.map(lambda name: client.admin.delete_interface(name, discard=True), names))
+
+    def _owns(self, interface: Interface) -> bool:
+        return True
 
     def close(self) -> None:
         """Stops the server and deletes its data."""
@@ -98,6 +105,43 @@ class DevServer:
 
     def __exit__(self, *exception: object) -> None:
         self.close()
+
+
+class RunningServer(DevServer):
+    """Uses a server without TLS or roles that is already running. It has no `program` and no `console_url`.
+
+    `reset` and `close` delete only the interfaces that were created with `client()` or `blocking_client()`.
+
+    Args:
+        address: HOST:PORT, or several separated by commas.
+    """
+
+    def __init__(self, address: str) -> None:
+        self.address = address
+        self._created: dict[str, UUID] = {}
+        try:
+            with blocking.Client(address, credentials=Credentials(), min_incarnation=1) as client:
+                client.admin.list_interfaces(limit=1)
+        except (OrdoError, ValueError) as error:
+            raise RuntimeError(f"the server at {address!r} (ORDO_TEST_SERVER) cannot be used: {error}") from None
+
+    def client(self) -> Client:
+        client = super().client()
+        client._cluster.created = self._created
+        return client
+
+    def blocking_client(self) -> blocking.Client:
+        client = super().blocking_client()
+        client._inner._cluster.created = self._created
+        return client
+
+    def _owns(self, interface: Interface) -> bool:
+        # Someone else may have created the name again.
+        return self._created.get(interface.name) == interface.interface_id
+
+    def close(self) -> None:
+        """Leaves the server running."""
+        self.reset()
 
 
 def _installed_program() -> str:

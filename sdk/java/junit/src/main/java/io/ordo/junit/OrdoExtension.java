@@ -17,7 +17,7 @@ import org.junit.jupiter.api.extension.ParameterResolver;
  *
  * @Test
  * void sends() {
- *   ordo.server().run("interface", "create", "orders");
+ *   ordo.server().createInterface("orders");
  *   // Connect to ordo.address().
  * }
  * }</pre>
@@ -25,6 +25,9 @@ import org.junit.jupiter.api.extension.ParameterResolver;
  * <p>Constructors, tests and lifecycle methods can also take an {@link OrdoServer} parameter.
  * {@code ExtendWith(OrdoExtension.class)} is the same as {@link #perClass}. {@link
  * OrdoServer#findProgram} says where the program is looked for.
+ *
+ * <p>If the variable {@code ORDO_TEST_SERVER} or the system property {@code ordo.test.server} has
+ * an address, it {@linkplain OrdoServer#connect uses that server} instead.
  */
 public final class OrdoExtension
     implements BeforeAllCallback, AfterAllCallback, AfterEachCallback, ParameterResolver {
@@ -74,7 +77,7 @@ public final class OrdoExtension
       return OrdoServer.shared();
     }
     if (server == null) {
-      server = program == null ? OrdoServer.start() : OrdoServer.start(program);
+      server = program == null ? OrdoServer.open() : OrdoServer.start(program);
     }
     return server;
   }

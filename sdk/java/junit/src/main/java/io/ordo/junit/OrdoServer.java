@@ -19,6 +19,8 @@ import java.util.stream.Stream;
 /**
  * A running {@code ordo dev}: one node on free loopback ports, with its data in a temporary
  * directory. Closing it, or the end of the JVM, stops the node and deletes the data.
+ *
+ * <p>With {@link #connect}, it stands for a server that was started elsewhere.
  */
 public final class OrdoServer implements AutoCloseable {
   private static final Duration WAIT_MAX = Duration.ofMinutes(3);
@@ -27,6 +29,9 @@ public final class OrdoServer implements AutoCloseable {
 
   private static OrdoServer shared;
 
+  /** Null if this object has started the server. */
+  private final RunningServer external;
+
   private final Path program;
   private final Path directory;
   private final Thread exitHook = new Thread(this::close, "ordo-dev-exit");
@@ -34,8 +39,9 @@ public final class OrdoServer implements AutoCloseable {
   private volatile String announcement = "";
   private volatile boolean closed;
 
-  private OrdoServer(Path program) {
+  private OrdoServer(Path program, RunningServer external) {
     this.program = program;
+    this.external = external;
     try {
       directory = Files.createTempDirectory("ordo-junit-");
     } catch (IOException e) {
@@ -50,7 +56,7 @@ public final class OrdoServer implements AutoCloseable {
 
   /** Starts a server with the given {@code ordo} program, and waits until it is ready. */
   public static OrdoServer start(Path program) {
-    OrdoServer server = new OrdoServer(Programs.executable("program", program.toString()));
+    OrdoServer server = new OrdoServer(Programs.executable("program", program.toString()), null);
     Runtime.getRuntime().addShutdownHook(server.exitHook);
     try {
       server.launch(FREE_PORT);
@@ -61,10 +67,27 @@ public final class OrdoServer implements AutoCloseable {
     return server;
   }
 
+  /**
+   * Uses a server without TLS or roles that is already running, at {@code host:port} or several of
+   * those separated by commas. Closing deletes only what {@link #createInterface} has created.
+   * Methods that need the server's process, directory or other ports throw.
+   */
+  public static OrdoServer connect(String address) {
+    OrdoServer server = new OrdoServer(null, new RunningServer(address));
+    Runtime.getRuntime().addShutdownHook(server.exitHook);
+    return server;
+  }
+
+  /** Connects to the server that the user has named, or else starts one. */
+  static OrdoServer open() {
+    String address = System.getProperty("ordo.test.server", System.getenv("ORDO_TEST_SERVER"));
+    return address == null || address.isBlank() ? start() : connect(address.strip());
+  }
+
   /** Returns the server that all tests of this JVM share, and starts it on first use. */
   public static synchronized OrdoServer shared() {
     if (shared == null || shared.closed) {
-      shared = start();
+      shared = open();
     }
     return shared;
   }
@@ -81,7 +104,7 @@ public final class OrdoServer implements AutoCloseable {
 
   /** Returns the address for clients, as {@code host:port}. */
   public String address() {
-    return announced("cluster");
+    return external == null ? announced("cluster") : external.address;
   }
 
   /** Returns the address for health checks and metrics, as {@code host:port}. */
@@ -96,12 +119,28 @@ public final class OrdoServer implements AutoCloseable {
 
   /** Returns the {@code --dir} of {@code ordo dev}. */
   public Path dataDirectory() {
+    requireOwn();
     return directory.resolve("data");
   }
 
   /** Returns the {@code ordo} program that this server runs. */
   public Path program() {
-    return program;
+    return external == null ? program : findProgram();
+  }
+
+  /**
+   * Creates an interface, which is deleted when this object is closed.
+   *
+   * @throws IllegalStateException if the name is taken or invalid
+   */
+  public void createInterface(String name, String... stages) {
+    requireOpen();
+    if (external != null) {
+      external.createInterface(name, stages);
+      return;
+    }
+    Stream<String> options = Stream.of(stages).map(stage -> "--stage=" + stage);
+    run(Stream.concat(Stream.of("interface", "create", name), options).toArray(String[]::new));
   }
 
   /**
@@ -139,6 +178,11 @@ public final class OrdoServer implements AutoCloseable {
 
   /** Kills the node, as a crash would. {@link #restart} starts it again. */
   public void kill() {
+    requireOwn();
+    stopProcess();
+  }
+
+  private void stopProcess() {
     Process running = process;
     if (running != null) {
       stop(running);
@@ -156,10 +200,13 @@ public final class OrdoServer implements AutoCloseable {
   @Override
   public void close() {
     closed = true;
-    kill();
+    stopProcess();
     synchronized (this) {
-      kill();
+      stopProcess();
       deleteDirectory();
+      if (external != null) {
+        external.close();
+      }
     }
     try {
       Runtime.getRuntime().removeShutdownHook(exitHook);
@@ -192,7 +239,7 @@ public final class OrdoServer implements AutoCloseable {
   }
 
   private Process spawn(List<String> arguments, Path out, Path err) throws IOException {
-    List<String> command = new ArrayList<>(List.of(program.toString()));
+    List<String> command = new ArrayList<>(List.of(program().toString()));
     command.addAll(arguments);
     ProcessBuilder builder = new ProcessBuilder(command);
     // The developer's addresses and credentials are meant for another cluster.
@@ -204,11 +251,21 @@ public final class OrdoServer implements AutoCloseable {
 
   // Addresses need no JSON escapes, and a JSON library would end up on the user's class path.
   private String announced(String field) {
+    requireOwn();
     Matcher value = Pattern.compile("\"" + field + "\":\\s*\"([^\"]+)\"").matcher(announcement);
     if (!value.find()) {
       throw new IllegalStateException("`ordo dev` did not print the field " + field);
     }
     return value.group(1);
+  }
+
+  private void requireOwn() {
+    if (external != null) {
+      throw new IllegalStateException(
+          "this needs a server that the test has started, not the running one at "
+              + external.address
+              + " (ORDO_TEST_SERVER)");
+    }
   }
 
   private void requireOpen() {
