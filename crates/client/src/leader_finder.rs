@@ -1,7 +1,7 @@
 //! Finds the leader: follows a hint at once, otherwise tries the nodes in turn, with a bounded back-off.
 
 use crate::cluster::Cluster;
-use crate::error::{Handshake, Refusal};
+use crate::error::{Handshake, Refusal, Renewal};
 use ordo_wire::v1::Reason;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,6 +33,8 @@ pub(crate) struct LeaderFinder {
     succeeded_at: Option<Instant>,
     /// Failed handshakes since the last success, by known address.
     handshakes: BTreeMap<String, Refusal>,
+    /// The last answer of a node, if it refused a token whose renewal is awaited.
+    refused_token: Option<Refusal>,
 }
 
 impl LeaderFinder {
@@ -48,6 +50,7 @@ impl LeaderFinder {
             cursor,
             succeeded_at: None,
             handshakes: BTreeMap::new(),
+            refused_token: None,
         }
     }
 
@@ -81,6 +84,7 @@ impl LeaderFinder {
     pub(crate) fn gave_up(&mut self) {
         self.failing_since = None;
         self.handshakes.clear();
+        self.refused_token = None;
     }
 
     /// Records that the node at `address` answered as the leader.
@@ -89,6 +93,7 @@ impl LeaderFinder {
             self.succeeded_at = Some(Instant::now());
             self.failing_since = None;
             self.handshakes.clear();
+            self.refused_token = None;
             self.cluster.tried(address, None);
             self.cluster.set_leader(address);
             self.cluster.learn_members(address);
@@ -117,6 +122,8 @@ impl LeaderFinder {
             }
         } else if refusal.reason != Reason::Unspecified {
             self.handshakes.remove(address);
+            self.refused_token =
+                (refusal.renewal == Some(Renewal::Awaited)).then(|| refusal.clone());
         }
         let lived = self.succeeded_at.take();
         if lived.is_some_and(|at| at.elapsed() >= LIVED) {
@@ -147,8 +154,8 @@ impl LeaderFinder {
         refused.count() == self.cluster.addresses().len()
     }
 
-    /// Chooses the error to report when the search is given up. A failed handshake says more than a `last` error from
-    /// a node that is down or does not lead.
+    /// Chooses the error to report when the search is given up. A refused token or a failed handshake says more than a
+    /// `last` error from a node that is down or does not lead.
     pub(crate) fn cause(&self, mut last: Refusal) -> Refusal {
         if !is_vague(&last) {
             return last;
@@ -160,7 +167,12 @@ impl LeaderFinder {
         }
         let lasting = self.handshakes.values().find(|refusal| is_lasting(refusal));
         let any = self.handshakes.values().next().filter(|_| last.unsent);
-        lasting.or(any).cloned().unwrap_or(last)
+        self.refused_token
+            .as_ref()
+            .or(lasting)
+            .or(any)
+            .cloned()
+            .unwrap_or(last)
     }
 
     fn pause(&self) -> Duration {
@@ -224,6 +236,16 @@ mod tests {
         leader_finder.failed("a:1", &not_leader(Some("b:1")));
         leader_finder.next().await;
         assert!(begin.elapsed() >= PAUSE_MIN / 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_expired_token_is_reported_instead_of_a_later_timeout() {
+        let mut leader_finder = leader_finder(["a:1", "b:1"]);
+        let mut expired = Refusal::of_item(Reason::CredentialsExpired.into(), String::new(), 0);
+        expired.renewal = Some(Renewal::Awaited);
+        leader_finder.failed("a:1", &expired);
+        leader_finder.failed("b:1", &unavailable());
+        assert_eq!(leader_finder.cause(unavailable()).reason, expired.reason);
     }
 
     #[tokio::test(start_paused = true)]

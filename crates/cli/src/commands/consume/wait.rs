@@ -146,7 +146,7 @@ impl Waiter {
 
 fn without_grant(state: &GrantState) -> Option<String> {
     match state {
-        GrantState::Connecting => Some("waiting for a leader to respond".to_owned()),
+        GrantState::Connecting => Some("waiting for a leader to accept this consumer".to_owned()),
         GrantState::Waiting { holder } => Some(format!(
             "waiting for the destination, which is assigned to {holder}"
         )),
