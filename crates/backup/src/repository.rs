@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use object_store::ObjectStore;
+use object_store::{ObjectStore, RetryConfig};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -14,7 +14,7 @@ use crate::error::{Error, Result};
 use crate::limits::{READS_MAX, RESTORES_READ_MAX};
 use crate::location::Location;
 use crate::manifest::time_text;
-use crate::s3::S3Settings;
+use crate::s3::{RETRY, RETRY_IN_COMMANDS, S3Settings};
 use crate::store::{Bucket, Directory, Store};
 
 const CLAIMS: &str = "incarnations";
@@ -43,11 +43,20 @@ pub struct Claim {
 impl Repository {
     /// Checks the settings, and reads the credentials and the CAs. The location itself is not accessed yet.
     pub fn open(location: &Location, settings: &S3Settings) -> Result<Self> {
+        Self::open_with(location, settings, RETRY)
+    }
+
+    /// Like [`Self::open`], but a request that fails for a temporary reason is retried for at least 10 s.
+    pub fn open_for_command(location: &Location, settings: &S3Settings) -> Result<Self> {
+        Self::open_with(location, settings, RETRY_IN_COMMANDS)
+    }
+
+    fn open_with(location: &Location, settings: &S3Settings, retry: RetryConfig) -> Result<Self> {
         settings.check(location)?;
         let store = match location {
             Location::Directory(path) => Store::Directory(Directory::new(path)?),
             Location::S3 { bucket, prefix } => {
-                let (client, secrets) = settings.connect(bucket)?;
+                let (client, secrets) = settings.connect(bucket, retry)?;
                 Store::Bucket(Arc::new(Bucket {
                     store: Arc::new(client),
                     prefix: prefix.clone(),

@@ -18,7 +18,7 @@ const REGION_DEFAULT: &str = "us-east-1";
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 /// Time limit for the answer to a request, and for each further piece of a download.
 const ANSWER_WITHIN: Duration = Duration::from_secs(60);
-const RETRY: RetryConfig = RetryConfig {
+pub(crate) const RETRY: RetryConfig = RetryConfig {
     backoff: BackoffConfig {
         init_backoff: Duration::from_millis(100),
         max_backoff: Duration::from_secs(2),
@@ -26,6 +26,15 @@ const RETRY: RetryConfig = RetryConfig {
     },
     max_retries: 4,
     retry_timeout: Duration::from_secs(90),
+};
+/// A command has nobody who repeats it, and a restore would lose hours of work to a few seconds of throttling.
+pub(crate) const RETRY_IN_COMMANDS: RetryConfig = RetryConfig {
+    backoff: BackoffConfig {
+        init_backoff: Duration::from_secs(1),
+        ..RETRY.backoff
+    },
+    max_retries: 10,
+    ..RETRY
 };
 
 const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
@@ -90,7 +99,11 @@ impl S3Settings {
     }
 
     /// Builds a client from checked settings. Also returns the secrets, which errors must not repeat.
-    pub(crate) fn connect(&self, bucket: &str) -> Result<(AmazonS3, Vec<String>)> {
+    pub(crate) fn connect(
+        &self,
+        bucket: &str,
+        retry: RetryConfig,
+    ) -> Result<(AmazonS3, Vec<String>)> {
         let credential = match &self.credentials_file {
             Some(path) => credential_in(path)?,
             None => credential("the environment", |name| std::env::var(name).ok())?,
@@ -104,7 +117,7 @@ impl S3Settings {
             .with_region(self.region.as_deref().unwrap_or(REGION_DEFAULT))
             // Object Lock requires a checksum. The signature already needs this digest, so it is computed only once.
             .with_checksum_algorithm(Checksum::SHA256)
-            .with_retry(RETRY)
+            .with_retry(retry)
             .with_client_options(self.client_options()?);
         if let Some(url) = &self.endpoint {
             builder = builder.with_endpoint(url);

@@ -18,6 +18,13 @@ type Requests = Arc<Mutex<Vec<String>>>;
 async fn mock(
     answer: impl Fn(&str) -> Option<(u16, &'static str)> + Send + 'static,
 ) -> (Repository, Requests) {
+    mock_for(Repository::open, answer).await
+}
+
+async fn mock_for(
+    open: fn(&Location, &S3Settings) -> Result<Repository>,
+    answer: impl Fn(&str) -> Option<(u16, &'static str)> + Send + 'static,
+) -> (Repository, Requests) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let credentials = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&credentials, CREDENTIALS).unwrap();
@@ -52,7 +59,7 @@ async fn mock(
         }
     });
     let location = "s3://bucket/site/a".parse().unwrap();
-    (Repository::open(&location, &settings).unwrap(), requests)
+    (open(&location, &settings).unwrap(), requests)
 }
 
 #[tokio::test]
@@ -138,4 +145,13 @@ async fn a_claim_is_conditional_unless_the_server_cannot_do_that() {
         .await;
         assert_eq!(repository.claim(&claim).await.unwrap(), is_claimed);
     }
+}
+
+#[tokio::test]
+async fn a_command_outlasts_throttling() {
+    let statuses = Mutex::new(vec![503; 5]);
+    let answer = move |_: &str| Some((statuses.lock().unwrap().pop().unwrap_or(200), "SlowDown"));
+    let (repository, requests) = mock_for(Repository::open_for_command, answer).await;
+    archive(&plain(&repository).0, &[(1, 1)]).await;
+    assert_eq!(requests.lock().unwrap().len(), 6);
 }

@@ -95,7 +95,7 @@ impl ConfiguredSource {
         let s3 = &self.directory.s3;
         let repository = match (&self.from, configured) {
             (Some(from), _) => s3.open(from)?,
-            (None, Some(backup)) => Repository::open(&backup.to, &s3.over(backup.s3.clone()))?,
+            (None, Some(backup)) => Repository::open_for_command(&backup.to, &s3.over(backup.s3.clone()))?,
             (None, None) => bail!(UsageError(
                 "the location of the backups is missing; pass --from, or a --config that has a [backup] section"
                     .to_owned()
@@ -123,7 +123,10 @@ impl S3 {
     /// Opens a location. It is parsed here because the argument parser would repeat a URL with a password.
     pub fn open(&self, location: &str) -> Result<Repository> {
         let settings = self.over(S3Settings::default());
-        Ok(Repository::open(&location.parse::<Location>()?, &settings)?)
+        Ok(Repository::open_for_command(
+            &location.parse::<Location>()?,
+            &settings,
+        )?)
     }
 
     /// Replaces those of the defaults for which an option is given.
