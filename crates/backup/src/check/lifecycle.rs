@@ -79,8 +79,25 @@ impl ClusterDirectory {
         Ok(None)
     }
 
+    /// Counts the segments before the first that a rule has moved. That one is larger than all older ones.
+    async fn count_readable(&self, segments: &[Segment]) -> Result<usize> {
+        let mut readable_bytes = 0;
+        for (count, segment) in segments.iter().enumerate() {
+            if segment.stored_bytes > readable_bytes
+                && self
+                    .first_unreadable(LOG, vec![segment.name()])
+                    .await?
+                    .is_some()
+            {
+                return Ok(count);
+            }
+            readable_bytes = readable_bytes.max(segment.stored_bytes);
+        }
+        Ok(segments.len())
+    }
+
     /// Reads samples of each backup, and of the segments up to the next one. A backup that fails becomes unreadable.
-    /// Segments that fail are removed together, and the newest error of a segment is returned.
+    /// A segment that fails is removed with those up to the next backup, and the newest such error is returned.
     pub async fn remove_unreadable(&self, inventory: &mut Inventory) -> Result<Option<Error>> {
         let mut segment_error = None;
         let mut end = inventory.segments.len();
@@ -96,7 +113,8 @@ impl ClusterDirectory {
                 .await?
             {
                 segment_error.get_or_insert(error);
-                inventory.segments.drain(start..end);
+                let readable = self.count_readable(&inventory.segments[start..end]).await?;
+                inventory.segments.drain(start + readable..end);
             }
             end = start;
             let names = sample_files(&backup)

@@ -212,12 +212,7 @@ async fn a_small_readable_segment_does_not_stand_for_the_large_ones() {
         let mut inventory = writer.directory().inventory().await.unwrap();
         let error = writer.directory().remove_unreadable(&mut inventory).await;
         assert!(matches!(error, Ok(Some(Error::Archived { .. }))));
-        assert!(
-            inventory
-                .restorable()
-                .iter()
-                .all(|it| !(it.first..=it.last).contains(&moved))
-        );
+        assert_eq!(inventory.restorable()[0].last, moved - 1);
     }
 }
 

@@ -90,15 +90,15 @@ pub async fn run(global: &Global, command: Command) -> Result<()> {
 async fn list(output: Output, source: &Source) -> Result<()> {
     let (repository, directory) = source.open().await?;
     let mut inventory = directory.inventory().await?;
+    let mut list = BackupList::new(directory.id(), &inventory, &repository.restores().await?);
     let segment_error = directory.remove_unreadable(&mut inventory).await?;
-    let list = BackupList::new(directory.id(), &inventory, &repository.restores().await?);
+    list.set_readable(&inventory);
     output.done(&list.text(), &list)?;
     let count = inventory.backups.unreadable.len();
-    match inventory.backups.unreadable.pop() {
-        Some(newest) => Err(newest.error).context(format!("unreadable backups: {count}")),
-        None => segment_error
-            .map_or(Ok(()), Err)
-            .context("a part of the archive cannot be read"),
+    match (inventory.backups.unreadable.pop(), segment_error) {
+        (_, Some(error)) => Err(error).context("a part of the archive cannot be read"),
+        (Some(newest), None) => Err(newest.error).context(format!("unreadable backups: {count}")),
+        (None, None) => Ok(()),
     }
 }
 

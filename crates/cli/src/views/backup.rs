@@ -182,26 +182,32 @@ impl BackupList {
     pub fn new(cluster_id: Uuid, inventory: &Inventory, restores: &[Claim]) -> Self {
         let origin = restores.iter().find(|it| it.new_cluster_id == cluster_id);
         let successors = restores.iter().filter(|it| it.old_cluster_id == cluster_id);
-        let unreadable = inventory.backups.unreadable.iter();
-        let unreadable = unreadable.map(|it| UnreadableBackup {
-            id: it.id.clone(),
-            error: it.error.to_string(),
-        });
         let archived = inventory.archived();
         Self {
             cluster_id: cluster_id.to_string(),
             backups: inventory.backups.readable.iter().map(Into::into).collect(),
-            unreadable: unreadable.collect(),
+            unreadable: Vec::new(),
             archive: archived.iter().map(Into::into).collect(),
             archive_segments: inventory.segments.len(),
             archive_bytes: inventory.segments.iter().map(|it| it.stored_bytes).sum(),
             gaps: gaps(&inventory.gaps, &archived),
-            restorable: inventory.restorable().iter().map(Into::into).collect(),
+            restorable: Vec::new(),
             restored_from: origin.map(|it| Restore::new(it.old_cluster_id, it)),
             restored_as: successors
                 .map(|it| Restore::new(it.new_cluster_id, it))
                 .collect(),
         }
+    }
+
+    /// Adds what can be restored, from an inventory without the objects that cannot be read.
+    pub fn set_readable(&mut self, inventory: &Inventory) {
+        let unreadable = inventory.backups.unreadable.iter();
+        let unreadable = unreadable.map(|it| UnreadableBackup {
+            id: it.id.clone(),
+            error: it.error.to_string(),
+        });
+        self.unreadable = unreadable.collect();
+        self.restorable = inventory.restorable().iter().map(Into::into).collect();
     }
 
     pub fn text(&self) -> String {
@@ -415,7 +421,9 @@ mod tests {
             segments: vec![segment(1, 9), segment(20, 29), segment(40, 49)],
             gaps: vec![gap(10, 19), gap(41, 42)],
         };
-        let text = BackupList::new(Uuid::nil(), &inventory, &[]).text();
+        let mut list = BackupList::new(Uuid::nil(), &inventory, &[]);
+        list.set_readable(&inventory);
+        let text = list.text();
         for part in [
             "no backups",
             "1970-01-01 00:00:20.000 UTC to 1970-01-01 00:00:29.000 UTC (index 20 to 29)",
