@@ -201,8 +201,9 @@ class Nodes(Chart):
             job = objects["check/Job"]
             self.assertIn("pre-upgrade", job["metadata"]["annotations"]["helm.sh/hook"])
             pod = job["spec"]["template"]["spec"]
-            self.assertEqual(len(pod["containers"]), 5)
-            for container in pod["containers"]:
+            containers = [it for it in pod["containers"] if it["name"] != "cluster"]
+            self.assertEqual(len(containers), 5)
+            for container in containers:
                 root = self.mount(pod | {"containers": [container]}, objects["check/ConfigMap"], {})
                 arguments = [it.replace("/etc/", f"{root}/etc/") for it in container["args"]]
                 run(ORDO, *arguments, status=status, env={it["name"]: it["value"] for it in container.get("env", [])})

@@ -63,11 +63,13 @@ def upgrade():
 
 
 def mistype():
-    step("a mistyped value")
+    step("wrong values")
     files = "kubectl get configmap ordo ordo-gateway -o yaml"
     before = run(files)
-    refused(f"{UPGRADE} --set limits.conections=5000", "pre-upgrade")
-    assert "conections" in run("kubectl logs job/ordo-check --all-containers")
+    errors = {"limits.conections=5": "conections", "replicas=1": "is a voter", "image.tag=0.4.0": "needs version"}
+    for value, error in errors.items():
+        refused(f"{UPGRADE} --set {value}", "pre-upgrade")
+        assert error in run("kubectl logs job/ordo-check --all-containers")
     assert run(files) == before
 
 

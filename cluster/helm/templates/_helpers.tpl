@@ -127,3 +127,20 @@ template:
     # It must not go on beside the job of the next upgrade.
     terminationGracePeriodSeconds: 1
 {{- end -}}
+
+{{/* The command for a script of the chart. Kubernetes turns $$ into $, and would expand a variable after a single one. Takes (list $ FILE). */}}
+{{- define "ordo.script" -}}
+{{- list "bash" "-c" ((first .).Files.Get (last .) | replace "$" "$$") | toRawJson -}}
+{{- end -}}
+
+{{/* The volume with which a job asks the nodes. */}}
+{{- define "ordo.jobCredentials" -}}
+{{- if .Values.tls.enabled -}}
+- name: client
+  secret:
+    secretName: {{ (.Values.restart).secretName | default .Values.cli.secretName | quote }}
+    defaultMode: 0440
+    # Without the secret, the job's log says so, instead of its pod waiting.
+    optional: true
+{{- end }}
+{{- end -}}

@@ -4,6 +4,7 @@ taken from the rendered workloads, so that the check reads what their pods will.
 */ -}}
 {{- if dig "enabled" true (.Values.check | default dict) -}}
 {{- $name := printf "%s-check" (include "ordo.name" .) -}}
+{{- $resources := include "ordo.toolResources" (list .Values.jobs "256Mi") | fromYaml -}}
 {{- $files := dict -}}
 {{- $containers := list -}}
 {{- $volumes := list -}}
@@ -37,7 +38,6 @@ taken from the rendered workloads, so that the check reads what their pods will.
 {{- end -}}
 
 {{- $container := pick $workload "name" "image" "imagePullPolicy" "securityContext" "envFrom" -}}
-{{- $resources := include "ordo.toolResources" (list $.Values.jobs "256Mi") | fromYaml -}}
 {{- $container = merge $container (dict "args" (get $commands $workload.name) "volumeMounts" $mounts "resources" $resources) -}}
 {{- if eq $workload.name "ordo" -}}
 {{- range until (int $.Values.replicas) -}}
@@ -73,5 +73,19 @@ metadata:
 spec:
   {{- include "ordo.job" (list . "check") | nindent 2 }}
       containers: {{- toYaml $containers | nindent 8 }}
+        {{- if not .Values.maintenance }}
+        - name: cluster
+          {{- include "ordo.container" . | nindent 10 }}
+          command: {{ include "ordo.script" (list . "check-cluster.sh") }}
+          env:
+            {{- include "ordo.clientVariables" . | nindent 12 }}
+            - {name: NAME, value: {{ include "ordo.name" . | quote }}}
+            - {name: REPLICAS, value: {{ int .Values.replicas | quote }}}
+          resources: {{- toYaml $resources | nindent 12 }}
+          {{- if .Values.tls.enabled }}
+          volumeMounts: [{name: client, mountPath: /etc/ordo-client, readOnly: true}]
+          {{- end }}
+        {{- end }}
       volumes: {{- toYaml $volumes | nindent 8 }}
+        {{- include "ordo.jobCredentials" . | nindent 8 }}
 {{- end }}

@@ -61,12 +61,7 @@ spec:
       containers:
         - name: restart
           {{- include "ordo.container" . | nindent 10 }}
-          command:
-            - bash
-            - -c
-            - |
-              {{- /* Kubernetes turns $$ into $, and would expand a variable after a single one. */}}
-              {{- .Files.Get "restart-nodes.sh" | replace "$" "$$" | nindent 14 }}
+          command: {{ include "ordo.script" (list . "restart-nodes.sh") }}
           env:
             {{- include "ordo.clientVariables" . | nindent 12 }}
             - {name: API, value: "https://kubernetes.default.svc"}
@@ -93,14 +88,7 @@ spec:
             sources:
               - serviceAccountToken: {path: token}
               - configMap: {name: kube-root-ca.crt}
-        {{- if .Values.tls.enabled }}
-        - name: client
-          secret:
-            secretName: {{ $restart.secretName | default .Values.cli.secretName | quote }}
-            defaultMode: 0440
-            # Without the secret, the job's log says so, and its time limit applies.
-            optional: true
-        {{- end }}
+        {{- include "ordo.jobCredentials" . | nindent 8 }}
 {{- end }}
 {{- end }}
 {{- end }}
