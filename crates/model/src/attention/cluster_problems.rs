@@ -172,6 +172,9 @@ const fn advice(kind: Kind) -> &'static str {
         Kind::ElectionsAtRisk => "Repair the disk or the link before you restart a node.",
         Kind::CommitsStalled => "Repair the disk or the link. Commits then resume automatically.",
         Kind::StorageDamaged => "Do not restart any node before this one has been rebuilt.",
+        Kind::IdentityProvider => {
+            "Repair the provider before you restart a node. If the leader has no key, transfer leadership."
+        }
         Kind::ClientsCutOff => {
             "Check the network, the firewall and DNS between these clients and the leader."
         }

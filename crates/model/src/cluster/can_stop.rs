@@ -169,6 +169,7 @@ fn judge(status: &Status, answers: &Answers, node_id: u64, proof: Proof) -> CanS
                 | Kind::StorageDamaged
                 | Kind::Certificate
                 | Kind::CertificateExpired
+                | Kind::IdentityProvider
         )
     });
     CanStop {

@@ -257,9 +257,12 @@ fn an_older_leader_is_judged_by_what_it_reports() {
 #[test]
 fn what_may_keep_the_node_from_starting_is_a_warning() {
     let nodes = Nodes::new(3, 0).with(2, |it| {
-        it.typed_problems = vec![Kind::ConfigurationFile.problem("a bad key")];
+        it.typed_problems = vec![
+            Kind::ConfigurationFile.problem("a bad key"),
+            Kind::IdentityProvider.problem("an outage"),
+        ];
     });
     assert_eq!(nodes.verdicts([1, 2]), [Safe; 2]);
-    assert_eq!(nodes.stop(2).warnings, ["a bad key"]);
+    assert_eq!(nodes.stop(2).warnings, ["a bad key", "an outage"]);
     assert!(nodes.stop(1).warnings.is_empty());
 }

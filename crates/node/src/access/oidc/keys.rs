@@ -127,7 +127,9 @@ impl Fetched {
     /// Why the last fetch failed, and what follows from that.
     fn problem(&self) -> Option<String> {
         let effect = match self.keys.jwks().next() {
-            Some(_) => "it still accepts tokens that were signed with the keys that it has",
+            Some(_) => {
+                "it uses the keys that it has, but would accept none of the provider's tokens after a restart"
+            }
             None => "it has no key, so it accepts none of the provider's tokens",
         };
         Some(format!("{}; {effect}", self.error.as_ref()?))
