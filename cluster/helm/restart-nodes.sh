@@ -9,7 +9,7 @@ api() { # PATH [CURL-ARGUMENT]...
         --header @<(echo "Authorization: Bearer $(<"$ACCOUNT/token")") "$API$1" "${@:2}"
 }
 
-# Prints a pod's uid and one word for its state. An idle pod runs no node.
+# Prints a pod's uid and its state. An idle pod runs no node.
 examine() { # NODE REVISION
     api "/api/v1/namespaces/$NAMESPACE/pods/$NAME-$1" | jq --exit-status --raw-output --arg revision "$2" '
         any(.status.containerStatuses[]?; .name == "ordo" and .state.running != null) as $runs
@@ -20,7 +20,8 @@ examine() { # NODE REVISION
             if .metadata.deletionTimestamp then "stopping"
             elif .metadata.labels["controller-revision-hash"] != $revision then
                 if $runs and ($in_maintenance | not) then "outdated" else "idle" end
-            elif $runs | not then "starting"
+            elif $runs | not then
+                "not running (\(first(.status.containerStatuses[]?.state.waiting.reason // .status.phase)))"
             elif $in_maintenance or ($ready_for // -1) >= (env.MIN_READY_SECONDS | tonumber) then "updated"
             elif $ready_for then "ready"
             else "unready" end'

@@ -171,7 +171,7 @@ class Nodes(Chart):
             for down in Pod(revision="new", runs=False), Pod(revision="new", healthy=False):
                 deleted, output = self.upgrade([down, *(Pod() for _ in range(others))], status=1)
                 self.assertEqual(deleted, [])
-                self.assertRegex(output, "lab-1 is starting|node 1 is down")
+                self.assertRegex(output, r"lab-1 is not running \(Pending\)|node 1 is down")
 
     def test_a_larger_claim_template_restarts_no_node(self) -> None:
         # Kubernetes derives a revision from the pod template alone.
@@ -239,6 +239,8 @@ class Nodes(Chart):
             ("image.repository", {"image": {}}),
             ("replicas", {"replicas": 0}),
             ("config.data_dir", {"config": {"data_dir": "/tmp"}}),
+            ("config.backup.to", {"config": {"backup": {"to": "/tmp/x"}}}),
+            ("probes", {"config": {"tls": {"http": {"client_certificate": "required"}}}}),
             ("replicaCount", {"replicaCount": 3}),
             ("access.mode", {"tls": {"enabled": False}}),
             ("backup.to", {"backup": {"keep": 3}}),

@@ -43,6 +43,7 @@ class Pod:
             },
             "spec": {"containers": [sidecar, {"name": "ordo", "command": ["sleep"] if self.maintenance else None}]},
             "status": {
+                "phase": "Running" if self.runs else "Pending",
                 "containerStatuses": [sidecar, {"name": "ordo", "state": {"running" if self.runs else "waiting": {}}}],
                 "conditions": [
                     {"type": "Ready", "status": str(is_ready), "lastTransitionTime": "2020-01-01T00:00:00Z"}

@@ -45,6 +45,11 @@
 {{- $given := deepCopy (.Values.config | default dict) }}
 {{- include "ordo.reserved" (list "config" $given "node_id" "data_dir" "public" "peer" "http" "peers") }}
 {{- include "ordo.reserved" (list "config.tls" ($given.tls | default dict) "certificate" "key") }}
+{{- if eq (dig "tls" "http" "client_certificate" "" $given | toString) "required" }}
+{{- fail "config.tls.http.client_certificate is \"required\", but the probes of Kubernetes have no certificate" }}
+{{- else if regexMatch "^/(tmp|var/lib/ordo)(/|$)" (dig "backup" "to" "" $given | toString) }}
+{{- fail (printf "config.backup.to is %q, which is lost with the pod or its volume; use backup.to, or a share in extraVolumes" $given.backup.to) }}
+{{- end }}
 {{- /* The data is below the root of the volume, which may have a lost+found. */}}
 {{- $settings := dict "data_dir" "/var/lib/ordo/data" "public" "0.0.0.0:7400" "peer" "0.0.0.0:7401" "http" "0.0.0.0:7402" }}
 {{- if .Values.tls.enabled }}
