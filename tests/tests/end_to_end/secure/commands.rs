@@ -190,6 +190,26 @@ async fn contexts_are_private_and_no_command_shows_their_secrets_or_those_of_a_c
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_followed_export_waits_for_a_late_token() {
+    let shell = Shell::secure(1).await;
+    shell.token("siem", &["reader"]).await;
+    let export = "ordo audit export --follow --timeout 2s --token-file siem.token >rows 2>log";
+    let _exporter = shell.start(export);
+    shell.until("[ -s rows ]").await;
+    shell
+        .ok("ordo token create short --valid-for 1s --out short")
+        .await;
+    shell.ok("ordo access grant token:short reader --all").await;
+    shell
+        .ok("mv short siem.token && ordo token revoke siem")
+        .await;
+    shell.until("grep 'waiting: .*expired' log").await;
+    shell.token("renewed", &["reader"]).await;
+    shell.ok("mv renewed.token siem.token").await;
+    shell.until("grep renewed rows").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_followed_export_has_every_row_once_across_restarts_of_the_node_and_of_itself() {
     let mut shell = Shell::secure(1).await;
     shell.token("siem", &["reader"]).await;

@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
-use ordo_client::Admin;
 use ordo_client::proto::{self, ListAuditRowsResponse};
+use ordo_client::{Admin, CallError, Reason};
 use tokio::time::sleep;
 
 use super::Pages;
@@ -66,14 +66,24 @@ pub async fn run(admin: &Admin, args: Args) -> Result<()> {
     }
 }
 
+/// Returns true for an outage, and while the client waits for a new token.
+fn is_temporary(error: &anyhow::Error) -> bool {
+    let renewable = [Reason::CredentialsExpired, Reason::Unauthenticated];
+    match error.downcast_ref() {
+        Some(CallError::Unsent(last)) if renewable.contains(&last.reason) => true,
+        _ => Exit::of(error) == Exit::Unavailable,
+    }
+}
+
 async fn export(admin: &Admin, args: &Args, mut cursor: Option<AuditCursor>) -> Result<()> {
     let mut pages = Pages::after(cursor.map_or(0, |cursor| cursor.number));
     pages.incarnation = cursor.map_or(0, |cursor| cursor.incarnation);
-    let (mut is_waiting, mut saved) = (false, None);
+    let (mut waits_after, mut saved) = (None, None);
     loop {
         let page = match pages.next(admin).await {
-            Err(error) if args.follow && Exit::of(&error) == Exit::Unavailable => {
-                if !std::mem::replace(&mut is_waiting, true) {
+            Err(error) if args.follow && is_temporary(&error) => {
+                let cause = Exit::of(&error);
+                if waits_after.replace(cause) != Some(cause) {
                     output::note(&format!("waiting: {error}"));
                 }
                 sleep(POLL_EVERY).await;
@@ -81,7 +91,7 @@ async fn export(admin: &Admin, args: &Args, mut cursor: Option<AuditCursor>) -> 
             }
             page => page?,
         };
-        is_waiting = false;
+        waits_after = None;
         if let Some(cursor) = cursor {
             check_continuity(cursor.number, &page)?;
         }
