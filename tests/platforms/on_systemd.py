@@ -63,6 +63,7 @@ def upgrade():
     step("upgrade")
     for node in NODES:
         install(node, VERSION)
+        manual.refused(on(node, "systemctl reload ordo"), "failed")
         restart(node)
     install(GATEWAY, VERSION)
     run(on(GATEWAY, "systemctl restart ordo-gateway"))
