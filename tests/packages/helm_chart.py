@@ -185,7 +185,9 @@ class Nodes(Chart):
             self.assertEqual(self.upgrade(pods, status=1, maintenance=maintenance)[0], [3, 2, 1])
 
     def test_pods_without_a_node_are_replaced_before_helm_waits(self):
-        self.assertNotIn("annotations", self.render()["start/Job"]["metadata"])
+        job = self.render()["start/Job"]
+        self.assertNotIn("annotations", job["metadata"])
+        self.assertIn("ttlSecondsAfterFinished", job["spec"])
         self.assertEqual(self.upgrade([Pod(maintenance=True), Pod(), Pod(runs=False)], job="start/Job")[0], [3, 1])
 
     def test_any_setting_is_passed_through(self):

@@ -107,6 +107,8 @@ securityContext: {{- include "ordo.override" (list $security .Values.securityCon
 
 {{/* A job's spec, up to the fields of its pod. Takes (list $ COMPONENT). */}}
 {{- define "ordo.job" -}}
+# Helm leaves the jobs of failed upgrades behind.
+ttlSecondsAfterFinished: 86400
 # A pod that is evicted or killed is replaced. One that has found an error ends the job.
 backoffLimit: 6
 podFailurePolicy:
