@@ -8,10 +8,12 @@ use crate::identity::Identity;
 use ordo_backup::{Repository, Writer};
 use ordo_storage::{Driver, lower_priority};
 use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::AbortOnDropHandle;
@@ -26,8 +28,8 @@ pub(super) struct Uploader {
     identity: Arc<Identity>,
     /// Replaces the configured repository.
     given: Option<Repository>,
-    /// The repository would vanish with this process.
-    is_private_tmp: bool,
+    /// The repository's directory, if it has to outlast this process.
+    lasting: Option<PathBuf>,
     /// Dropped after a failure, so that the next operation reads the credentials again.
     writer: Option<Writer>,
     /// The runtime, and the guard that ends its thread. Nobody waits for that.
@@ -49,11 +51,12 @@ impl Uploader {
         Ok(Self {
             status,
             identity: Arc::clone(&context.identity),
-            given,
-            is_private_tmp: context
+            lasting: context
                 .config
-                .temporary_backups()
-                .is_some_and(is_private_tmp),
+                .lasting_backups()
+                .filter(|_| given.is_none())
+                .map(PathBuf::from),
+            given,
             writer: None,
             runtime,
         })
@@ -74,9 +77,6 @@ impl Uploader {
         T: Send + 'static,
         F: Future<Output = Result<T, BackupError>> + Send,
     {
-        if self.is_private_tmp {
-            return Err(BackupError::PrivateTmp(self.status.config.to.to_string()));
-        }
         let no_cluster = || BackupError::NoLeader("this node has not joined a cluster".to_owned());
         let cluster_id = self.identity.cluster_id().ok_or_else(no_cluster)?;
         let history = self.status.history();
@@ -85,10 +85,17 @@ impl Uploader {
             .take()
             .filter(|it| it.directory().history() == history);
         let (given, config) = (self.given.clone(), self.status.config.clone());
+        let lasting = self.lasting.clone();
         let work = async move {
             let writer = match opened {
                 Some(writer) => writer,
                 None => {
+                    if let Some(path) = lasting {
+                        let vanishes = spawn_blocking(move || is_private_tmp(&path)).await;
+                        if vanishes.map_err(|_| BackupError::Stopped)? {
+                            return Err(BackupError::PrivateTmp(config.to.to_string()));
+                        }
+                    }
                     let repository =
                         given.map_or_else(|| Repository::open(&config.to, &config.s3), Ok)?;
                     let directory = repository.cluster(cluster_id).with_history(history);

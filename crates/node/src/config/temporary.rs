@@ -5,14 +5,15 @@ use ordo_backup::Location;
 use std::path::{Path, PathBuf};
 
 impl Config {
-    /// The directory of the backups, if it is temporary although the data directory is not, as that of a demo would be.
-    pub(crate) fn temporary_backups(&self) -> Option<&Path> {
-        let is_temporary = |path| {
-            let path = existing_part(path);
-            path.starts_with("/tmp") || path.starts_with("/var/tmp")
-        };
+    /// The directory of the backups, if its name is temporary. It is not accessed, because a share may hang.
+    pub(super) fn temporary_backups(&self) -> Option<&Path> {
+        self.lasting_backups().filter(|path| is_temporary(path))
+    }
+
+    /// The directory of the backups, unless the data itself is temporary, as that of a demo is.
+    pub(crate) fn lasting_backups(&self) -> Option<&Path> {
         match &self.backup.as_ref()?.to {
-            Location::Directory(path) if is_temporary(path) && !is_temporary(&self.data_dir) => {
+            Location::Directory(path) if !is_temporary(&existing_part(&self.data_dir)) => {
                 Some(path)
             }
             _ => None,
@@ -20,7 +21,11 @@ impl Config {
     }
 }
 
-/// Returns true if `path` is in a directory that systemd has made for `PrivateTmp`.
+fn is_temporary(path: &Path) -> bool {
+    path.starts_with("/tmp") || path.starts_with("/var/tmp")
+}
+
+/// Returns true if `path` is in a directory that systemd has made for `PrivateTmp`. It blocks.
 pub(crate) fn is_private_tmp(path: &Path) -> bool {
     let mounts = std::fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     mounted_root(&existing_part(path), &mounts)
