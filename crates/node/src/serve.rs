@@ -73,7 +73,7 @@ pub struct ServeHandle {
     pub(crate) context: Arc<Context>,
     servers: Servers,
     failure: oneshot::Receiver<ServeError>,
-    log: Log,
+    pub(crate) log: Log,
     threads: Option<Threads>,
 }
 

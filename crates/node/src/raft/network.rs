@@ -313,6 +313,8 @@ impl PeerLink {
             answers,
             unanswered,
             follower,
+            log: (call == Call::Append).then(|| self.log.clone()),
+            matched: None,
             confirmations: self.peers.confirmations.clone(),
             liveness: Arc::clone(&self.peers.liveness),
             vote,
@@ -427,6 +429,9 @@ struct Session {
     /// When each unanswered request was sent, and true for a large one. They are answered in order.
     unanswered: mpsc::UnboundedReceiver<(Instant, bool)>,
     follower: Arc<Follower>,
+    /// The leader's log, unless the stream is for heartbeats, and the last index that the follower acknowledged on it.
+    log: Option<Log>,
+    matched: Option<u64>,
     confirmations: Confirmations,
     liveness: Arc<Liveness>,
     vote: LeaderId,
@@ -442,6 +447,7 @@ impl Session {
     async fn next(&mut self) -> Option<Appended> {
         let answer = loop {
             let is_due = !self.unanswered.is_empty();
+            let is_behind = self.log.as_ref().and_then(Log::last_synced_index) > self.matched;
             let limit = self.deadline.limit();
             let began = Instant::now();
             let answer = timeout_at(began + limit, self.answers.message()).await;
@@ -454,8 +460,9 @@ impl Session {
                     ..
                 }))) => self.liveness.transfer_advanced(self.to.node_id),
                 Ok(answer) => break answer,
-                // An answer to something sent before this wait began is still missing.
-                Err(_) if is_due => {
+                // An answer to something sent before this wait began is still missing. Or the follower lacks entries
+                // that openraft counts as sent, and sends again only on a new stream.
+                Err(_) if is_due || is_behind => {
                     return Some(Err(RPCError::Timeout(Timeout {
                         action: RPCTypes::AppendEntries,
                         id: self.from,
@@ -497,6 +504,7 @@ impl Session {
                 let result = self.fenced(result);
                 if let Ok(Ok(Some(matched))) = &result {
                     self.follower.acknowledged(matched.index);
+                    self.matched = Some(matched.index);
                 }
                 if let (Ok((sent, is_large)), true) = (sent, follows && result.is_ok()) {
                     self.confirmations.record(self.to.node_id, self.vote, sent);
@@ -681,11 +689,72 @@ impl RaftNetworkV2<TypeConfig> for PeerLink {
 
 #[cfg(test)]
 mod tests {
+    #![allow(clippy::unwrap_used, reason = "a test may panic")]
+
     use super::*;
+    use crate::services::tests::cluster::Cluster;
+    use openraft::async_runtime::WatchReceiver;
     use openraft::vote::RaftLeaderId;
     use ordo_storage::{Entry, EntryPayload};
+    use ordo_test_support::waiting::PATIENCE;
+    use tokio_stream::wrappers::ReceiverStream;
 
     const MS: Duration = Duration::from_millis(1);
+
+    #[tokio::test]
+    async fn entries_that_count_as_sent_are_acknowledged_or_the_stream_fails() {
+        let (cluster, leader) = Cluster::begin(2).await;
+        let node = &cluster.nodes[&leader];
+        let context = node.context();
+        let metrics = context.raft.metrics().borrow_watched().clone();
+        let member = metrics.membership_config.get_node(&(3 - leader)).unwrap();
+        let (peers, store) = (context.peers.clone(), context.store.clone());
+        let network = PeerNetwork::new(peers, node.log.clone(), store, &context.config.raft);
+        let link = network.link(3 - leader, member, Purpose::Log);
+
+        // The follower's log grows between the opening of a stream and its first request.
+        let (sender, requests) = mpsc::channel(1);
+        let call = link.request(ReceiverStream::new(requests)).unwrap();
+        let opened = link.client(Purpose::Log).unwrap().append(call).await;
+        cluster.write().await;
+        let last = cluster.write().await;
+        let log_id = |index| LogId::new(metrics.vote.leader_id, index);
+        let mut request = AppendEntriesRequest::<TypeConfig> {
+            vote: metrics.vote,
+            prev_log_id: Some(log_id(last - 1)),
+            entries: vec![Entry {
+                log_id: log_id(last),
+                payload: EntryPayload::Blank,
+            }],
+            leader_commit: None,
+        };
+        sender
+            .send(convert::append_to_proto(request.clone(), 0))
+            .await
+            .unwrap();
+        let answer = opened
+            .unwrap()
+            .into_inner()
+            .message()
+            .await
+            .unwrap()
+            .unwrap();
+        assert_eq!(convert::appended(answer).unwrap(), Ok(Some(log_id(last))));
+
+        // Every request is answered, but not through the end of the log.
+        request.entries.clear();
+        let requests = stream::iter([request]).chain(stream::pending());
+        let answers = link.append_stream(requests).await.unwrap();
+        let answers: Vec<_> = tokio::time::timeout(PATIENCE, answers.collect())
+            .await
+            .unwrap();
+        assert!(
+            matches!(answers[..], [Ok(Ok(_)), Err(RPCError::Timeout(_))]),
+            "{answers:?}"
+        );
+        drop((sender, link, network));
+        cluster.shutdown().await;
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_follower_learns_of_several_commits_at_once() {

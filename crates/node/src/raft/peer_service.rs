@@ -239,16 +239,16 @@ impl proto::peer_service_server::PeerService for PeerService {
                     return None;
                 }
             };
-            // Entries beyond the end of the log get a conflict and are not written. Refusing them for lack of space
-            // would keep a new leader from learning that this node needs a snapshot.
-            if log_end.is_some_and(|last| request.previous.map(|id| id.index) > last) {
-                request.entries.clear();
-            }
             // A follower falls behind rather than fill its disk.
             let bytes: usize = request.entries.iter().map(Message::encoded_len).sum();
             if !resources.disk.takes_entries(bytes as u64) {
-                tokio::time::sleep(FULL_PAUSE).await;
-                return None;
+                if log_end.is_none_or(|last| request.previous.map(|id| id.index) <= last) {
+                    tokio::time::sleep(FULL_PAUSE).await;
+                    return None;
+                }
+                // Entries beyond the end of the log get a conflict, from which a new leader learns that this node
+                // needs a snapshot. If the log has grown meanwhile, the leader sends them again after its deadline.
+                request.entries.clear();
             }
             let synced = request.leader_synced;
             let request = convert::append(request).map_err(Status::from);

@@ -201,7 +201,8 @@ impl Cluster {
     async fn commit(&self) -> (u64, u64) {
         eventually("a node commits an entry", async || {
             for (node_id, node) in self.nodes.iter().filter(|(_, node)| node.is_leader()) {
-                if let Ok(written) = node.context().raft.write_blank().await {
+                let write = node.context().raft.write_blank();
+                if let Ok(Ok(written)) = tokio::time::timeout(PATIENCE, write).await {
                     return Some((*node_id, written.log_id.index));
                 }
             }
